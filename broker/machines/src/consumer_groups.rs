@@ -1,51 +1,50 @@
-//! The group coordinator: members of consumer groups, their assignments and committed offsets, as a pure state
-//! machine. It does what Kafka's does for one partition of `__consumer_offsets`.
+//! The group coordinator as a pure state machine: consumer group members, their assignments and their committed
+//! offsets. It does the work of Kafka's group coordinator for one partition of `__consumer_offsets`.
 //!
-//! [`Groups`] is a [`Machine`] over one partition of an internal, key-compacted topic: a runtime drives it.
+//! [`Groups`] is a [`Machine`] over one partition of that compacted topic, and a runtime drives it. It supports the
+//! classic protocol and the consumer protocol of KIP-848.
 //!
-//! # What is visible when
+//! # Visibility
 //!
-//! Nothing is told that may still be lost; what waits for a commit waits in here (`log`), with a deadline.
+//! No response reveals a write that could still be lost. Responses wait for the commit in `log`, with a deadline.
 //!
-//! * A committed offset is visible to OffsetFetch once its record is applied, and is acknowledged then.
-//! * A classic group's members and sessions live in the leader's memory only. A generation becomes stable, and
-//!   SyncGroup is answered, once the record with its assignment is applied. Generations without one die with the
-//!   leader (Kafka's rule): members get `ILLEGAL_GENERATION` or `UNKNOWN_MEMBER_ID` and join again.
-//! * A group of the new protocol is planned ahead: records are made from the state as it will be once all that is
-//!   appended is committed, and every answer waits for everything appended before it.
+//! * An offset commit is acknowledged, and visible to OffsetFetch, once its record is applied.
+//! * A classic group's members and sessions exist only in the leader's memory. A generation becomes stable, and
+//! SyncGroup is answered, once the record with its assignment is applied. As in Kafka, a generation without an
+//! assignment is lost on failover: its members get `ILLEGAL_GENERATION` or `UNKNOWN_MEMBER_ID` and rejoin.
+//! * A KIP-848 group's state already includes its uncommitted records. New records are planned from that state, and
+//! every response waits until all earlier records are committed.
 //!
-//! A deposed leader that has not noticed may answer OffsetFetch from its own state until its followers' silence deposes it, as
-//! Kafka's do; it can commit nothing in that time.
+//! A deposed leader can commit nothing. It cannot return stale offsets either, because the runtime confirms the
+//! leadership before it passes on an OffsetFetch.
 //!
-//! # Where it differs from Kafka
+//! # Differences from Kafka
 //!
-//! * A request that a later one of the same member supersedes is answered (`REBALANCE_IN_PROGRESS`); Kafka drops it.
-//! * Offsets expire in groups without members only; Kafka also lets those go that a live group's members no longer
-//!   subscribe to. An emptied group of the new protocol keeps its offsets for the whole retention from then on.
-//! * What a regular expression matches is told in the answer to the heartbeat that brings it; Kafka looks in the
-//!   background, and tells it with a later one. If topics are named beside a new expression, these come first, as there.
-//!   Topics that come in a burst are followed at once and then after two heartbeat intervals; in Kafka, after ten
-//!   seconds. The syntax is that of Rust's `regex` for ASCII; Kafka's is RE2/J's. Internal topics are matched like
-//!   others, as in Kafka.
-//! * Of partitions that nobody has, the uniform assignor gives each to whoever has least; Kafka's fills member after
-//!   member. Where all read the same topics, shares differ by one at most, and a member keeps its first partitions, in
-//!   both.
-//! * Racks are kept and shown, and do not decide assignments.
-//! * What has no bound in Kafka has one here ([`limits`]).
+//! * A request superseded by a later one from the same member gets `REBALANCE_IN_PROGRESS`. Kafka drops it.
+//! * Offsets expire only in empty groups. Kafka also expires the offsets of topics that a live group no longer
+//! subscribes to. A KIP-848 group keeps its offsets for the full retention period after it becomes empty.
+//! * A regular expression is matched during the heartbeat that sets it; Kafka matches in the background and reports the
+//! result later. Topics named together with a new expression are assigned first, as in Kafka. A burst of new topics is
+//! picked up immediately and again after two heartbeat intervals; Kafka waits ten seconds. The syntax is that of Rust's
+//! `regex` crate for ASCII, while Kafka uses RE2/J. Internal topics can match, as in Kafka.
+//! * The uniform assignor gives each unowned partition to the least loaded member; Kafka's fills one member after
+//! another. In both, members with equal subscriptions differ by at most one partition and keep their first partitions.
+//! * Racks are stored and reported, but do not affect assignments.
+//! * State that is unbounded in Kafka is bounded here ([`limits`]).
 //!
-//! A group changes its protocol while its members live, as in Kafka from 4.0 on: it becomes one of the new protocol when a
-//! consumer of that joins, in which members of the classic one go on; and a classic one when the last of the others goes
-//! ([`limits::MigrationPolicy`]). So consumers change it by a rolling restart, and change it back by another one.
+//! As in Kafka 4.0 and later, a group can change protocol while it has members. It becomes a KIP-848 group when a
+//! KIP-848 consumer joins, and its classic members remain. It becomes classic again when the last KIP-848 member leaves
+//! ([`limits::MigrationPolicy`]). A rolling restart of the consumers therefore migrates in either direction.
 //!
-//! A commit may cross a heartbeat: in an older epoch it is taken for partitions that the member has had since then, as in
-//! Kafka from 4.3 on (KIP-1251). A leader reads that from the log; records of earlier versions do not say it, and the
-//! commit is refused then (`STALE_MEMBER_EPOCH`).
+//! An offset commit may race with a heartbeat. As in Kafka 4.3 and later (KIP-1251), a commit with an older epoch is
+//! accepted for partitions that the member has owned since that epoch. Records from older Raftline versions lack this
+//! information, so the commit then fails with `STALE_MEMBER_EPOCH`.
 //!
-//! As in Kafka, a member of the new protocol whose answer was lost must not carry out what an *earlier* answer told
-//! it: it heartbeats with everything it owns, and is told anew.
+//! As in Kafka, a KIP-848 member that lost a response must not act on an *earlier* one. It sends a heartbeat with all
+//! its partitions and receives its assignment again.
 //!
-//! In reading order: [`types`] (requests, answers), [`record`] with [`codec`] (what is written), `store` (what
-//! committed records say) with `committed`, `log` (what is under way), `classic`, `consumer` with `assignor`, `expressions` with
+//! Suggested reading order: [`types`] (requests and responses), [`record`] and [`codec`] (the log format), `store` and
+//! `committed` (committed state), `log` (uncommitted records), `classic`, `consumer` and `assignor`, `expressions` and
 //! `expression`, `offsets`, `admin`, `expiry`, `refused`, `checks`, [`limits`].
 
 pub mod codec;
@@ -93,40 +92,40 @@ use record::GroupRecord;
 use store::Store;
 use types::{Answer, GroupError, GroupOutput, GroupRequest};
 
-/// All groups of one coordinator partition.
+/// The coordinator of all consumer groups that map to one partition of `__consumer_offsets`.
 #[derive(Debug)]
 pub struct Groups {
     config: GroupsConfig,
-    /// What committed records say: equal on replicas that applied the same ones.
+    /// The state built from committed records. Replicas that applied the same records have equal stores.
     store: Store,
-    /// `None` until it was told of them.
+    /// The cluster's topics. `None` until the first call of `topics_changed`.
     topics: Option<Topics>,
-    /// `Some` exactly while this replica leads.
+    /// The leader-only state. `Some` exactly while this replica leads.
     lead: Option<Lead>,
-    /// Keys in an earlier version's layout that the log has records of.
+    /// The legacy-format keys that still have a live record in the log.
     earlier: BTreeSet<Vec<u8>>,
 }
 
 impl Groups {
-    /// A replica that has applied nothing and does not lead.
+    /// Creates a coordinator that has no state and does not lead.
     #[must_use]
     pub fn new(config: GroupsConfig) -> Self {
         Self { config, store: Store::default(), topics: None, lead: None, earlier: BTreeSet::new() }
     }
 
-    /// The committed state as records, one a key: what a snapshot holds, and what compaction may leave of the log. A
-    /// new replica that applies them is as this one.
+    /// Returns the committed state as one record per key, like a fully compacted log. Applying these records to a new
+    /// coordinator reproduces the state.
     pub fn records(&self) -> impl Iterator<Item = GroupRecord> + '_ {
         self.store.records()
     }
 
-    /// Whether both have the same committed state.
+    /// Returns whether both coordinators have equal committed state.
     #[must_use]
     pub fn same_state(&self, other: &Self) -> bool {
         self.store == other.store
     }
 
-    /// A topic's id; `None` of one that is not known (any more).
+    /// Returns the topic's id, or `None` if the topic is unknown or deleted.
     fn topic_id(&self, name: &str) -> Option<u128> {
         self.topics.as_ref()?.get(name).map(|topic| topic.id)
     }
@@ -190,8 +189,7 @@ impl Machine for Groups {
         Err(GroupError::CoordinatorLoadInProgress)
     }
 
-    /// A committed record. Records of one key hold in log order, whatever else was compacted away. On the leader,
-    /// requests that waited for it are answered.
+    /// Applies a committed record. On the leader, this also completes the requests that waited for it.
     fn apply(&mut self, now: Now, record: &GroupRecord, outputs: &mut Vec<GroupOutput>) {
         self.store.apply(record);
         let Some(lead) = &mut self.lead else { return };
@@ -214,21 +212,20 @@ impl Machine for Groups {
         }
     }
 
-    /// This replica leads now. Every member's session begins anew; groups of the new protocol whose topics changed
-    /// since their last epoch get another one.
+    /// Restarts every member's session, and bumps the epoch of KIP-848 groups whose topics have changed.
     ///
     /// # Panics
-    /// If it leads already.
+    /// If this replica already leads.
     fn lead(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
-        assert!(self.lead.is_none(), "a leader begins to lead");
+        assert!(self.lead.is_none(), "the coordinator is already the leader");
         self.lead = Some(Lead::load(&self.store, &self.config, now));
         if let Some(leading) = self.leading(now, outputs) {
             leading.follow_topics(TopicsChange::Came);
         }
     }
 
-    /// Until it was told of topics the new protocol is refused as "loading". Offsets of topics that go while this
-    /// replica leads go with them (a topic made again has another id, and its offsets begin anew).
+    /// Updates the known topics. KIP-848 requests fail with `COORDINATOR_LOAD_IN_PROGRESS` before the first call. The
+    /// leader deletes the offsets of deleted topics, including a topic that was recreated with a new id.
     fn topics_changed(
         &mut self,
         now: Now,
@@ -263,7 +260,7 @@ impl Machine for Groups {
         }
     }
 
-    /// This replica leads no more, or cannot append: everybody who waits is told `NOT_COORDINATOR`.
+    /// Drops the leader state, and fails every waiting request with `NOT_COORDINATOR`.
     fn resign(&mut self, outputs: &mut Vec<GroupOutput>) {
         let Some(mut lead) = self.lead.take() else { return };
         let withheld = lead.log.take_all().into_iter().filter_map(|after| match after {
@@ -297,7 +294,7 @@ impl Machine for Groups {
         self.go_on_without(now, outputs);
     }
 
-    /// Due may be sessions, rebalances, answers that wait for too long, offsets that are too old.
+    /// Handles commit timeouts, session and rebalance timeouts, and offset expiry.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Vec<GroupOutput>) {
         let Some(lead) = &mut self.lead else { return };
         while let Some(after) = lead.log.take_overdue(now.monotonic) {
@@ -335,5 +332,5 @@ impl Machine for Groups {
     }
 }
 
-/// Between two steps of an expiry that has more to do than one append may hold.
+/// The delay between expiry passes, when more has expired than one pass may delete.
 const EXPIRY_PAUSE: core::time::Duration = core::time::Duration::from_secs(1);

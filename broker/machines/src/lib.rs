@@ -1,10 +1,10 @@
-//! State machines that ride on a partition's log, as pure functions.
+//! Pure state machines whose state is stored in a partition's log.
 //!
-//! A machine turns requests into records, and what is committed of these into its state. It does no I/O, reads no clock and
-//! starts no thread.
+//! A state machine turns requests into records, and builds its state from the committed records. It performs no I/O,
+//! reads no clock and starts no thread.
 //!
-//! In reading order: [`machine`] (what a machine does), [`runtime`] (what drives one over its log), [`limits`], and the machines:
-//! [`consumer_groups`].
+//! Suggested reading order: [`machine`] (the trait), [`runtime`] (which drives a state machine over its log),
+//! [`limits`], and the one implementation, [`consumer_groups`].
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]

@@ -1,24 +1,25 @@
-//! The bounds of the runtime. Each machine has its own beside it.
+//! Limits and timeouts of the runtime. Each state machine has its own `limits` module too.
 
 use core::time::Duration;
 
-/// Records are appended together as long as their keys and values take no more than this: a batch that every log takes.
+/// The target size of an appended batch, counting keys and values. It is small enough for any log to accept.
 pub const APPEND_BYTES: usize = 256 << 10;
 
-/// What a part of a snapshot takes, about.
+/// The approximate size of one part of a snapshot.
 pub const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 
-/// After so many records a machine's state is written into its log again, or after as many as it last stood for, if that is more.
+/// The fewest records between two snapshots. If the last snapshot represented more records, that number applies.
 pub const SNAPSHOT_AFTER: u64 = 10_000;
 
-/// Between two looks whether all of a new leader's log is committed: a round trip, mostly.
+/// The interval at which a new leader checks whether its whole log is committed: about one round trip.
 pub const SETTLE_PAUSE: Duration = Duration::from_millis(5);
 
-/// A wall clock that was set by more than this, in milliseconds, is doubted.
+/// A wall clock change larger than this, in milliseconds, counts as a jump.
 pub const CLOCK_JUMP_MS: i64 = 60_000;
 
-/// For so long after a jump nothing goes by its age: who compares the brokers' clocks has found out by then.
+/// The time for which expiry is paused after a clock jump. By then, the comparison of broker clocks has detected any
+/// skew.
 pub const CLOCK_JUMP_PAUSE: Duration = Duration::from_secs(10);
 
-/// So many reads wait for their leader to be confirmed. More are told to come again.
+/// The most reads that wait for a leadership confirmation. Further reads fail with a retriable error.
 pub const READS_WAITING_MAX: usize = 10_000;

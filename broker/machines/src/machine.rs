@@ -1,4 +1,4 @@
-//! What a state machine does for the runtime that drives it.
+//! The trait that a state machine implements, and the types that it exchanges with the runtime.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -8,55 +8,57 @@ use core::time::Duration;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
-/// A record's key and value as the log keeps them; no value is a tombstone.
+/// An encoded record. A value of `None` is a tombstone.
 pub type KeyValue = (Vec<u8>, Option<Vec<u8>>);
 
-/// A state machine over the records of one key-compacted partition. It decides on the leader; whoever leads next has its
+/// A state machine over the records of one compacted partition. It runs on the leader, and the next leader rebuilds the
 /// state from the log.
 ///
-/// The runtime gives it every committed record, first those that it found ([`Machine::load`]), then its own
-/// ([`Machine::apply`]); requests and the time reach it between [`Machine::lead`] and [`Machine::resign`] only. What it wants
-/// appended is appended in its order, whole or not at all.
+/// The runtime passes it every committed record: first the existing ones ([`Machine::load`]), and then its own
+/// ([`Machine::apply`]). Requests and ticks arrive only between [`Machine::lead`] and [`Machine::resign`]. Its batches
+/// are appended in order, each one atomically.
 pub trait Machine {
-    /// What clients ask.
+    /// An operation that a client sends.
     type Request;
-    /// What they are answered.
+    /// The result that is returned to the client.
     type Answer;
-    /// A change of the state: what it writes.
+    /// A state change that is written to the log.
     type Record: PartialEq;
-    /// What a part of a snapshot ends with, so that the next one goes on after it.
+    /// The position at which the next part of a snapshot resumes.
     type Cursor: fmt::Debug;
 
-    /// Takes a record that was in the log when this replica began to lead.
+    /// Applies a record that was already in the log when this replica became the leader.
     ///
     /// # Errors
-    /// In words, if this version does not understand it: then nobody can lead here.
+    /// A human-readable reason if this version cannot decode the record. The state machine cannot run on this broker
+    /// then.
     fn load(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String>;
 
-    /// A part of a snapshot: what is committed that comes after a place, the first one after none, about as much as `bytes_max`.
+    /// Encodes about `bytes_max` of the committed state, starting after the cursor, or at the beginning for `None`.
     ///
-    /// Between two parts the state may change. Whoever restores all parts, and then loads the log from where the first one stands, is as
-    /// this machine.
+    /// The state may change between parts. Restoring all parts, and then loading the log from the position of the first
+    /// part, must reproduce the state.
     fn snapshot(&self, after: Option<&Self::Cursor>, bytes_max: usize) -> StatePart<Self::Cursor>;
 
-    /// Takes a part of a snapshot that was in the log. Says how many records it stands for.
+    /// Loads one part of a snapshot, and returns the number of records that it represents.
     ///
     /// # Errors
-    /// As [`Machine::load`].
+    /// The same as [`Machine::load`].
     fn restore(&mut self, part: &[u8]) -> Result<u64, String>;
 
-    /// The records to write before anything else, now that the log is read, in batches: those that an earlier version wrote
-    /// in another layout. Each batch leaves the state as it is.
+    /// Returns batches that rewrite the loaded legacy records in the current format. They are appended before any other
+    /// record, and each one leaves the state unchanged.
     fn rewritten(&mut self) -> Vec<Vec<KeyValue>>;
 
-    /// This replica leads now, and has loaded all that is committed.
+    /// Starts serving requests. Called once this replica leads and has loaded all committed records.
     fn lead(&mut self, now: Now, outputs: &mut Outputs<Self>);
 
-    /// It leads no more, or cannot append: everybody who waits is told to look for the leader.
+    /// Stops serving, because this replica lost the leadership or cannot append. Every waiting request must fail with
+    /// an error that makes the client look for the leader.
     fn resign(&mut self, outputs: &mut Outputs<Self>);
 
-    /// What became of the cluster's topics: all that there are at first, then those that changed; `None` for one that is
-    /// gone. Before it leads, too.
+    /// Reports the cluster's topics: all of them in the first call, and only changes afterwards. `None` marks a deleted
+    /// topic. May be called before the state machine leads.
     fn topics_changed(
         &mut self,
         now: Now,
@@ -64,89 +66,90 @@ pub trait Machine {
         outputs: &mut Outputs<Self>,
     );
 
-    /// A request. It is answered exactly once: now or, at the latest, at a deadline.
+    /// Handles a request. It must be answered exactly once, either immediately or by a deadline.
     fn handle(&mut self, now: Now, id: RequestId, request: Self::Request, outputs: &mut Outputs<Self>);
 
-    /// A record as the log keeps it.
+    /// Converts a record to its key and value in the log.
     fn encode(&self, record: &Self::Record) -> KeyValue;
 
-    /// A record that it had appended is committed.
+    /// Applies one of this leader's own records after it has committed.
     fn apply(&mut self, now: Now, record: &Self::Record, outputs: &mut Outputs<Self>);
 
-    /// Nothing of what it had appended and is not applied yet is in the log, nor ever will be: it goes on from what is
-    /// committed.
+    /// Rolls back to the committed state, because all records that are not applied yet were discarded.
     fn refused(&mut self, now: Now, outputs: &mut Outputs<Self>);
 
-    /// Does what is due by now.
+    /// Handles the deadlines that have passed.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Outputs<Self>);
 
-    /// When [`Machine::tick`] is to be called; `None` if nothing can become due.
+    /// Returns the time at which [`Machine::tick`] must be called, or `None` if no deadline is pending.
     fn next_deadline(&self) -> Option<Monotonic>;
 
-    /// Answers whoever asks before the log is read: come again.
+    /// Returns the retriable error for requests that arrive before the log is loaded.
     fn loading() -> Self::Answer;
 }
 
-/// A part of a snapshot.
+/// One encoded piece of a snapshot, with the cursor for the next piece.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatePart<P> {
-    /// As the machine has it.
+    /// The state in the machine's own encoding.
     pub state: Vec<u8>,
-    /// How many records it stands for.
+    /// The number of records that this part represents.
     pub records: u64,
-    /// After what the next part goes on; `None` if this is the last one.
+    /// The cursor for the next part, or `None` if this part is the last.
     pub next: Option<P>,
 }
 
-/// What a machine wants done, in order.
+/// An effect that a state machine requests. The runtime performs outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output<A, R> {
-    /// Answer a request, now. Every request gets exactly one.
+    /// Sends a response now. Every request gets exactly one.
     Respond { request: RequestId, answer: A },
-    /// Append these records as one batch (all or none), after those of earlier outputs. What has to wait for their commit
-    /// waits inside the machine.
+    /// Appends the records as one atomic batch, after those of earlier outputs. The state machine itself holds back any
+    /// response that depends on their commit.
     Append {
         /// Never empty.
         records: Vec<R>,
     },
 }
 
-/// What a machine wants done.
+/// The effects that a state machine requests during one call.
 pub type Outputs<M> = Vec<Output<<M as Machine>::Answer, <M as Machine>::Record>>;
 
-/// How new the state has to be by which a request is answered.
+/// The consistency that a request needs from the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// As this machine has it, which may have a successor by now. Enough for what writes: only the true leader commits.
+    /// The local state is enough, even if a newer leader exists. This is safe for writes, because only the real leader
+    /// can commit.
     AsKnown,
-    /// With all that was acknowledged before the request came, by whichever leader. Costs a round trip to a majority, and no entry.
+    /// The state must include every write that any leader acknowledged before the request arrived. This costs a round
+    /// trip to a majority, but no log entry.
     Linearizable,
 }
 
-/// What a runtime keeps to.
+/// The append timeout and snapshot interval of a runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// After so long without an outcome an append is given up, and whoever waits for it is refused: without room on a majority of the
-    /// disks there is no end to it.
+    /// The time after which an unfinished append is abandoned and its waiting requests fail. Without it, they would
+    /// wait forever if a majority of the disks were full.
     pub patience: Duration,
-    /// As [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
+    /// The fewest records between snapshots; see [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
     pub snapshot_after: u64,
 }
 
-/// What a machine has to know of a topic.
+/// The id and partition count of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicFacts {
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// Its id: a topic made again under an old name has another.
+    /// The topic id, which changes if a topic is recreated under the same name.
     pub id: u128,
 }
 
-/// Whether things may go by their age.
+/// Whether data may be deleted because of its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// They may.
+    /// The wall clock is trusted.
     Allowed,
-    /// Not now: this node's wall clock jumped, or is off. By one that is days ahead everything is too old.
+    /// This broker's wall clock has jumped or is skewed. A clock that is days ahead would make everything expire.
     Held,
 }

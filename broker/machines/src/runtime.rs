@@ -1,23 +1,25 @@
-//! Drives a state machine over one partition's log, while this replica leads it: one [`Runtime`] for each term.
+//! Drives a state machine over one partition's log while this replica leads it. Each term has its own [`Runtime`].
 //!
-//! It is told what happens, and says what to do ([`Action`]). Whoever carries that out asks the log one question at a time, and
-//! brings its answer back: [`Runtime::state`], [`Runtime::restored`], [`Runtime::record`] with [`Runtime::read`], [`Runtime::appended`].
+//! The runtime performs no I/O: it receives events and emits [`Action`] values. The caller performs one log request at
+//! a time, and passes the result to [`Runtime::state`], [`Runtime::restored`], [`Runtime::record`] and
+//! [`Runtime::read`], or [`Runtime::appended`].
 //!
-//! 1. The log is read once all that it holds is committed: an entry that may be replaced must not be believed.
-//! 2. It is read: a snapshot, if it has a whole one, and what follows that; else from its beginning. Whoever asks meanwhile is told to
-//!    come again.
-//! 3. The machine leads. What it wants appended is appended in this term only, so that another leader in between is found out.
+//! 1. The runtime waits until the whole log is committed, because an uncommitted entry could still be replaced.
+//! 2. It loads the last complete snapshot and the records after it, or the whole log if there is no snapshot.
+//!    Meanwhile, requests fail with a retriable error.
+//! 3. The state machine serves requests. Each append succeeds only in this term, which detects any leader in between.
 //!
 //! # One append at a time
 //!
-//! What comes meanwhile is the next append, together. So an append that is refused (a full disk) is the end of what is in the
-//! log: what was planned on it is taken back, whoever waits for it is told to try again, and the machine goes on from what is
-//! committed. Were appends to overlap, one could be refused and the next one taken, and the log would have records that were
-//! planned on others which it has not.
+//! Records produced while an append is in flight form the next append. If an append is rejected, for example on a full
+//! disk, no later record is in the log. The changes planned on top of it are rolled back, their requests fail with a
+//! retriable error, and the state machine continues from the committed state. If appends overlapped, one could be
+//! rejected and the next accepted, and the log would hold records that depend on missing ones.
 //!
-//! Snapshots are appended between the others, part by part. Where one is refused, nothing is lost but time.
+//! Snapshot parts are appended between the other batches. A rejected part only delays the snapshot.
 //!
-//! An append of unknown outcome ends the runtime ([`Halt`]): only the log knows, and another runtime reads it anew.
+//! An append with an unknown outcome stops the runtime ([`Halt`]). A new runtime then loads the log to learn the
+//! result.
 
 mod reads;
 mod snapshots;
@@ -39,7 +41,7 @@ use reads::Reads;
 use snapshots::{Part, Snapshots};
 use writer::{Appended, Writer};
 
-/// A machine and what it has under way in its log.
+/// The driver of one state machine for one leadership term, with its pending appends, reads and snapshot.
 #[derive(Debug)]
 pub struct Runtime<M: Machine> {
     machine: M,
@@ -51,129 +53,132 @@ pub struct Runtime<M: Machine> {
     clock: WallJumps,
 }
 
-/// How far it is with the log that it found.
+/// The runtime's progress in loading the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Not all of it is committed, as far as is known. When to look again, unless somebody is looking.
+    /// Waiting until the whole log is committed. `look_at` is the time of the next check, or `None` while one is in
+    /// flight.
     Settling { look_at: Option<Monotonic> },
-    /// It is read up to `end`: first so many parts of a snapshot that stands for `restored` records, then records from `from` on.
+    /// Loading the log up to `end`: so far, `parts` snapshot parts that represent `restored` records, and then
+    /// `records` records starting at `from`.
     Loading { since: Monotonic, end: Offset, parts: u32, restored: u64, from: Offset, records: u64 },
-    /// The machine leads.
+    /// The state machine is serving requests.
     Leading,
 }
 
-/// What is to be done, in order.
+/// An effect that the caller must perform. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<A> {
-    /// Ask the log. Nothing else is asked before that is answered, but one [`LogQuestion::Confirm`] at a time.
+    /// Sends a request to the log. At most one is in flight, in addition to one [`LogQuestion::Confirm`].
     Ask(LogQuestion),
-    /// Answer a request.
+    /// Sends the response to a client's request.
     Respond { request: RequestId, answer: A },
-    /// Let the operator know.
+    /// Logs an event for the operator.
     Report(Milestone),
 }
 
-/// What a runtime wants done.
+/// The effects that a runtime requests during one call.
 pub type Actions<M> = Vec<Action<<M as Machine>::Answer>>;
 
-/// What the log is asked.
+/// An operation that the runtime needs from the partition's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogQuestion {
-    /// How it stands: [`Runtime::state`] takes the answer.
+    /// Queries the leadership and commit status. The result goes to [`Runtime::state`].
     State,
-    /// Whether a majority follows this replica in the runtime's term, now: [`Runtime::confirmed`] takes the answer. It does not wait for an
-    /// append, which may be stuck on full disks.
+    /// Checks that a majority still follows this replica in the runtime's term. The result goes to
+    /// [`Runtime::confirmed`]. It does not wait for an append, which may be stuck on full disks.
     Confirm,
-    /// For a part of the last whole snapshot: [`Runtime::restored`] takes it.
+    /// Reads a part of the last complete snapshot. The result goes to [`Runtime::restored`].
     Snapshot {
-        /// Which, from 0.
+        /// The part's number, from 0.
         part: u32,
     },
-    /// To append a part of a snapshot, on the same terms as records: [`Runtime::appended`] takes the outcome.
+    /// Appends a snapshot part, under the same conditions as records. The result goes to [`Runtime::appended`].
     WriteSnapshot {
-        /// Which, from 0.
+        /// The part's number, from 0.
         part: u32,
-        /// Whether it is the last one.
+        /// Whether this part completes the snapshot.
         is_last: bool,
-        /// As the machine has it.
+        /// The state in the machine's own encoding.
         state: Vec<u8>,
     },
-    /// To be read from here on, as much as is convenient: [`Runtime::record`] takes each record, [`Runtime::read`] the end.
+    /// Reads any convenient number of records. Each record goes to [`Runtime::record`], and then [`Runtime::read`] is
+    /// called.
     Read {
-        /// The first offset wanted.
+        /// The offset at which to start.
         from: Offset,
     },
-    /// To append these as one batch, if this replica leads in the runtime's term still, acknowledged once it is on a majority's
-    /// disks: [`Runtime::appended`] takes the outcome.
+    /// Appends the records as one batch, if this replica still leads in the runtime's term. The result goes to
+    /// [`Runtime::appended`] once a majority has fsynced the batch.
     Append {
         /// Never empty.
         records: Vec<KeyValue>,
     },
 }
 
-/// What an operator may want to know.
+/// An event that is worth logging for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Milestone {
-    /// The machine leads.
+    /// The state machine has loaded its state and is serving requests.
     Leads {
-        /// Of how many records of the log it has its state.
+        /// The number of records replayed from the log.
         records: u64,
-        /// For how many more the snapshot stands that it began with.
+        /// The number of records that the snapshot represented.
         restored: u64,
-        /// How long it took to read them.
+        /// The time that loading took.
         took: Duration,
     },
-    /// Records of an earlier version are written anew.
+    /// Legacy records are being rewritten in the current format.
     Rewrites {
-        /// How many batches that takes.
+        /// The number of batches to append.
         batches: usize,
     },
-    /// Nothing can be appended: the machine goes on without, and refuses what would change it.
+    /// Appends are failing. The state machine keeps running, but rejects changes.
     CannotWrite {
-        /// In words.
+        /// The human-readable cause.
         why: String,
     },
-    /// Appends are taken again.
+    /// Appends are succeeding again.
     WritesAgain,
 }
 
-/// A part of a snapshot, as it was found in the log.
+/// A snapshot part that was read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartFound<'a> {
-    /// As the machine has it.
+    /// The state in the machine's own encoding.
     pub state: &'a [u8],
-    /// The offset of the first record after it.
+    /// The offset of the first record after this part.
     pub offset: Offset,
-    /// Whether it is the last one.
+    /// Whether this part completes the snapshot.
     pub is_last: bool,
 }
 
-/// The state of the log, as its replica here has it.
+/// The leadership and commit status of the local replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogState {
-    /// The term in which this replica leads; `None` if it does not.
+    /// The term in which this replica leads, or `None` if it does not lead.
     pub leads_in: Option<Term>,
-    /// Whether all that it holds is committed.
+    /// Whether every entry in the log is committed.
     pub is_committed: bool,
     /// The offset after the last committed record.
     pub end: Offset,
 }
 
-/// Why a runtime cannot go on. Another one may begin where this replica leads still.
+/// The reason why a runtime must stop. The caller may start a new one if this replica still leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// This replica leads no more in its term.
+    /// This replica no longer leads in the runtime's term.
     Deposed,
-    /// The outcome of an append is unknown, and only the log knows; or another term's leader appends. In words.
+    /// An append has an unknown outcome, or the log changed under the runtime. Holds the human-readable cause.
     Append(String),
-    /// The log cannot be read, or says something that this version does not know. In words.
+    /// The log is unreadable, or holds data that this version cannot decode. Holds the human-readable cause.
     Log(String),
 }
 
 impl fmt::Display for Halt {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Deposed => formatter.write_str("another term has begun"),
+            Self::Deposed => formatter.write_str("this broker lost the leadership"),
             Self::Append(why) => write!(formatter, "an append failed: {why}"),
             Self::Log(why) => write!(formatter, "the log cannot be read: {why}"),
         }
@@ -183,7 +188,7 @@ impl fmt::Display for Halt {
 impl core::error::Error for Halt {}
 
 impl<M: Machine> Runtime<M> {
-    /// A machine that has seen nothing, over the log that this replica leads in `term`.
+    /// Starts a runtime for `term`. `machine` must not have loaded any records yet.
     pub fn new(machine: M, term: Term, pace: Pace, now: Now, actions: &mut Actions<M>) -> Self {
         actions.push(Action::Ask(LogQuestion::State));
         Self {
@@ -197,25 +202,25 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
-    /// The term in which it leads.
+    /// Returns the Raft term for which the runtime was created.
     pub const fn term(&self) -> Term {
         self.term
     }
 
-    /// Whether the machine has its state and decides.
+    /// Returns whether the state machine has loaded its state and is serving requests.
     pub fn leads(&self) -> bool {
         self.stage == Stage::Leading
     }
 
-    /// The machine, to look at.
+    /// Returns the state machine for inspection.
     pub const fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// How the log stands.
+    /// Handles the result of a `LogQuestion::State` request.
     ///
     /// # Errors
-    /// This replica leads no more.
+    /// Fails if this replica no longer leads in the runtime's term.
     pub fn state(&mut self, now: Now, state: LogState, actions: &mut Actions<M>) -> Result<(), Halt> {
         if state.leads_in != Some(self.term) {
             return Err(Halt::Deposed);
@@ -225,16 +230,16 @@ impl<M: Machine> Runtime<M> {
             let (since, end, from) = (now.monotonic, state.end, Offset::ZERO);
             Stage::Loading { since, end, parts: 0, restored: 0, from, records: 0 }
         } else {
-            // An election leaves an entry of its own, which is committed within a round trip.
+            // A new leader appends an entry of its own, which commits within a round trip.
             Stage::Settling { look_at: Some(now.monotonic + SETTLE_PAUSE) }
         };
         Ok(())
     }
 
-    /// A part of the last whole snapshot; `None` if the log has none.
+    /// Loads a part of the last complete snapshot. `part` is `None` if the log has no such part.
     ///
     /// # Errors
-    /// This version does not understand it, or the snapshot went while it was read.
+    /// Fails if the part cannot be decoded, or compaction removed the snapshot during loading.
     pub fn restored(&mut self, part: Option<PartFound<'_>>, actions: &mut Actions<M>) -> Result<(), Halt> {
         let Stage::Loading { parts, restored, from, .. } = &mut self.stage else { return Ok(()) };
         let is_last = match part {
@@ -255,10 +260,10 @@ impl<M: Machine> Runtime<M> {
         Ok(())
     }
 
-    /// A record of the log, in its order.
+    /// Loads one record. Records must be passed in log order.
     ///
     /// # Errors
-    /// This version does not understand it.
+    /// Fails if the record cannot be decoded.
     pub fn record(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Halt> {
         if let Stage::Loading { records, .. } = &mut self.stage {
             *records += 1;
@@ -266,7 +271,8 @@ impl<M: Machine> Runtime<M> {
         self.machine.load(key, value).map_err(Halt::Log)
     }
 
-    /// The records up to `next` were read; `None`: there are no more. Compaction may have left none up to there.
+    /// Completes a read that ended at offset `next`, or at the end of the log for `None`. The read may have returned no
+    /// records, because of compaction.
     pub fn read(&mut self, now: Now, next: Option<Offset>, actions: &mut Actions<M>) {
         let Stage::Loading { since, end, restored, records, .. } = self.stage else { return };
         match next {
@@ -280,13 +286,13 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
-    /// The log could not be read from where it was asked for.
+    /// Handles a failed read. If the offset was below the start of the log, the read is retried from there.
     ///
     /// # Errors
-    /// It cannot be read from anywhere else either.
+    /// Fails for every other cause.
     pub fn unreadable(&mut self, error: FetchError, actions: &mut Actions<M>) -> Result<(), Halt> {
         match error {
-            // Retention or compaction took the beginning away.
+            // Retention or compaction removed the start of the log.
             FetchError::OffsetOutOfRange { asked, start_offset, .. } if asked < start_offset => {
                 actions.push(Action::Ask(LogQuestion::Read { from: start_offset }));
                 Ok(())
@@ -301,10 +307,10 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
-    /// What became of the append.
+    /// Handles the result of the append in flight.
     ///
     /// # Errors
-    /// The log may have it or not.
+    /// Fails if the outcome is unknown, or if the append committed after it was rolled back.
     pub fn appended(
         &mut self,
         now: Now,
@@ -341,7 +347,7 @@ impl<M: Machine> Runtime<M> {
         Ok(())
     }
 
-    /// A request: it is answered once, at the latest by [`Runtime::end`].
+    /// Handles a client's request. It is answered exactly once, at the latest by [`Runtime::end`].
     pub fn asked(
         &mut self,
         now: Now,
@@ -363,7 +369,8 @@ impl<M: Machine> Runtime<M> {
         self.perform(now, outputs, actions);
     }
 
-    /// What became of the cluster's topics: all that there are at first, then those that changed; `None` for one that is gone.
+    /// Reports the cluster's topics: all of them in the first call, and only changes afterwards. `None` marks a deleted
+    /// topic.
     pub fn topics_changed(
         &mut self,
         now: Now,
@@ -375,7 +382,7 @@ impl<M: Machine> Runtime<M> {
         self.perform(now, outputs, actions);
     }
 
-    /// Does what is due. Nothing goes by its age while this node's clock is doubted.
+    /// Handles the deadlines that have passed. Expiry is paused while this broker's wall clock is not trusted.
     pub fn tick(&mut self, now: Now, clock_is_doubted: bool, actions: &mut Actions<M>) {
         if let Stage::Settling { look_at } = &mut self.stage
             && look_at.is_some_and(|at| at <= now.monotonic)
@@ -396,7 +403,7 @@ impl<M: Machine> Runtime<M> {
         self.perform(now, outputs, actions);
     }
 
-    /// When [`Runtime::tick`] is to be called; `None` if nothing can become due.
+    /// Returns the time at which [`Runtime::tick`] must be called, or `None` if no deadline is pending.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let look = match self.stage {
             Stage::Settling { look_at } => look_at,
@@ -405,7 +412,7 @@ impl<M: Machine> Runtime<M> {
         [look, self.writer.patience_ends(), self.machine.next_deadline()].into_iter().flatten().min()
     }
 
-    /// It has come to its end: whoever waits is told to look for the leader.
+    /// Stops the runtime, and fails all waiting requests with errors that clients retry.
     pub fn end(&mut self, actions: &mut Actions<M>) {
         let mut outputs = Vec::new();
         self.machine.resign(&mut outputs);
@@ -425,7 +432,7 @@ impl<M: Machine> Runtime<M> {
         self.perform(now, outputs, actions);
     }
 
-    /// Answers, and appends as far as that is possible now.
+    /// Emits the responses in `outputs`, and starts the next append if none is in flight.
     fn perform(&mut self, now: Now, mut outputs: Outputs<M>, actions: &mut Actions<M>) {
         loop {
             self.respond(&mut outputs, actions);
@@ -434,7 +441,7 @@ impl<M: Machine> Runtime<M> {
                 continue;
             }
             let machine = &self.machine;
-            // What is under way is in the state, or nobody knows: a snapshot waits for it.
+            // A snapshot must wait for the append in flight, whose outcome determines the state.
             if self.stage == Stage::Leading
                 && self.writer.may_snapshot()
                 && let Some(part) = self.snapshots.next(machine, self.writer.has_queued())
@@ -451,7 +458,7 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
-    /// Passes the answers on, and queues the records.
+    /// Turns responses into actions, and queues records for appending.
     fn respond(&mut self, outputs: &mut Outputs<M>, actions: &mut Actions<M>) {
         for output in outputs.drain(..) {
             match output {
@@ -461,7 +468,7 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
-    /// Nothing is appended. What is queued was planned on it: it goes, too.
+    /// Rolls back after a failed append. Queued records are dropped too, because they depend on it.
     fn take_back(&mut self, now: Now, why: &str, outputs: &mut Outputs<M>, actions: &mut Actions<M>) {
         if self.writer.cannot_write() {
             actions.push(Action::Report(Milestone::CannotWrite { why: why.into() }));
@@ -470,13 +477,14 @@ impl<M: Machine> Runtime<M> {
     }
 }
 
-const NO_MAJORITY: &str = "the replicas do not take it: look whether their disks are full";
+const NO_MAJORITY: &str =
+    "a majority of replicas did not acknowledge the write: check whether their disks are full";
 
-/// An append that was not acknowledged.
+/// The outcome of a failed append, with a human-readable cause.
 enum NotMade {
-    /// It is not in the log, and never will be.
+    /// The batch is not in the log, and never will be.
     Surely(String),
-    /// Only the log knows.
+    /// The batch may or may not be in the log.
     Perhaps(String),
 }
 
@@ -484,7 +492,7 @@ impl NotMade {
     fn of(error: ProduceError) -> Self {
         match error {
             ProduceError::DiskFull { free_bytes, reserve_bytes } => Self::Surely(format!(
-                "the disk is full: {free_bytes} bytes are free, {reserve_bytes} are to stay free"
+                "the disk is full: {free_bytes} bytes are free, and {reserve_bytes} must stay free"
             )),
             ProduceError::Busy => Self::Surely("too many writes are queued".into()),
             ProduceError::TooLarge { batch_bytes, bytes_max } => Self::Surely(format!(
@@ -501,16 +509,16 @@ impl NotMade {
     }
 }
 
-/// Jumps of the wall clock. Who compares the brokers' clocks tells of one, too, but perhaps only a moment later.
+/// A detector of wall clock jumps. The comparison of broker clocks also detects them, but possibly too late.
 #[derive(Clone, Copy, Debug)]
 struct WallJumps {
-    /// How far it was from the monotonic clock when last looked at, in milliseconds.
+    /// The offset between the wall clock and the monotonic clock at the last check, in milliseconds.
     distance: i64,
     held_until: Monotonic,
 }
 
 impl WallJumps {
-    /// Whether it jumped a moment ago.
+    /// Samples the clock, and returns whether it jumped within the last `CLOCK_JUMP_PAUSE`.
     fn jumped(&mut self, now: Now) -> bool {
         let distance = wall_distance(now);
         let before = core::mem::replace(&mut self.distance, distance);

@@ -1,4 +1,4 @@
-//! The runtime over a log that the test plays, with a machine that does nothing but write and remember.
+//! Tests the runtime with a scripted log and a minimal state machine.
 
 use raftline_machines::limits::{CLOCK_JUMP_PAUSE, SETTLE_PAUSE};
 use raftline_machines::machine::{
@@ -11,14 +11,14 @@ use raftline_shard::types::{FetchError, ProduceError, RequestId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Writes each request down, and answers with how many were committed. It wants to look at its oldest once a second.
+/// A state machine that appends each request and responds with the number of committed records. It ticks once a second.
 #[derive(Debug, Default)]
 struct Notes {
     committed: u64,
     waiting: Vec<RequestId>,
     looks: Vec<Expiry>,
     due: Option<Monotonic>,
-    /// Of an earlier version: to be written anew.
+    /// Legacy records that must be rewritten.
     old: Vec<KeyValue>,
 }
 
@@ -46,7 +46,7 @@ impl Machine for Notes {
         Ok(())
     }
 
-    /// One part for each ten that were committed.
+    /// Writes one part for every ten committed records.
     fn snapshot(&self, after: Option<&u64>, _: usize) -> StatePart<u64> {
         let done = after.copied().unwrap_or_default();
         let up_to = self.committed.min(done + 10);
@@ -126,7 +126,7 @@ struct World {
 }
 
 impl World {
-    /// The log is asked how it stands.
+    /// Starts a runtime, and consumes its first request to the log.
     fn begin() -> Self {
         let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000_000_000) };
         let mut actions = Vec::new();
@@ -136,13 +136,13 @@ impl World {
         world
     }
 
-    /// It leads over a log with these records.
+    /// Starts a runtime that has loaded these records and is serving.
     fn leading(records: &[(&[u8], &[u8])]) -> Self {
         let mut world = Self::begin();
         world.state(SETTLED).expect("it leads");
         world.runtime.restored(None, &mut world.actions).expect("there is no snapshot");
         for (key, value) in records {
-            world.runtime.record(key, Some(value)).expect("it is understood");
+            world.runtime.record(key, Some(value)).expect("the data is valid");
         }
         world.runtime.read(world.now, None, &mut world.actions);
         world
@@ -165,7 +165,7 @@ impl World {
         self.runtime.appended(self.now, outcome, &mut self.actions)
     }
 
-    /// Time passes, and the wall clock is set by so many milliseconds.
+    /// Advances both clocks by `span`, shifts the wall clock by another `set_by` milliseconds, and ticks.
     fn pass(&mut self, span: Duration, set_by: i64) {
         self.now.monotonic = self.now.monotonic + span;
         self.now.wall.0 += i64::try_from(span.as_millis()).expect("a while") + set_by;
@@ -182,7 +182,7 @@ fn respond(request: u64, answer: Said) -> Action<Said> {
 }
 
 #[test]
-fn a_log_is_read_once_all_of_it_is_committed() {
+fn log_is_loaded_only_after_it_is_fully_committed() {
     let mut world = World::begin();
     world.ask(1);
     assert_eq!(world.take(), [respond(1, Said::Loading)]);
@@ -191,7 +191,7 @@ fn a_log_is_read_once_all_of_it_is_committed() {
     world.pass(SETTLE_PAUSE, 0);
     assert_eq!(world.take(), [Action::Ask(LogQuestion::State)]);
     world.pass(SETTLE_PAUSE, 0);
-    assert_eq!(world.take(), [], "one question at a time");
+    assert_eq!(world.take(), [], "only one log request is in flight");
     world.state(SETTLED).expect("it leads");
     assert_eq!(world.take(), [Action::Ask(LogQuestion::Snapshot { part: 0 })]);
     world.runtime.restored(None, &mut world.actions).expect("there is none");
@@ -199,16 +199,16 @@ fn a_log_is_read_once_all_of_it_is_committed() {
 
     let gone =
         FetchError::OffsetOutOfRange { asked: Offset(0), start_offset: Offset(1), high_watermark: Offset(2) };
-    world.runtime.unreadable(gone, &mut world.actions).expect("it begins later");
+    world.runtime.unreadable(gone, &mut world.actions).expect("the read restarts at the log start");
     assert_eq!(world.take(), [Action::Ask(LogQuestion::Read { from: Offset(1) })]);
-    world.runtime.record(b"a", None).expect("it is understood");
+    world.runtime.record(b"a", None).expect("the data is valid");
     world.runtime.read(world.now, Some(Offset(2)), &mut world.actions);
     let leads = Milestone::Leads { records: 1, restored: 0, took: Duration::ZERO };
     assert_eq!(world.take(), [Action::Report(leads)]);
 }
 
 #[test]
-fn it_ends_where_another_leads_or_nobody_understands_the_log() {
+fn runtime_halts_when_deposed_or_the_log_is_unreadable() {
     for leads_in in [None, Some(Term(5))] {
         assert_eq!(World::begin().state(LogState { leads_in, ..SETTLED }), Err(Halt::Deposed));
     }
@@ -221,14 +221,14 @@ fn it_ends_where_another_leads_or_nobody_understands_the_log() {
 }
 
 #[test]
-fn what_comes_during_an_append_is_the_next_one() {
+fn records_queued_during_an_append_form_the_next_batch() {
     let mut world = World::leading(&[]);
     world.take();
     for request in 1..=3 {
         world.ask(request);
     }
     assert_eq!(world.take(), [append(&[1])]);
-    world.appended(Ok(())).expect("it goes on");
+    world.appended(Ok(())).expect("the runtime continues");
     assert_eq!(world.take(), [respond(1, Said::Committed(1)), append(&[2, 3])]);
     world.ask(4);
     world.runtime.end(&mut world.actions);
@@ -236,23 +236,23 @@ fn what_comes_during_an_append_is_the_next_one() {
 }
 
 #[test]
-fn a_refused_append_takes_what_was_planned_on_it_along() {
+fn rejected_append_also_drops_the_queued_records() {
     let mut world = World::leading(&[]);
     world.take();
     for request in 1..=2 {
         world.ask(request);
     }
     world.take();
-    world.appended(Err(ProduceError::Busy)).expect("it goes on");
+    world.appended(Err(ProduceError::Busy)).expect("the runtime continues");
     let refused = [1, 2].map(|request| respond(request, Said::Refused));
     let told = world.take();
     assert!(matches!(&told[0], Action::Report(Milestone::CannotWrite { .. })), "{told:?}");
     assert_eq!(told[1..], refused);
     world.ask(3);
-    world.appended(Err(ProduceError::Busy)).expect("it goes on");
-    assert_eq!(world.take(), [append(&[3]), respond(3, Said::Refused)], "that is told once");
+    world.appended(Err(ProduceError::Busy)).expect("the runtime continues");
+    assert_eq!(world.take(), [append(&[3]), respond(3, Said::Refused)], "the failure is reported once");
     world.ask(4);
-    world.appended(Ok(())).expect("it goes on");
+    world.appended(Ok(())).expect("the runtime continues");
     let again = Action::Report(Milestone::WritesAgain);
     assert_eq!(world.take(), [append(&[4]), again, respond(4, Said::Committed(1))]);
     world.ask(5);
@@ -260,7 +260,7 @@ fn a_refused_append_takes_what_was_planned_on_it_along() {
 }
 
 #[test]
-fn an_append_without_an_end_is_given_up_and_counts_no_more() {
+fn timed_out_append_is_rolled_back_and_a_late_commit_halts() {
     let mut world = World::leading(&[]);
     world.take();
     world.ask(1);
@@ -271,29 +271,29 @@ fn an_append_without_an_end_is_given_up_and_counts_no_more() {
     assert!(matches!(&told[0], Action::Report(Milestone::CannotWrite { .. })), "{told:?}");
     assert_eq!(told[1..], [1, 2].map(|request| respond(request, Said::Refused)));
     world.ask(3);
-    assert_eq!(world.take(), [respond(3, Said::Refused)], "the log is still asked for the first one");
-    assert!(matches!(world.appended(Ok(())), Err(Halt::Append(_))), "the log knows more than the machine");
+    assert_eq!(world.take(), [respond(3, Said::Refused)], "the first append is still in flight");
+    assert!(matches!(world.appended(Ok(())), Err(Halt::Append(_))), "a late commit halts the runtime");
 }
 
 #[test]
-fn what_an_earlier_version_wrote_goes_before_all_else() {
+fn legacy_records_are_rewritten_before_other_appends() {
     let mut world = World::leading(&[(b"old", b"1"), (b"old", b"2")]);
     let rewrite = |value: &[u8]| {
         Action::Ask(LogQuestion::Append { records: vec![(b"new".to_vec(), Some(value.to_vec()))] })
     };
     assert_eq!(world.take()[3..], [Action::Report(Milestone::Rewrites { batches: 2 }), rewrite(b"1")]);
     world.ask(7);
-    world.appended(Err(ProduceError::Busy)).expect("it goes on");
-    assert!(!world.take().contains(&rewrite(b"1")), "not before somebody wants something");
+    world.appended(Err(ProduceError::Busy)).expect("the runtime continues");
+    assert!(!world.take().contains(&rewrite(b"1")), "the retry waits for new records");
     world.ask(8);
     assert_eq!(world.take(), [rewrite(b"1")]);
-    world.appended(Ok(())).expect("it goes on");
-    world.appended(Ok(())).expect("it goes on");
+    world.appended(Ok(())).expect("the runtime continues");
+    world.appended(Ok(())).expect("the runtime continues");
     assert_eq!(world.take()[1..], [rewrite(b"2"), append(&[8])]);
 }
 
 #[test]
-fn nothing_goes_by_its_age_while_the_clock_is_doubted() {
+fn expiry_pauses_while_the_clock_is_untrusted() {
     let mut world = World::leading(&[]);
     let second = Duration::from_secs(1);
     world.pass(second, 0);
@@ -301,7 +301,11 @@ fn nothing_goes_by_its_age_while_the_clock_is_doubted() {
     world.pass(second, 0);
     world.pass(CLOCK_JUMP_PAUSE, 0);
     let (held, allowed) = (Expiry::Held, Expiry::Allowed);
-    assert_eq!(world.runtime.machine().looks, [allowed, held, held, allowed], "others tell of it by then");
+    assert_eq!(
+        world.runtime.machine().looks,
+        [allowed, held, held, allowed],
+        "expiry resumes after the pause"
+    );
     world.now.monotonic = world.now.monotonic + second;
     world.runtime.tick(world.now, true, &mut world.actions);
     assert_eq!(world.runtime.machine().looks.last(), Some(&held));
@@ -312,17 +316,17 @@ fn part(part: u32, state: u8, is_last: bool) -> Action<Said> {
 }
 
 #[test]
-fn a_long_log_is_read_from_its_last_snapshot() {
+fn loading_starts_from_the_last_snapshot() {
     let found =
         |state: &'static [u8], offset, is_last| Some(PartFound { state, offset: Offset(offset), is_last });
     let mut world = World::begin();
     world.state(SETTLED).expect("it leads");
-    world.runtime.restored(found(&[5], 70, false), &mut world.actions).expect("it is understood");
-    world.runtime.restored(found(&[3], 90, true), &mut world.actions).expect("it is understood");
+    world.runtime.restored(found(&[5], 70, false), &mut world.actions).expect("the data is valid");
+    world.runtime.restored(found(&[3], 90, true), &mut world.actions).expect("the data is valid");
     let snapshot = |part| Action::Ask(LogQuestion::Snapshot { part });
     let read = Action::Ask(LogQuestion::Read { from: Offset(70) });
-    assert_eq!(world.take(), [snapshot(0), snapshot(1), read], "what came between its parts is read, too");
-    world.runtime.record(b"a", None).expect("it is understood");
+    assert_eq!(world.take(), [snapshot(0), snapshot(1), read], "records between the parts are read too");
+    world.runtime.record(b"a", None).expect("the data is valid");
     world.runtime.read(world.now, None, &mut world.actions);
     assert_eq!(
         world.take(),
@@ -332,9 +336,9 @@ fn a_long_log_is_read_from_its_last_snapshot() {
 
     let mut world = World::begin();
     world.state(SETTLED).expect("it leads");
-    world.runtime.restored(found(&[5], 70, false), &mut world.actions).expect("it is understood");
+    world.runtime.restored(found(&[5], 70, false), &mut world.actions).expect("the data is valid");
     let gone = world.runtime.restored(None, &mut world.actions);
-    assert!(matches!(gone, Err(Halt::Append(_))), "what it has is of no use without the rest");
+    assert!(matches!(gone, Err(Halt::Append(_))), "an incomplete snapshot is unusable");
     let mut world = World::begin();
     world.state(SETTLED).expect("it leads");
     let strange = world.runtime.restored(found(&[], 70, true), &mut world.actions);
@@ -348,42 +352,42 @@ fn snapshots_are_written_between_appends() {
     world.ask(1);
     assert_eq!(world.take(), [append(&[1])]);
     world.ask(2);
-    world.appended(Ok(())).expect("it goes on");
+    world.appended(Ok(())).expect("the runtime continues");
     assert_eq!(world.take(), [respond(1, Said::Committed(12)), part(0, 10, false)]);
     world.ask(3);
-    world.appended(Ok(())).expect("it goes on");
-    assert_eq!(world.take(), [append(&[2, 3])], "others go first then");
-    world.appended(Ok(())).expect("it goes on");
+    world.appended(Ok(())).expect("the runtime continues");
+    assert_eq!(world.take(), [append(&[2, 3])], "queued records go before the next part");
+    world.appended(Ok(())).expect("the runtime continues");
     let committed = [2, 3].map(|request| respond(request, Said::Committed(u64::from(request == 3) + 13)));
     assert_eq!(world.take(), [&committed[..], &[part(1, 4, true)]].concat());
-    world.appended(Ok(())).expect("it goes on");
-    // It stands for 14 records, and two came since it began.
+    world.appended(Ok(())).expect("the runtime continues");
+    // The snapshot represents 14 records, and two were appended since it started.
     for request in 4..=14 {
         world.ask(request);
-        world.appended(Ok(())).expect("it goes on");
+        world.appended(Ok(())).expect("the runtime continues");
         assert_eq!(world.take().len(), 2, "request {request}");
     }
     world.ask(15);
-    world.appended(Ok(())).expect("it goes on");
+    world.appended(Ok(())).expect("the runtime continues");
     assert_eq!(world.take().last(), Some(&part(0, 10, false)));
     world.ask(16);
     world.appended(Err(ProduceError::Busy)).expect("nothing is lost");
-    assert_eq!(world.take(), [append(&[16])], "and nobody is told");
+    assert_eq!(world.take(), [append(&[16])], "no failure is reported");
 }
 
 #[test]
-fn no_snapshot_is_written_before_all_of_an_earlier_version_is_rewritten() {
+fn no_snapshot_is_written_until_legacy_records_are_rewritten() {
     let mut world = World::leading(&[(&b"old"[..], &b""[..]); 13]);
     for _ in 0..13 {
         let told = world.take();
         assert!(matches!(told.last(), Some(Action::Ask(LogQuestion::Append { .. }))), "{told:?}");
-        world.appended(Ok(())).expect("it goes on");
+        world.appended(Ok(())).expect("the runtime continues");
     }
     assert_eq!(world.take(), [part(0, 10, false)]);
 }
 
 #[test]
-fn a_read_waits_for_a_confirmation_that_began_after_it_came() {
+fn read_waits_for_a_confirmation_requested_after_it_arrived() {
     let mut world = World::leading(&[]);
     world.take();
     let read = |world: &mut World, number: u8| {
@@ -394,7 +398,7 @@ fn a_read_waits_for_a_confirmation_that_began_after_it_came() {
     (1..=3).for_each(|number| read(&mut world, number));
     assert_eq!(world.take(), [confirm()]);
     world.runtime.confirmed(world.now, &Ok(()), &mut world.actions);
-    assert_eq!(world.take(), [append(&[1]), confirm()], "the machine has seen the first one alone");
+    assert_eq!(world.take(), [append(&[1]), confirm()], "only the first read reaches the machine");
     read(&mut world, 4);
     world.runtime.confirmed(world.now, &Err(FetchError::Busy), &mut world.actions);
     assert_eq!(world.take(), [respond(2, Said::Loading), respond(3, Said::Loading), confirm()]);

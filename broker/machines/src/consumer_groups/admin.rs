@@ -1,4 +1,4 @@
-//! Groups as a whole: describe, list, delete.
+//! Admin requests that describe, list and delete groups.
 
 use super::leading::{Leading, ProtocolState};
 use super::types::{ClassicDescription, GroupError, GroupListing, GroupResponse, GroupType, ListGroups};
@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use raftline_shard::types::RequestId;
 
 impl Leading<'_> {
-    /// A group that only has offsets is an empty classic one.
+    /// Describes a classic group. A group that has only offsets is reported as an empty classic group.
     pub(super) fn describe(&mut self, group: &str, request: RequestId) {
         let described = match self.groups.get(group) {
             Some(ProtocolState::Classic(group)) => Ok(group.describe()),
@@ -25,7 +25,7 @@ impl Leading<'_> {
         self.turn.respond(request, described.map(GroupResponse::Described));
     }
 
-    /// Told once what it shows is committed.
+    /// Describes a KIP-848 group. The response waits until the described state is committed.
     pub(super) fn consumer_describe(&mut self, group: &str, request: RequestId) {
         match self.groups.get(group) {
             Some(ProtocolState::Consumer(described)) => {
@@ -73,7 +73,7 @@ impl Leading<'_> {
         self.turn.respond(request, Ok(GroupResponse::Listed(listed)));
     }
 
-    /// Deletes an empty group with its offsets.
+    /// Deletes an empty group and its offsets.
     pub(super) fn delete_group(&mut self, group: &str, request: RequestId) {
         let (deletable, tombstones) = match self.groups.get(group) {
             Some(ProtocolState::Classic(classic)) => {

@@ -1,5 +1,5 @@
-//! The two server-side assignors of the new protocol. Pure: the same members, topics and earlier target give the same
-//! target everywhere.
+//! The uniform and range server-side assignors of KIP-848. They are deterministic: equal members, topics and previous
+//! targets always produce the same target assignment.
 
 use super::consumer::Topics;
 use super::expressions::Matches;
@@ -9,17 +9,17 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// How partitions are shared out.
+/// A strategy for distributing partitions among members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Assignor {
-    /// As evenly as subscriptions allow, moving as few as it takes. The default.
+    /// The default. Balances as evenly as the subscriptions allow, and moves as few partitions as possible.
     Uniform,
-    /// Topic by topic, neighbours together: members of two topics with equal counts get equal numbers.
+    /// Gives each member a contiguous range of each topic. Topics with equal partition counts are co-partitioned.
     Range,
 }
 
 impl Assignor {
-    /// Kafka's name.
+    /// Returns the name used in `group.remote.assignor`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -27,20 +27,21 @@ impl Assignor {
         }
     }
 
-    /// The assignor of this name.
+    /// Returns the assignor with this name, if there is one.
     pub fn find(name: &str) -> Option<Self> {
         [Self::Uniform, Self::Range].into_iter().find(|assignor| assignor.name() == name)
     }
 }
 
-/// The assignor that most members ask for.
+/// Returns the assignor that most members request. A tie selects the uniform assignor.
 pub(super) fn preferred(members: &BTreeMap<String, ConsumerMemberValue>) -> Assignor {
     let asked = members.values().filter_map(|member| Assignor::find(member.server_assignor.as_deref()?));
     let range = asked.clone().filter(|assignor| *assignor == Assignor::Range).count();
     if range > asked.count() - range { Assignor::Range } else { Assignor::Uniform }
 }
 
-/// Shares out all partitions of the topics that anybody subscribes to; `matches` is what members' expressions match.
+/// Assigns all partitions of the subscribed topics. `matches` holds each member's regex matches, and `earlier` is the
+/// previous target assignment.
 pub(super) fn assign(
     assignor: Assignor,
     members: &BTreeMap<String, ConsumerMemberValue>,
@@ -55,14 +56,15 @@ pub(super) fn assign(
     }
 }
 
-/// Members by number: arithmetic instead of names in the inner loops.
+/// The working state of one assignment. Members are numbered, so that inner loops avoid string comparisons.
 struct Shares<'a> {
     ids: Vec<&'a String>,
-    /// What is before another in a range: static members keep their place under a new id.
+    /// Each member's sort key for the range assignor. Static members use their instance id, to keep their position when
+    /// their member id changes.
     ranks: Vec<&'a String>,
-    /// Who subscribes to each topic that exists, and how many partitions it has.
+    /// The partition count and the subscribers of each existing topic.
     topics: BTreeMap<&'a String, (i32, Vec<usize>)>,
-    /// How many partitions each member has.
+    /// The number of partitions assigned to each member.
     loads: Vec<usize>,
 }
 
@@ -82,7 +84,7 @@ impl<'a> Shares<'a> {
             {
                 if let Some((name, image)) = images.get_key_value(name) {
                     let subscribers = &mut topics.entry(name).or_insert((image.partitions, Vec::new())).1;
-                    // A topic may be named and matched.
+                    // A member may subscribe to a topic both by name and by regex.
                     if subscribers.last() != Some(&number) {
                         subscribers.push(number);
                     }
@@ -112,9 +114,8 @@ impl<'a> Shares<'a> {
         target
     }
 
-    /// Everybody keeps what it had, the rest goes to who has least, and then partitions move from who has more to who
-    /// has less while that makes it more even: the last ones of a member first, so that it keeps the first, as with
-    /// Kafka's assignor.
+    /// Keeps previous owners, gives unowned partitions to the least loaded subscriber, and then moves partitions while
+    /// that improves the balance. A member loses its last partitions first, as with Kafka's assignor.
     fn uniform(mut self, earlier: &BTreeMap<String, Assignment>) -> BTreeMap<String, Assignment> {
         let topics = core::mem::take(&mut self.topics);
         let mut owners = self.kept(&topics, earlier);
@@ -154,7 +155,7 @@ impl<'a> Shares<'a> {
         target
     }
 
-    /// All partitions, with those owners who may stay.
+    /// Maps every partition to its previous owner, if that member still subscribes to the topic.
     fn kept(
         &mut self,
         topics: &BTreeMap<&'a String, (i32, Vec<usize>)>,
@@ -190,7 +191,7 @@ impl<'a> Shares<'a> {
     }
 }
 
-/// Each round moves what it can; two are enough where all subscribe to the same.
+/// The most balancing passes. Two are enough if all members have the same subscription.
 const BALANCE_ROUNDS_MAX: usize = 16;
 
 #[cfg(test)]
@@ -214,7 +215,7 @@ mod tests {
         counts.iter().map(image).collect()
     }
 
-    /// `member: topic-partition …` a line.
+    /// Formats an assignment with one line per member: `member: t0 t1`.
     fn shown(target: &BTreeMap<String, Assignment>) -> String {
         let mut text = String::new();
         for (id, assignment) in target {
@@ -230,21 +231,21 @@ mod tests {
     }
 
     #[test]
-    fn range_gives_neighbours_topic_by_topic() {
+    fn range_assigns_contiguous_partitions_per_topic() {
         let (members, topics) = (members(&["a", "b"], &["t", "u"]), topics(&[("t", 3), ("u", 3)]));
         let target = assign(Assignor::Range, &members, &Matches::new(), &BTreeMap::new(), &topics);
         assert_eq!(shown(&target), "a: t0 t1 u0 u1\nb: t2 u2\n");
     }
 
     #[test]
-    fn uniform_evens_out_over_topics() {
+    fn uniform_balances_across_topics() {
         let (members, topics) = (members(&["a", "b"], &["t", "u"]), topics(&[("t", 3), ("u", 3)]));
         let target = assign(Assignor::Uniform, &members, &Matches::new(), &BTreeMap::new(), &topics);
         assert_eq!(shown(&target), "a: t0 t2 u1\nb: t1 u0 u2\n");
     }
 
     #[test]
-    fn uniform_moves_as_few_as_it_takes() {
+    fn uniform_moves_the_fewest_partitions() {
         let topics = topics(&[("t", 9)]);
         let two = assign(
             Assignor::Uniform,
@@ -262,10 +263,10 @@ mod tests {
         }
         let again =
             assign(Assignor::Uniform, &members(&["a", "b", "c"], &["t"]), &Matches::new(), &three, &topics);
-        assert_eq!(again, three, "what is even stays");
+        assert_eq!(again, three, "a balanced assignment is unchanged");
     }
 
-    /// As in Kafka, whose clients' own tests count on it.
+    /// The test suites of Kafka's clients depend on this behaviour.
     #[test]
     fn uniform_lets_a_member_keep_its_first_partitions() {
         let topics = topics(&[("t", 6)]);
@@ -281,10 +282,9 @@ mod tests {
         assert_eq!(seen, expected);
     }
 
-    /// Members with subscriptions of their own, topics with counts of their own, and an earlier target that may not
-    /// hold any more.
+    /// Uses random subscriptions, random partition counts, and a previous target that may be invalid.
     #[test]
-    fn every_partition_goes_to_one_subscriber() {
+    fn every_partition_is_assigned_to_exactly_one_subscriber() {
         for seed in 0..500 {
             let rng = &mut Random::new(seed);
             let names = ["t", "u", "v"];
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(given, all.collect(), "seed {seed}");
     }
 
-    /// Nobody could give one to somebody who has two less.
+    /// Checks that no member could give a partition to a subscriber that has at least two fewer.
     fn check_even(
         seed: u64,
         members: &BTreeMap<String, ConsumerMemberValue>,

@@ -1,4 +1,5 @@
-//! What a request must be like whatever the group is: names, sizes, counts. Past these checks everything is bounded.
+//! Request validation that does not depend on group state: names, sizes and counts. Later code can rely on these
+//! bounds.
 
 use super::assignor::Assignor;
 use super::limits::{
@@ -14,10 +15,10 @@ use alloc::collections::BTreeSet;
 use core::time::Duration;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 
-/// Checks a request by itself.
+/// Validates a request without looking at its group.
 ///
 /// # Errors
-/// The first thing found wrong, as the client is to be told.
+/// The first violation, as the error to return to the client.
 pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(), GroupError> {
     match request {
         GroupRequest::Join(join) => check_join(join, config),
@@ -66,7 +67,7 @@ fn check_sync(sync: &SyncGroup) -> Result<(), GroupError> {
     check_group(&sync.group)?;
     if sync.assignments.len() > MEMBERS_MAX {
         return Err(GroupError::InvalidRequest(
-            "an assignment names more members than a group may have".into(),
+            "the assignment lists more members than a group can have".into(),
         ));
     }
     Ok(())
@@ -79,13 +80,15 @@ fn check_heartbeat(heartbeat: &Heartbeat) -> Result<(), GroupError> {
 fn check_leave(leave: &LeaveGroup) -> Result<(), GroupError> {
     check_group(&leave.group)?;
     if leave.members.len() > LEAVING_MAX {
-        return Err(GroupError::InvalidRequest("more members leave than a group may have".into()));
+        return Err(GroupError::InvalidRequest(
+            "the request lists more members than a group can have".into(),
+        ));
     }
     Ok(())
 }
 
 fn check_commit(commit: &OffsetCommit) -> Result<(), GroupError> {
-    // An empty group id is Kafka's oldest kind of group, for offsets alone.
+    // Kafka allows an empty group id for commits, for backward compatibility.
     check_name(&commit.group).map_err(|_| GroupError::InvalidGroupId)?;
     check_partitions(commit.offsets.iter().map(|offset| &offset.topic_partition))
 }
@@ -108,7 +111,7 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         0 => check_consumer_join(beat),
         _ if beat.member_id.is_empty() => Err(GroupError::InvalidRequest("the member id is empty".into())),
         -2 if beat.instance_id.is_none() => {
-            Err(GroupError::InvalidRequest("epoch -2 is for members with an instance id".into()))
+            Err(GroupError::InvalidRequest("member epoch -2 requires an instance id".into()))
         }
         epoch if epoch < -2 => Err(GroupError::InvalidRequest("the member epoch is less than -2".into())),
         _ => Ok(()),
@@ -136,7 +139,7 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let subscribed = beat.subscribed_topics.iter().flatten();
     let owned = beat.owned.iter().flatten();
     if subscribed.clone().count() > SUBSCRIBED_TOPICS_MAX {
-        return Err(GroupError::InvalidRequest("a member names more than 2000 topics".into()));
+        return Err(GroupError::InvalidRequest("a member subscribes to more than 2000 topics".into()));
     }
     if owned.clone().count() > ASSIGNED_TOPICS_MAX {
         return Err(GroupError::InvalidRequest("a member owns partitions of more than 12000 topics".into()));

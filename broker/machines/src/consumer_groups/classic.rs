@@ -1,12 +1,11 @@
-//! The classic protocol: one group as its coordinator sees it while it leads.
+//! A group that uses the classic protocol, as held in memory by its coordinator.
 //!
-//! Members, sessions and the generation under way live here only. What is durable is the group with its *assignment*:
-//! the leader's SyncGroup makes a record, and the answers to SyncGroup wait for its commit. A generation without an
-//! assignment is lost with the coordinator; its members are told to join again, as in Kafka.
+//! Members, sessions and a rebalance in progress are not replicated. The group is written to the log with its
+//! *assignment*: the group leader's SyncGroup creates a record, and all SyncGroup responses wait for its commit. A
+//! generation without an assignment is lost on failover, and its members must rejoin, as in Kafka.
 //!
-//! In reading order: this file (what a group is), `join` (who may join), `rebalance` (from joining to the next
-//! generation), `sync` (assignments, heartbeats, leaving), `view` (what is shown and checked),
-//! `convert` (to the new protocol and back).
+//! Suggested reading order: this file (the state), `join` (JoinGroup), `rebalance` (starting a generation), `sync`
+//! (SyncGroup, Heartbeat, LeaveGroup), `view` (descriptions and checks), `convert` (migration to and from KIP-848).
 
 mod convert;
 mod join;
@@ -27,68 +26,68 @@ use core::time::Duration;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_shard::types::RequestId;
 
-/// One classic group.
+/// The members, generation and rebalance state of one classic group.
 ///
-/// Invariant: `Empty` exactly if there are no members, but while a call runs.
+/// Invariant: between calls, the state is `Empty` exactly if there are no members.
 #[derive(Debug)]
 pub(super) struct ClassicGroup {
     id: String,
     state: ClassicState,
     generation: i32,
-    /// `None` until the first member.
+    /// The protocol type, such as `consumer`. `None` until the first member joins.
     protocol_type: Option<String>,
-    /// `None` without a generation that has members.
+    /// The selected protocol. `None` unless the current generation has members.
     protocol: Option<String>,
     leader: Option<String>,
     members: BTreeMap<String, Member>,
-    /// Member ids by instance id. Invariant: exactly the static ones of `members`.
+    /// Member ids by instance id. Invariant: contains exactly the static members.
     instances: BTreeMap<String, String>,
-    /// Ids given out with error 79, until they join or this time passes.
+    /// Member ids issued with `MEMBER_ID_REQUIRED` and not used yet, with the time at which each expires.
     pending: BTreeMap<String, Monotonic>,
-    /// Members that have not synced by then are removed.
+    /// The time at which members that have not sent SyncGroup are removed.
     sync_deadline: Option<Monotonic>,
-    /// Whether the log has, or will have, a record of the group.
+    /// Whether a record of the group is committed or appended.
     recorded: bool,
     state_timestamp: Timestamp,
 }
 
-/// Kafka's group states; `Dead` is not to be in the map any more.
+/// Kafka's group states, except `Dead`: a dead group is removed from the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClassicState {
     Empty,
-    /// Members are joining.
+    /// The group is waiting for its members to send JoinGroup.
     PreparingRebalance(Joining),
-    /// All have joined; the leader is to assign.
+    /// All members have joined, and the group is waiting for the leader's assignment.
     CompletingRebalance(Assigning),
-    /// All may have their assignment.
+    /// The assignment is committed and available to all members.
     Stable,
 }
 
-/// How long others wait for members to join.
+/// The timing of the join phase of a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Joining {
     deadline: Monotonic,
-    /// Of a group that was empty: it waits for company (`group.initial.rebalance.delay.ms`).
+    /// Set if the group was empty, so that it waits for more members (`group.initial.rebalance.delay.ms`).
     initial: Option<InitialDelay>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct InitialDelay {
-    /// What may be waited beyond the deadline.
+    /// The total time by which the deadline may still be extended.
     remaining: Duration,
-    /// Somebody came since the deadline was set.
+    /// Whether a member joined since the deadline was set.
     member_added: bool,
 }
 
-/// Whether the leader's assignment is there.
+/// The progress of the group leader's assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Assigning {
     Awaited,
-    /// It is appended and not yet committed.
+    /// The assignment is appended but not yet committed.
     Storing,
 }
 
-/// Who has joined, and what it brought to the last rebalance.
+/// A member's settings from its last JoinGroup, its assignment, and its waiting requests.
 #[derive(Debug)]
 struct Member {
     instance_id: Option<String>,
@@ -98,18 +97,18 @@ struct Member {
     rebalance_timeout: Duration,
     protocols: Vec<GroupProtocol>,
     assignment: Vec<u8>,
-    /// When its session ends; `None` while a request of it waits.
+    /// The end of the session. `None` while a JoinGroup or SyncGroup waits, except for a new member's first JoinGroup.
     session: Option<Monotonic>,
     joining: Option<RequestId>,
     syncing: Option<RequestId>,
-    /// It has not been in a generation yet, and so cannot heartbeat.
+    /// True until the member's first generation, before which it cannot send heartbeats.
     is_new: bool,
-    /// It has joined the generation and not asked for its assignment.
+    /// True if the member is in the current generation and has not sent SyncGroup yet.
     owes_sync: bool,
 }
 
 impl ClassicGroup {
-    /// A group that nobody is in.
+    /// Creates a group with no members and no record.
     pub fn new(id: String, now: Timestamp) -> Self {
         Self {
             id,
@@ -127,7 +126,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A group as its record says; sessions begin now.
+    /// Restores a group from its record. All sessions restart at `now`.
     pub fn load(id: &str, value: &ClassicValue, now: Monotonic) -> Self {
         let mut group = Self::new(id.to_owned(), value.state_timestamp);
         group.generation = value.generation;
@@ -165,32 +164,32 @@ impl ClassicGroup {
         group
     }
 
-    /// Whether forgetting it loses nothing.
+    /// Returns whether the group can be dropped from memory: it has no members, pending ids or record.
     pub fn is_forgettable(&self) -> bool {
         self.state == ClassicState::Empty && self.pending.is_empty() && !self.recorded
     }
 
-    /// Whether it has no members and nobody is about to join.
+    /// Returns whether the group has neither members nor pending member ids.
     pub fn is_empty(&self) -> bool {
         self.state == ClassicState::Empty && self.pending.is_empty()
     }
 
-    /// Whether it may become a group of the new protocol: nobody is in it.
+    /// Returns whether the group has no members, so that it may be deleted or replaced by a KIP-848 group.
     pub fn is_deletable(&self) -> bool {
         self.state == ClassicState::Empty
     }
 
-    /// The tombstone, if the log has a record.
+    /// Returns the tombstone that deletes the group's record, if it has one.
     pub fn tombstone(&self) -> Option<GroupRecord> {
         self.recorded.then(|| GroupRecord::Classic { group: self.id.clone(), value: None })
     }
 
-    /// When the group came to its state, for retention; `None` if it never had members.
+    /// Returns the time of the last state change, for offset retention. `None` if the group never had members.
     pub fn state_timestamp(&self) -> Option<Timestamp> {
         self.protocol_type.as_ref().map(|_| self.state_timestamp)
     }
 
-    /// When the group has to be looked at next.
+    /// Returns the earliest time at which `tick` has work to do.
     pub fn deadline(&self) -> Option<Monotonic> {
         let joining = match self.state {
             ClassicState::PreparingRebalance(joining) => Some(joining.deadline),
@@ -200,13 +199,13 @@ impl ClassicGroup {
         sessions.chain(self.pending.values().copied()).chain(joining).chain(self.sync_deadline).min()
     }
 
-    /// Requests that wait inside the group: it will answer none of them any more.
+    /// Removes and returns all waiting JoinGroup and SyncGroup requests. The caller must respond to them.
     pub fn take_waiting(&mut self) -> Vec<RequestId> {
         let waiting = |member: &mut Member| [member.joining.take(), member.syncing.take()];
         self.members.values_mut().flat_map(waiting).flatten().collect()
     }
 
-    /// The group as a record, with the assignments as they are.
+    /// Builds the group's record with the current assignments.
     fn record(&self) -> GroupRecord {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let member = |(member_id, member): (&String, &Member)| ClassicMemberValue {
@@ -232,19 +231,19 @@ impl ClassicGroup {
 }
 
 impl Member {
-    /// What it says in `protocol`.
+    /// Returns the member's metadata for `protocol`, or an empty slice if it does not offer that protocol.
     fn subscription(&self, protocol: &str) -> &[u8] {
         let found = self.protocols.iter().find(|offered| offered.name == protocol);
         found.map_or(&[], |offered| offered.metadata.as_slice())
     }
 
-    /// What it takes in the group's record, at most.
+    /// Returns an upper bound on the member's size in the group's record, excluding its assignment.
     fn bytes(&self) -> usize {
         let names = [Some(&self.client_id), Some(&self.client_host), self.instance_id.as_ref()];
         member_bytes(names, &self.protocols)
     }
 
-    /// Its session begins anew, unless a request of it waits.
+    /// Restarts the session timeout, unless one of the member's requests is waiting.
     fn alive(&mut self, now: Monotonic) {
         if self.joining.is_none() && self.syncing.is_none() {
             self.session = Some(now + self.session_timeout);
@@ -252,15 +251,15 @@ impl Member {
     }
 }
 
-/// What a member with these names (client id, host, instance id) takes in the group's record, at most. Its own id is
-/// made of the client's or the instance's.
+/// Returns an upper bound on a member's size in the group's record. `names` are the client id, host and instance id.
+/// They count twice, because the member id includes the client id or the instance id.
 fn member_bytes(names: [Option<&String>; 3], protocols: &[GroupProtocol]) -> usize {
     let names: usize = names.into_iter().flatten().map(String::len).sum();
     let said: usize = protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum();
     2 * names + said + MEMBER_BYTES_MIN
 }
 
-/// Sizes, timeouts, and the UUID in the member's id.
+/// A member's fixed overhead: size prefixes, timeouts, and the UUID in its id.
 const MEMBER_BYTES_MIN: usize = 64;
 
 fn millis(span: Duration) -> u32 {

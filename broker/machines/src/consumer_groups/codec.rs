@@ -1,29 +1,29 @@
-//! Records as bytes: those of Kafka 4.1's group coordinator, so that whatever reads `__consumer_offsets` understands them
-//! (Kafka's formatters, monitors of lag, migrations). Key and value stand apart, so that compaction can go by the key.
+//! Encodes group records in the format of Kafka 4.1's group coordinator, so that tools which read `__consumer_offsets`
+//! understand them (Kafka's formatters, lag monitors, migrations). Compaction keeps the last value of each key.
 //!
-//! A key begins with what it is the key of, a value with its version, both big-endian `i16`. Keys and the first two values are
-//! of Kafka's plain kind: big-endian integers, texts with an `i16` size, bytes and lists with an `i32` one. The other values
-//! are of its flexible kind: sizes are varints, and each structure ends with *tagged fields*, of which readers skip what they
-//! do not know. Decoding checks every count against the bytes that are there, and never panics.
+//! A key starts with its record type and a value starts with its version, both as big-endian `i16`. All keys and the
+//! first two values below use Kafka's non-flexible encoding: big-endian integers, strings with an `i16` size, and bytes
+//! and lists with an `i32` size. The other values use the flexible encoding: sizes are varints, and each structure ends
+//! with *tagged fields*, which readers skip if unknown. Decoding checks every count against the remaining bytes, and
+//! never panics.
 //!
-//! | key | of | Kafka's name | value |
+//! | key type | key fields | Kafka's name | value |
 //! | --- | --- | --- | --- |
 //! | 1 | group, topic, partition | `OffsetCommit` | version 3 |
 //! | 2 | group | `GroupMetadata` | version 3 |
-//! | 3 | group | `ConsumerGroupMetadata` | 0; tag 0 is the topics' digest |
-//! | 5 | group, member id | `ConsumerGroupMemberMetadata` | 0; tag 0 is what a member says that speaks the classic protocol |
-//! | 6 | group | `ConsumerGroupTargetAssignmentMetadata` | 0 |
-//! | 7 | group, member id | `ConsumerGroupTargetAssignmentMember` | 0 |
-//! | 8 | group, member id | `ConsumerGroupCurrentMemberAssignment` | 0; of a topic's partitions, tag 0 is since when the member has each (KIP-1251) |
+//! | 3 | group | `ConsumerGroupMetadata` | version 0; tag 0 is the digest of the topics |
+//! | 5 | group, member id | `ConsumerGroupMemberMetadata` | version 0; tag 0 is a classic member's metadata |
+//! | 6 | group | `ConsumerGroupTargetAssignmentMetadata` | version 0 |
+//! | 7 | group, member id | `ConsumerGroupTargetAssignmentMember` | version 0 |
+//! | 8 | group, member id | `ConsumerGroupCurrentMemberAssignment` | version 0; each topic's tag 0 holds its assignment epochs (KIP-1251) |
 //!
-//! Key 4 is written no more since Kafka 4.1. Key 16, what a regular expression matches, is a cache of Kafka's; it is found
-//! anew here.
+//! Kafka no longer writes key type 4 since 4.1. Type 16 is Kafka's cache of regex matches, which Raftline recomputes.
 //!
-//! What is kept here and not in Kafka has a tagged field with the number [`OWN_TAG`]: of key 3 the time of the epoch, and of
-//! each topic in keys 7 and 8 its name. Kafka names topics by their id alone there. A leader may read the log before it knows
-//! of a topic that was made a moment ago, and must not forget who owns it.
+//! Data that only Raftline stores is in the tagged field [`OWN_TAG`]: the epoch's timestamp in type 3, and topic names
+//! in types 7 and 8. Kafka stores only topic ids there. A leader may load the log before it learns of a newly created
+//! topic, and must not forget who owns that topic's partitions.
 //!
-//! What Raftline wrote before, see [`earlier`], is read too.
+//! The legacy format of older Raftline versions is also readable; see [`earlier`].
 
 pub mod earlier;
 mod fields;
@@ -39,23 +39,23 @@ use core::fmt;
 use fields::int16;
 use raftline_proto::cursor::{CursorError, Reader};
 
-/// A topic's id by its name; `None` of a topic that is not known (any more).
+/// A lookup from topic name to topic id. It returns `None` for an unknown or deleted topic.
 pub type TopicIds<'a> = &'a dyn Fn(&str) -> Option<u128>;
 
 impl GroupRecord {
-    /// The record's key and value. A topic without an id gets Kafka's zero id, and its name all the same.
+    /// Encodes the record's key and value. A topic without an id is written with the zero id and its name.
     ///
     /// # Panics
-    /// If a text is longer than an `i16` can say: all texts are bounded where they come in.
+    /// If a string is longer than `i16::MAX`, which request validation prevents.
     #[must_use]
     pub fn encode(&self, topic_id: TopicIds<'_>) -> KeyValue {
         (write::key(self), write::value(self, topic_id))
     }
 
-    /// Reads a record of the internal topic; no value is a tombstone.
+    /// Decodes a record of `__consumer_offsets`. A missing value is a tombstone.
     ///
     /// # Errors
-    /// Why it is not a record that this version knows.
+    /// Fails if the record is malformed, or has a type or version that this release does not know.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
         let mut key = Reader::new(key);
         let kind = int16(&mut key)?;
@@ -74,10 +74,11 @@ impl GroupRecord {
     }
 }
 
-/// What a record commits, without a copy of its names: group, topic, partition, and what; `None` of any other record.
+/// Decodes an offset commit as group, topic, partition and value, without copying the names. Returns `None` for
+/// tombstones and other record types.
 ///
 /// # Errors
-/// As [`GroupRecord::decode`].
+/// The same as [`GroupRecord::decode`].
 pub(super) fn committed<'a>(
     key: &'a [u8],
     value: Option<&[u8]>,
@@ -91,10 +92,10 @@ pub(super) fn committed<'a>(
     Ok(read::offset_value(value)?.map(|value| (group, topic, partition, value)))
 }
 
-/// The number of the tagged fields that only Raftline knows: far from any that Kafka gives away.
+/// The tag of Raftline's own tagged fields, far above the tags that Kafka assigns.
 pub const OWN_TAG: u32 = 10_000;
 
-/// What a key is of: Kafka's numbers.
+/// Kafka's record type numbers, with which keys start.
 mod kind {
     pub const OFFSET: i16 = 1;
     pub const CLASSIC: i16 = 2;
@@ -105,34 +106,34 @@ mod kind {
     pub const CONSUMER_CURRENT: i16 = 8;
 }
 
-/// Of offsets and classic groups: the last one of the plain kind.
+/// The value version of offsets and classic groups: the last one that is not flexible.
 const PLAIN_VERSION: i16 = 3;
 
-/// Of all that belongs to groups of the new protocol.
+/// The value version of all records of KIP-848 groups.
 const FLEXIBLE_VERSION: i16 = 0;
 
-/// Why bytes are not a record.
+/// The reason why a record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordError {
-    /// Cut short, too long, or out of bounds.
+    /// The record is truncated, has trailing bytes, or exceeds a limit.
     Malformed(CursorError),
-    /// A kind of record that this version does not know.
+    /// A record type that this release does not know.
     Kind {
-        /// The key's first number.
+        /// The type number at the start of the key.
         found: i16,
     },
-    /// A layout of the value that this version does not know.
+    /// A value version that this release does not know.
     Version {
-        /// The value's first number.
+        /// The version at the start of the value.
         found: i16,
     },
-    /// A byte that says which of some variants follows says none of them.
+    /// A discriminant byte has an unknown value.
     Tag { found: u8 },
-    /// A number, or the size of something that has to be there, is out of its range.
+    /// A number or a required size is out of range.
     Number { found: i32 },
-    /// A topic is named by its id alone: the record is another coordinator's.
+    /// A topic has an id but no name, so Raftline did not write the record.
     NoTopicName {
-        /// The topic's id.
+        /// The id of the unnamed topic.
         id: u128,
     },
 }
@@ -147,18 +148,20 @@ impl fmt::Display for RecordError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed(error) => write!(formatter, "a group record is malformed: {error}"),
-            Self::Kind { found } => write!(formatter, "a group record of kind {found}: run a newer Raftline"),
+            Self::Kind { found } => {
+                write!(formatter, "a group record has the unknown kind {found}: run a newer Raftline")
+            }
             Self::Version { found } => {
-                write!(formatter, "a group record of version {found}: run a newer Raftline")
+                write!(formatter, "a group record has the unknown version {found}: run a newer Raftline")
             }
             Self::Tag { found } => write!(formatter, "a group record has the unknown tag {found}"),
             Self::Number { found } => {
-                write!(formatter, "a group record has the number {found} out of its range")
+                write!(formatter, "a group record contains the out-of-range number {found}")
             }
             Self::NoTopicName { id } => {
                 write!(
                     formatter,
-                    "a group record names the topic {id:032x} by its id alone, as no Raftline does"
+                    "a group record has no name for topic {id:032x}: it was not written by Raftline"
                 )
             }
         }

@@ -1,5 +1,5 @@
-//! The committed offsets of one group. There may be a million in a coordinator, and a new leader reads them all: so a topic's
-//! name is there once, however many partitions it has.
+//! The committed offsets of one group. A coordinator may hold a million offsets, which a new leader must load, so each
+//! topic name is stored once for all its partitions.
 
 use super::record::OffsetValue;
 use super::store::OffsetKey;
@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 
-/// By topic and partition. Invariant: no empty inner maps.
+/// A map from topic and partition to offset. Invariant: no inner map is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CommittedOffsets {
     topics: BTreeMap<String, BTreeMap<i32, OffsetValue>>,
@@ -37,7 +37,7 @@ impl CommittedOffsets {
         self.len += usize::from(before.is_none());
     }
 
-    /// Takes offsets of one topic: fast where there were none, and they are in order.
+    /// Inserts many offsets of one topic. This is fastest if the topic is new and the offsets are sorted by partition.
     pub fn insert_all(&mut self, topic: String, offsets: Vec<(i32, OffsetValue)>) {
         if self.topics.contains_key(&topic) {
             offsets.into_iter().for_each(|(partition, value)| self.insert(&topic, partition, value));
@@ -56,12 +56,12 @@ impl CommittedOffsets {
         }
     }
 
-    /// The names of the topics.
+    /// Returns the names of the topics that have offsets.
     pub fn topics(&self) -> impl Iterator<Item = &String> {
         self.topics.keys()
     }
 
-    /// The topics from a place on, each with its partitions after it.
+    /// Returns the offsets that sort after `place`, grouped by topic.
     pub fn after<'a>(
         &'a self,
         place: Option<(&'a str, i32)>,
@@ -73,7 +73,7 @@ impl CommittedOffsets {
         })
     }
 
-    /// By topic and partition.
+    /// Returns all offsets, ordered by topic and partition.
     pub fn iter(&self) -> impl Iterator<Item = (OffsetKey, &OffsetValue)> {
         self.topics.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(|(partition, value)| ((topic.clone(), *partition), value))

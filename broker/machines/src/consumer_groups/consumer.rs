@@ -1,15 +1,16 @@
-//! The new protocol (KIP-848): the coordinator assigns, members follow one by one.
+//! A group that uses the consumer protocol of KIP-848: the coordinator assigns, and members converge individually.
 //!
-//! Every change of members or subscriptions moves the *group epoch*. A *target assignment* is made for it. Each member
-//! goes from where it is to its target on its own heartbeats: it first gives up what is not its any more and says so,
-//! then its *member epoch* moves, then it gets what others have given up. No partition is with two members on the way.
+//! Every change of members or subscriptions bumps the *group epoch*, for which a *target assignment* is computed. Each
+//! member moves towards its target through its own heartbeats. It first revokes the partitions that it must lose and
+//! reports that. Then its *member epoch* advances, and it receives the partitions that other members have released. A
+//! partition never has two owners.
 //!
-//! Invariant: `state` is what the store will be for this group once all that is appended is committed. Plans are made
-//! from it, and no answer goes out before everything appended until then is committed.
+//! Invariant: `state` equals what the store will hold for this group once all appended records are committed. New
+//! records are planned from it, and no response is sent until all earlier records are committed.
 //!
-//! In reading order: this file (what a group is), `heartbeat` (a member's heartbeat, step by step), `reconcile`
-//! (one member's next step), `classic` (members that speak the classic protocol), `convert` (from and to a classic group),
-//! `following` (topics and expressions), `leave` (who goes), `view` (what is shown and checked).
+//! Suggested reading order: this file (the state), `heartbeat` (handling a heartbeat), `reconcile` (a member's next
+//! step), `classic` (classic members), `convert` (migration), `following` (topic changes and regex subscriptions),
+//! `leave` (removing members), `view` (descriptions and checks).
 
 mod classic;
 mod convert;
@@ -34,38 +35,38 @@ use core::time::Duration;
 use following::Following;
 use raftline_proto::time::{Monotonic, Timestamp};
 
-/// All topics, by name.
+/// The cluster's topics, by name.
 pub(super) type Topics = BTreeMap<String, TopicFacts>;
 
-/// One group of the new protocol.
+/// The planned state and the member sessions of one KIP-848 group.
 #[derive(Debug)]
 pub(super) struct ConsumerGroup {
     id: String,
     state: ConsumerState,
-    /// Invariant: one for each member of `state`.
+    /// Deadlines by member id. Invariant: one entry for each member in `state`.
     sessions: BTreeMap<String, Session>,
     following: Following,
 }
 
-/// When a member is given up.
+/// The deadlines after which a member is removed.
 #[derive(Clone, Copy, Debug)]
 struct Session {
-    /// It was silent for too long.
+    /// The end of the session timeout.
     ends: Monotonic,
-    /// It kept for too long what it has to give up.
+    /// The deadline for revoking partitions.
     revoke_by: Option<Monotonic>,
-    /// It speaks the classic protocol, and neither joined again nor asked for its part.
+    /// The deadline for a classic member's next JoinGroup or SyncGroup.
     rejoin_by: Option<Monotonic>,
 }
 
 impl ConsumerGroup {
-    /// A group that nobody is in.
+    /// Creates a group with no members and no records.
     pub fn new(id: String) -> Self {
         let (state, sessions, following) = (ConsumerState::default(), BTreeMap::new(), Following::default());
         Self { id, state, sessions, following }
     }
 
-    /// A group as its records say; sessions begin now.
+    /// Restores a group from its committed state. All sessions restart at `now`.
     pub fn load(id: &str, state: &ConsumerState, config: &GroupsConfig, now: Monotonic) -> Self {
         let session = |(member_id, member): (&String, &super::record::ConsumerMemberValue)| {
             let current = state.currents.get(member_id);
@@ -84,18 +85,18 @@ impl ConsumerGroup {
         Self { id: id.to_owned(), state: state.clone(), sessions, following }
     }
 
-    /// What was planned and refused is forgotten: the group is as `committed` says. Members that it still has live on; what
-    /// is due is tried again at `again` at the earliest.
+    /// Reverts the group to `committed` after a rejected append. The remaining members keep their sessions, and no
+    /// overdue work is retried before `again`.
     #[must_use]
     pub fn taken_back(self, mut committed: Self, again: Monotonic) -> Self {
         for (id, session) in &mut committed.sessions {
             let Some(earlier) = self.sessions.get(id) else {
-                // It was about to go.
+                // The rejected append would have removed this member.
                 session.ends = again;
                 continue;
             };
             session.ends = earlier.ends.max(again);
-            // Only whoever has to give up something according to what is committed.
+            // The revocation deadline applies only if the committed state requires a revocation.
             session.revoke_by = session.revoke_by.map(|by| earlier.revoke_by.map_or(by, |by| by.max(again)));
             session.rejoin_by = earlier.rejoin_by.map(|by| by.max(again));
         }
@@ -106,17 +107,17 @@ impl ConsumerGroup {
         committed
     }
 
-    /// Whether nobody is in it.
+    /// Returns whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.state.members.is_empty()
     }
 
-    /// Whether the log has, and will have, nothing of it.
+    /// Returns whether the group can be dropped from memory, because it has no committed or pending records.
     pub fn is_forgettable(&self) -> bool {
         self.state == ConsumerState::default()
     }
 
-    /// When the group has to be looked at next.
+    /// Returns the earliest time at which `tick` has work to do.
     pub fn deadline(&self) -> Option<Monotonic> {
         let sessions = self.sessions.values();
         let ends = sessions.flat_map(|session| {
@@ -126,12 +127,12 @@ impl ConsumerGroup {
         ends.chain(self.following.deadline()).min()
     }
 
-    /// When the group's epoch was made, for retention.
+    /// Returns the time of the last epoch bump, for offset retention.
     pub fn epoch_timestamp(&self) -> Option<Timestamp> {
         self.state.group.as_ref().map(|group| group.epoch_timestamp)
     }
 
-    /// Tombstones for all that the log has of it.
+    /// Returns the tombstones that delete all of the group's records, except its offsets.
     pub fn tombstones(&self) -> Vec<GroupRecord> {
         let mut ids: BTreeSet<&String> = self.state.members.keys().collect();
         ids.extend(self.state.targets.keys());
@@ -147,7 +148,7 @@ impl ConsumerGroup {
         tombstones
     }
 
-    /// Plans a record: the state is as if it were committed.
+    /// Adds a record to `plan`, and applies it to `state` ahead of its commit.
     fn plan(&mut self, record: GroupRecord, plan: &mut Vec<GroupRecord>) {
         self.state.apply(&record);
         plan.push(record);
@@ -158,12 +159,12 @@ impl ConsumerGroup {
         self.state.group.clone().unwrap_or(none)
     }
 
-    /// The epoch that the targets were made for; 0 before the first.
+    /// Returns the epoch of the target assignment, or 0 if there is none yet.
     fn target_epoch(&self) -> i32 {
         self.state.target_epoch.unwrap_or_default()
     }
 
-    /// The next group epoch: the target is out of date.
+    /// Bumps the group epoch, which makes the target assignment stale.
     fn move_epoch(&mut self, catalog: &mut Catalog<'_>, now: Timestamp, plan: &mut Vec<GroupRecord>) {
         let value = ConsumerValue {
             epoch: self.group_value().epoch.saturating_add(1),

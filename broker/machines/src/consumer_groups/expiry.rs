@@ -1,4 +1,4 @@
-//! Offsets of groups that nobody is in go after their retention, and then the group itself.
+//! Deletes the offsets of empty groups after the retention period, and then the groups themselves.
 
 use super::leading::{Leading, ProtocolState};
 use super::limits::EXPIRED_RECORDS_MAX;
@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use raftline_proto::time::Timestamp;
 
 impl Leading<'_> {
-    /// Writes tombstones for what is too old, a bounded number at a time. Whether there may be more.
+    /// Appends a limited number of tombstones for expired offsets and groups. Returns whether more may remain.
     pub(super) fn expire(&mut self) -> bool {
         let mut tombstones = self.old_offsets();
         let mut gone: Vec<String> = Vec::new();
@@ -17,7 +17,7 @@ impl Leading<'_> {
             if tombstones.len() >= EXPIRED_RECORDS_MAX {
                 break;
             }
-            // Offsets of it that are expiring go first: the group goes the next time.
+            // A group is deleted in a later pass than its offsets.
             if self.turn.log.has_planned_offsets(self.store, id) || self.store.offsets.contains_key(id) {
                 continue;
             }
@@ -49,7 +49,7 @@ impl Leading<'_> {
                 if tombstones.len() >= EXPIRED_RECORDS_MAX {
                     return tombstones;
                 }
-                // An offset lives its time from its commit, and from when the group became empty.
+                // Retention counts from the commit or from the time the group became empty, whichever is later.
                 let since = since.map_or(value.commit_timestamp, |since| since.max(value.commit_timestamp));
                 if self.is_old(since) && !self.turn.log.is_under_way(id, &key) {
                     tombstones.push(offset_record(id, key, None));

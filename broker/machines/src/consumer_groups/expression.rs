@@ -1,7 +1,7 @@
-//! One regular expression over topic names, as a finite automaton.
+//! Compiles a regular expression over topic names into a deterministic finite automaton.
 //!
-//! The automaton is built as a whole before it is used: its size is bounded, and after that a name costs one step for
-//! each of its bytes, whatever the expression. Names are ASCII, and so are the expression's classes.
+//! The automaton is built completely before use, within a size limit. Matching then takes one step per byte of the
+//! name, whatever the expression. Topic names and character classes are ASCII.
 
 use super::limits::{EXPRESSION_AUTOMATON_BYTES_MAX, EXPRESSION_BYTES_MAX, EXPRESSION_NESTING_MAX};
 use alloc::format;
@@ -14,25 +14,25 @@ use regex_automata::{Anchored, MatchKind};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::Hir;
 
-/// An expression that compiles.
+/// A compiled subscription pattern.
 #[derive(Debug)]
 pub(super) struct Expression {
     automaton: dense::DFA<Vec<u32>>,
 }
 
 impl Expression {
-    /// Compiles an expression.
+    /// Builds the automaton for `text`.
     ///
     /// # Errors
-    /// What is wrong with it, for people.
+    /// A human-readable reason if the expression is invalid or too large.
     pub fn compile(text: &str) -> Result<Self, String> {
         if text.len() > EXPRESSION_BYTES_MAX {
-            return Err(format!("it is {} bytes long, and may have {EXPRESSION_BYTES_MAX}", text.len()));
+            return Err(format!("it is {} bytes long, and the limit is {EXPRESSION_BYTES_MAX}", text.len()));
         }
         let expression = parse(&without_quotes(text))?;
         let too_large = || {
             format!(
-                "its automaton would pass {EXPRESSION_AUTOMATON_BYTES_MAX} bytes, or take too long to build"
+                "its automaton would exceed {EXPRESSION_AUTOMATON_BYTES_MAX} bytes or take too long to build"
             )
         };
         let states = thompson::Config::new()
@@ -41,7 +41,7 @@ impl Expression {
             .nfa_size_limit(Some(EXPRESSION_AUTOMATON_BYTES_MAX / STATES_SHARE));
         let states = thompson::Compiler::new().configure(states).build_from_hir(&expression);
         let states = states.map_err(|_| too_large())?;
-        // `All`: the whole name decides, not which alternative comes first.
+        // `MatchKind::All` lets any alternative match the whole name, not only the first one that matches a prefix.
         let table = dense::Config::new()
             .start_kind(StartKind::Anchored)
             .match_kind(MatchKind::All)
@@ -52,7 +52,7 @@ impl Expression {
         Ok(Self { automaton })
     }
 
-    /// Whether it matches the whole name.
+    /// Returns whether the expression matches the whole name.
     pub fn matches(&self, name: &str) -> bool {
         let anchored = start::Config::new().anchored(Anchored::Yes);
         let Ok(mut state) = self.automaton.start_state(&anchored) else { return false };
@@ -65,7 +65,7 @@ impl Expression {
         self.automaton.is_match_state(self.automaton.next_eoi_state(state))
     }
 
-    /// What it takes of the memory.
+    /// Returns the automaton's memory usage.
     pub fn bytes(&self) -> usize {
         self.automaton.memory_usage()
     }
@@ -81,7 +81,7 @@ fn parse(text: &str) -> Result<Hir, String> {
     })
 }
 
-/// The same without RE2's `\Q…\E`, between which every character stands for itself.
+/// Replaces RE2's `\Q…\E` quoting with escaped characters, because `regex_syntax` does not support it.
 fn without_quotes(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text;
@@ -92,7 +92,7 @@ fn without_quotes(text: &str) -> String {
             plain += &regex_syntax::escape(quoted);
             rest = after;
         } else {
-            // The backslash and what it is about, which may be another one.
+            // Copies the backslash and the escaped character, which may be another backslash.
             let about = from.chars().next().map_or(0, char::len_utf8);
             plain.push('\\');
             plain += &from[..about];
@@ -102,10 +102,10 @@ fn without_quotes(text: &str) -> String {
     plain + rest
 }
 
-/// The part of the bound on an automaton that the states which it is made of may take.
+/// The intermediate NFA may use the automaton's size limit divided by this number.
 const STATES_SHARE: usize = 8;
 
-/// The part of it that may be kept in mind while it is built: what bounds the time that takes, to some 40 ms.
+/// Determinisation may use the automaton's size limit divided by this number, which bounds its time to about 40 ms.
 const BUILDING_SHARE: usize = 4;
 
 #[cfg(test)]
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_name_is_matched() {
+    fn expression_must_match_the_whole_name() {
         let names = ["orders", "orders-v2", "reorders", "Orders", "__consumer_offsets", "a.b", "axb"];
         assert_eq!(matching("orders", &names), ["orders"]);
         assert_eq!(matching("^orders", &names), ["orders"]);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn syntax_errors_are_explained() {
         assert_eq!(reason("^.*[0"), "unclosed character class");
         assert_eq!(reason("(a"), "unclosed group");
         assert_eq!(reason("a)"), "unopened group");
@@ -163,8 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_is_refused() {
-        let automaton = "its automaton would pass 1048576 bytes, or take too long to build";
+    fn oversized_expressions_are_rejected() {
+        let automaton = "its automaton would exceed 1048576 bytes or take too long to build";
         let letters: String = ('a'..='z').flat_map(|letter| [letter, '*']).collect();
         for text in [
             "(a{1000}){1000}",
@@ -178,15 +178,18 @@ mod tests {
         let nested = |depth: usize| format!("{}a{}", "(".repeat(depth), ")".repeat(depth));
         assert!(reason(&nested(200)).contains("exceed the maximum number of nested"));
         assert!(Expression::compile(&nested(50)).is_ok());
-        assert_eq!(reason(&"a".repeat(EXPRESSION_BYTES_MAX + 1)), "it is 2049 bytes long, and may have 2048");
+        assert_eq!(
+            reason(&"a".repeat(EXPRESSION_BYTES_MAX + 1)),
+            "it is 2049 bytes long, and the limit is 2048"
+        );
         assert!(Expression::compile(&"a".repeat(EXPRESSION_BYTES_MAX)).is_ok());
-        // What clients make of a list: 60 names of 30 bytes, anywhere in a topic's.
+        // Clients join a list of patterns like this: 60 names of 30 bytes, each with any prefix.
         let names: Vec<String> =
             (0..60).map(|number| format!("^.*some-topic-of-a-long-name{number:03}")).collect();
         assert!(Expression::compile(&names.join("|")).is_ok());
     }
 
-    /// An expression as a tree, for the dumb twin.
+    /// The syntax tree of an expression, for the naive reference matcher.
     enum Tree {
         Letter(char),
         Any,
@@ -229,7 +232,7 @@ mod tests {
             }
         }
 
-        /// Where it may end in a name if it begins at one of these places.
+        /// Returns the positions in `name` at which a match can end, if it starts at a position in `from`.
         fn ends(&self, name: &[char], from: &BTreeSet<usize>) -> BTreeSet<usize> {
             let one = |fits: &dyn Fn(char) -> bool| {
                 from.iter()
@@ -260,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dumb_matcher_agrees() {
+    fn automaton_agrees_with_a_naive_matcher() {
         for seed in 0..2_000 {
             let rng = &mut Random::new(seed);
             let tree = Tree::new(rng, 4);
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn any_text_compiles_or_is_refused_with_a_reason() {
+    fn random_text_compiles_or_fails_with_a_reason() {
         let pieces = [
             "a",
             "b",

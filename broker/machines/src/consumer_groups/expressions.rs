@@ -1,8 +1,8 @@
-//! The regular expressions of all groups, compiled, with the topics that each matches. A leader's alone: what is
-//! replicated is their text.
+//! The leader's cache of compiled regular expressions and their matching topics, shared by all groups. Only the text of
+//! an expression is replicated.
 //!
-//! Each text is compiled once and matched once for each change of the topics, as long as all of them fit into
-//! [`EXPRESSIONS_MAX`] and [`EXPRESSIONS_BYTES_MAX`]; what does not fit is made again whenever it is asked for.
+//! Each expression is compiled once, and matched once per change of the topics. Entries that do not fit within
+//! [`EXPRESSIONS_MAX`] and [`EXPRESSIONS_BYTES_MAX`] are recomputed on every use.
 
 use super::consumer::Topics;
 use super::expression::Expression;
@@ -20,7 +20,8 @@ pub(super) type TopicNames = BTreeSet<String>;
 /// The topics that each member subscribes to by regular expression, by member id.
 pub(super) type Matches = BTreeMap<String, Arc<TopicNames>>;
 
-/// Expressions by their text. Invariant: `bytes` is the sum of those kept, and at most [`EXPRESSIONS_BYTES_MAX`].
+/// Compiled expressions, by text. Invariant: `bytes` is the total size of the entries, at most
+/// [`EXPRESSIONS_BYTES_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Expressions {
     kept: BTreeMap<String, Kept>,
@@ -30,23 +31,24 @@ pub(super) struct Expressions {
 #[derive(Debug)]
 struct Kept {
     expression: Expression,
-    /// `None`: topics have changed since.
+    /// The matching topics. `None` if they have not been cached since the topics last changed.
     matched: Option<Arc<TopicNames>>,
     /// The part of `matched` that each filter allows, oldest first.
     filtered: Vec<(TopicFilter, Arc<TopicNames>)>,
 }
 
-/// The cluster's topics, and what expressions match of them.
+/// The cluster's topics, together with the cache for matching expressions against them.
 pub(super) struct Catalog<'a> {
     pub topics: &'a Topics,
     pub expressions: &'a mut Expressions,
 }
 
 impl Expressions {
-    /// Takes in an expression that a member brings; `in_use` are those that groups have.
+    /// Compiles and caches a member's expression. If the cache is full, it first evicts the entries that are not
+    /// `in_use`.
     ///
     /// # Errors
-    /// It does not compile, or there is no room for another one.
+    /// Fails if the expression is invalid, or the cache is still full.
     pub fn admit(&mut self, text: &str, in_use: impl FnOnce() -> BTreeSet<String>) -> Result<(), GroupError> {
         if self.kept.contains_key(text) {
             return Ok(());
@@ -59,7 +61,7 @@ impl Expressions {
         if !self.has_room(bytes) {
             let in_use = in_use();
             self.kept.retain(|text, _| in_use.contains(text));
-            // What they match can be found again.
+            // Cached matches can be recomputed, so their memory is freed too.
             self.forget_matches();
         }
         if !self.has_room(bytes) {
@@ -69,7 +71,7 @@ impl Expressions {
         Ok(())
     }
 
-    /// Topics came or went.
+    /// Clears the cached matches. Must be called when the topics change.
     pub fn forget_matches(&mut self) {
         for kept in self.kept.values_mut() {
             kept.matched = None;
@@ -78,7 +80,7 @@ impl Expressions {
         self.count();
     }
 
-    /// The topics that an expression matches, at most [`MATCHED_TOPICS_MAX`] of them, the first ones by name.
+    /// Returns the topics that an expression matches, limited to the first [`MATCHED_TOPICS_MAX`] by name.
     fn matched(&mut self, text: &str, topics: &Topics) -> Arc<TopicNames> {
         if let Some(Kept { matched: Some(matched), .. }) = self.kept.get(text) {
             return matched.clone();
@@ -92,7 +94,7 @@ impl Expressions {
             }
             return matched;
         }
-        // Whoever brought it had it compiled, be it at an earlier leader.
+        // The expression already compiled when it was admitted, possibly on a previous leader.
         let Ok(expression) = Expression::compile(text) else { return Arc::default() };
         if self.has_room(expression_bytes(text, &expression)) {
             self.keep(text, expression);
@@ -146,12 +148,12 @@ impl Kept {
 }
 
 impl Catalog<'_> {
-    /// The topics that an expression matches, at most [`MATCHED_TOPICS_MAX`] of them, the first ones by name.
+    /// Returns the topics that an expression matches, limited to the first [`MATCHED_TOPICS_MAX`] by name.
     pub fn matched(&mut self, text: &str) -> Arc<TopicNames> {
         self.expressions.matched(text, self.topics)
     }
 
-    /// Returns those of [`Self::matched`] that `filter` allows.
+    /// Returns the topics from [`Self::matched`] that `filter` allows.
     pub fn filtered(&mut self, text: &str, filter: &TopicFilter) -> Arc<TopicNames> {
         self.expressions.filtered(text, self.topics, filter)
     }
@@ -175,13 +177,13 @@ fn names_bytes(names: &TopicNames) -> usize {
     names.iter().map(|name| NODE_BYTES + name.len()).sum()
 }
 
-/// The beginning of a text that somebody else wrote.
+/// Truncates a client's expression for use in an error message.
 fn shown(text: &str) -> &str {
     &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)]
 }
 
-/// What a map takes for an item beside the item's own bytes, about.
+/// The approximate overhead of one map entry.
 const NODE_BYTES: usize = 64;
 
-/// How much of an expression is repeated to whoever sent it.
+/// The longest prefix of an expression that an error message quotes.
 const SHOWN_BYTES_MAX: usize = 200;

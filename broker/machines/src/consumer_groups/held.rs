@@ -1,6 +1,7 @@
-//! Heartbeats that wait for news, so that a partition moves in a few round trips and not in two intervals.
+//! Long-polling HoldHeartbeat requests, which wake a member when its assignment can change. A partition then moves in a
+//! few round trips instead of two heartbeat intervals.
 //!
-//! Nothing rests on them: a member that is not woken heartbeats when it is due.
+//! Correctness does not depend on them: a member that is not woken sends its regular heartbeat.
 
 use super::consumer::ConsumerGroup;
 use super::log::Turn;
@@ -9,19 +10,21 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use raftline_shard::types::RequestId;
 
-/// By group and member, with the epoch that the member knows. Invariant: no empty inner map; one request a member, which bounds it.
+/// Waiting requests by group and member, with the epoch that each member knows. Invariants: no inner map is empty, and
+/// each member has at most one request, which bounds the size.
 #[derive(Debug, Default)]
 pub(super) struct HeldHeartbeats(BTreeMap<String, BTreeMap<String, (RequestId, i32)>>);
 
 impl HeldHeartbeats {
-    /// Keeps a request in the place of the member's last one. [`Self::release`] has to follow.
+    /// Parks a request, and completes the member's previous one. The caller must then call [`Self::release`].
     pub fn hold(&mut self, group: &str, member_id: String, held: (RequestId, i32), turn: &mut Turn<'_>) {
         if let Some((earlier, _)) = self.0.entry(group.into()).or_default().insert(member_id, held) {
             turn.respond(earlier, Ok(GroupResponse::Done));
         }
     }
 
-    /// Answers those for whom there is news; all, if the group is gone or has another protocol.
+    /// Completes the requests of members that have a pending change. If `group` is `None`, because it was deleted or
+    /// became classic, all its requests complete.
     pub fn release(&mut self, id: &str, group: Option<&ConsumerGroup>, turn: &mut Turn<'_>) {
         let Some(held) = self.0.get_mut(id) else { return };
         let has_news = group.map(ConsumerGroup::news);

@@ -1,4 +1,4 @@
-//! What only a leader has: its live groups with their timers, and which request goes where.
+//! The state that only the leader has, namely live groups and their timers, and the dispatch of requests to groups.
 
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, Topics, TopicsChange};
@@ -18,19 +18,20 @@ use alloc::vec::Vec;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
-/// What a leader has besides the store.
+/// The leader's in-memory state, in addition to the committed store.
 #[derive(Debug)]
 pub(super) struct Lead {
     pub groups: LiveGroups,
     pub log: Log,
     pub expressions: Expressions,
-    /// When old offsets are looked for.
+    /// The time of the next check for expired offsets.
     pub cleanup_at: Monotonic,
 }
 
-/// Groups with members, or a record of their own. A group that only has offsets is not here.
+/// The groups that have members or a group record. Groups that have only offsets are not included.
 ///
-/// Invariant: `timers` has one item for each group with `armed`; a group's first deadline is never before it.
+/// Invariant: `timers` has one entry for each group whose `armed` is set, and no deadline of a group is before its
+/// timer.
 #[derive(Debug, Default)]
 pub(super) struct LiveGroups {
     groups: BTreeMap<String, Live>,
@@ -38,24 +39,24 @@ pub(super) struct LiveGroups {
     held: HeldHeartbeats,
 }
 
-/// One live group.
+/// A group and the time for which its timer is set.
 #[derive(Debug)]
 pub(super) struct Live {
     armed: Option<Monotonic>,
     pub body: ProtocolState,
 }
 
-/// Which protocol the group speaks.
+/// A group of either protocol.
 #[derive(Debug)]
 pub(super) enum ProtocolState {
     Classic(ClassicGroup),
     Consumer(ConsumerGroup),
 }
 
-/// A leader during one call.
+/// The borrowed state with which the leader handles one call.
 pub(super) struct Leading<'a> {
     pub store: &'a Store,
-    /// `None` until the driver has told.
+    /// The cluster's topics. `None` until the runtime has reported them.
     pub topics: Option<&'a Topics>,
     pub groups: &'a mut LiveGroups,
     pub expressions: &'a mut Expressions,
@@ -63,7 +64,7 @@ pub(super) struct Leading<'a> {
 }
 
 impl Lead {
-    /// A leader with what the log says.
+    /// Restores all groups from the committed store.
     pub fn load(store: &Store, config: &GroupsConfig, now: Now) -> Self {
         let mut groups = LiveGroups::default();
         for id in store.consumer.keys().chain(store.classic.keys()) {
@@ -77,24 +78,24 @@ impl Lead {
 }
 
 impl LiveGroups {
-    /// A group from the log.
+    /// Adds a group that was restored from the store, and sets its timer.
     pub fn insert(&mut self, id: String, body: ProtocolState) {
         self.insert_new(id.clone(), body);
         self.rearm(&id);
     }
 
-    /// A group that somebody is about to join; one that nobody joins goes with the next `rearm`.
+    /// Adds or replaces a group without setting its timer. The next `rearm` removes the group if no member has joined.
     pub fn insert_new(&mut self, id: String, body: ProtocolState) {
         self.remove(&id);
         self.groups.insert(id, Live { armed: None, body });
     }
 
-    /// Forgets a group. Requests in it were answered before.
+    /// Drops a group. The caller must already have answered its waiting requests.
     pub fn remove(&mut self, id: &str) {
         let _ = self.take(id);
     }
 
-    /// Takes a group out.
+    /// Removes and returns a group, and cancels its timer.
     pub fn take(&mut self, id: &str) -> Option<ProtocolState> {
         let Live { armed, body } = self.groups.remove(id)?;
         if let Some(deadline) = armed {
@@ -111,7 +112,7 @@ impl LiveGroups {
         self.groups.get_mut(id).map(|live| &mut live.body)
     }
 
-    /// The classic group of this id.
+    /// Returns the group with this id, if it exists and uses the classic protocol.
     pub fn classic(&mut self, id: &str) -> Option<&mut ClassicGroup> {
         match self.get_mut(id)? {
             ProtocolState::Classic(group) => Some(group),
@@ -123,7 +124,7 @@ impl LiveGroups {
         self.groups.iter().map(|(id, live)| (id, &live.body))
     }
 
-    /// The regular expressions that members have.
+    /// Returns the distinct regular expressions of all members of all groups.
     pub fn expressions(&self) -> BTreeSet<String> {
         let expressions = self.groups.values().flat_map(|live| match &live.body {
             ProtocolState::Consumer(group) => Some(group.expressions()),
@@ -140,12 +141,12 @@ impl LiveGroups {
         self.groups.is_empty()
     }
 
-    /// The earliest of all.
+    /// Returns the earliest timer of any group.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.timers.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Moves a group's timer to its first deadline, or forgets the group if nothing is lost with it.
+    /// Sets a group's timer to its earliest deadline, or drops the group if it has no members and no records.
     pub fn rearm(&mut self, id: &str) {
         let Some(live) = self.groups.get_mut(id) else { return };
         if live.body.is_forgettable() {
@@ -164,7 +165,7 @@ impl LiveGroups {
         }
     }
 
-    /// Requests that wait in any group.
+    /// Removes and returns the requests that wait in any group, including held heartbeats.
     pub fn take_waiting(&mut self) -> Vec<RequestId> {
         self.groups
             .values_mut()
@@ -179,11 +180,11 @@ impl LiveGroups {
 }
 
 impl ProtocolState {
-    /// A group as its records say; sessions begin now.
+    /// Restores a group from the store, if it has records. All sessions restart at `now`.
     pub fn load(id: &str, store: &Store, config: &GroupsConfig, now: Monotonic) -> Option<Self> {
         let consumer = store.consumer.get(id).map(|state| ConsumerGroup::load(id, state, config, now));
         match (consumer, store.classic.get(id)) {
-            // A group changes its type with one batch; should both be there, then members decide.
+            // A conversion is one batch, so both should never exist. If they do, a KIP-848 group with members wins.
             (Some(group), Some(_)) if !group.is_empty() => Some(Self::Consumer(group)),
             (_, Some(value)) => Some(Self::Classic(ClassicGroup::load(id, value, now))),
             (Some(group), None) => Some(Self::Consumer(group)),
@@ -214,7 +215,7 @@ impl ProtocolState {
 }
 
 impl Leading<'_> {
-    /// One request, checked.
+    /// Dispatches a validated request to its handler.
     pub fn handle(mut self, id: RequestId, request: GroupRequest) {
         match request {
             GroupRequest::Join(join) => self.join(join, id),
@@ -236,7 +237,7 @@ impl Leading<'_> {
         }
     }
 
-    /// Groups that have something due.
+    /// Ticks the groups whose timers have expired.
     pub fn tick_groups(&mut self) {
         let none = Topics::new();
         let topics = self.topics.unwrap_or(&none);
@@ -251,7 +252,7 @@ impl Leading<'_> {
         }
     }
 
-    /// Gives another epoch to groups of the new protocol whose topics changed.
+    /// Bumps the epoch of KIP-848 groups whose topics changed.
     pub fn follow_topics(mut self, change: TopicsChange) {
         let Some(topics) = self.topics else { return };
         let catalog = &mut Catalog { topics, expressions: self.expressions };
@@ -307,7 +308,7 @@ impl Leading<'_> {
         self.groups.rearm(&id);
     }
 
-    /// There is a classic group to join: as it is, new, or in place of an empty one of the new protocol.
+    /// Ensures that a classic group exists for the JoinGroup, by creating one or replacing an empty KIP-848 group.
     fn make_classic(&mut self, join: &JoinGroup) -> Result<(), GroupError> {
         let tombstones = match self.groups.get(&join.group) {
             Some(ProtocolState::Classic(_)) => return Ok(()),
@@ -336,7 +337,7 @@ impl Leading<'_> {
 
     fn heartbeat(&mut self, heartbeat: &Heartbeat, request: RequestId) {
         let beaten = match self.groups.get_mut(&heartbeat.group) {
-            // The timer stays: a heartbeat only moves deadlines further away.
+            // The timer needs no update, because a heartbeat only postpones deadlines.
             Some(ProtocolState::Classic(group)) => group.heartbeat(heartbeat, &self.turn),
             Some(ProtocolState::Consumer(group)) => {
                 let beaten = group.heartbeat_classic(heartbeat, &self.turn);
@@ -392,8 +393,8 @@ impl Leading<'_> {
         self.settle(&id);
     }
 
-    /// A group of the new protocol that only members of the classic one are left in becomes a classic one; they have to join
-    /// again. Then its timer is set.
+    /// Finishes a change to a group. A KIP-848 group with only classic members left is converted to a classic group and
+    /// rebalances. Then the timer is set and held heartbeats are released.
     fn settle(&mut self, id: &str) {
         let classic = match self.groups.get(id) {
             Some(ProtocolState::Consumer(group))
@@ -413,7 +414,7 @@ impl Leading<'_> {
         self.release_held(id);
     }
 
-    /// The regular expression that the heartbeat brings, if any, is one, and there is room for it.
+    /// Checks that the heartbeat's regular expression, if any, is valid and fits in the cache.
     fn admit_expression(&mut self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         match beat.subscribed_regex.as_deref() {
             Some(text) if !text.is_empty() && beat.member_epoch >= 0 => {
@@ -423,7 +424,8 @@ impl Leading<'_> {
         }
     }
 
-    /// There is a group of the new protocol: as it is, new, in place of an empty classic one, or made of one with members.
+    /// Ensures that a KIP-848 group exists for the heartbeat, by creating one or by replacing or converting a classic
+    /// group.
     fn make_consumer(&mut self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         if self.upgrade(beat)? {
             return Ok(());
@@ -447,8 +449,7 @@ impl Leading<'_> {
         Ok(())
     }
 
-    /// A consumer of the new protocol joins a classic group with members: the group becomes one of the new protocol, and the
-    /// members go on in it. Whether that was so.
+    /// Converts a classic group with members when a KIP-848 consumer joins it. Returns whether the group was converted.
     fn upgrade(&mut self, beat: &ConsumerHeartbeat) -> Result<bool, GroupError> {
         let (Some(topics), Some(ProtocolState::Classic(group))) =
             (self.topics, self.groups.get_mut(&beat.group))

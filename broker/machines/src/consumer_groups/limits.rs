@@ -1,56 +1,56 @@
-//! What the group coordinator may be configured to do, and the bounds of its tables. Whatever would pass a bound is
-//! refused with the Kafka error that the bound names.
+//! The group coordinator's configuration and limits. Each limit names the Kafka error returned for exceeding it.
 
 use crate::limits::SNAPSHOT_AFTER;
 use crate::machine::Pace;
 use core::time::Duration;
 
-/// What an operator may set. Each field names Kafka's config of the same meaning.
+/// The operator's settings. Each field names the equivalent Kafka config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsConfig {
-    /// `group.max.size`: members of one group; at most [`MEMBERS_MAX`]. Beyond: `GROUP_MAX_SIZE_REACHED`.
+    /// `group.max.size`: the most members of a group, capped at [`MEMBERS_MAX`]. Error: `GROUP_MAX_SIZE_REACHED`.
     pub members_max: usize,
-    /// `group.min.session.timeout.ms`. Below: `INVALID_SESSION_TIMEOUT`.
+    /// `group.min.session.timeout.ms`. Error: `INVALID_SESSION_TIMEOUT`.
     pub session_timeout_min: Duration,
-    /// `group.max.session.timeout.ms`. Above: `INVALID_SESSION_TIMEOUT`.
+    /// `group.max.session.timeout.ms`. Error: `INVALID_SESSION_TIMEOUT`.
     pub session_timeout_max: Duration,
     /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members before its first generation.
     pub initial_rebalance_delay: Duration,
-    /// `offset.metadata.max.bytes`. Longer: `OFFSET_METADATA_TOO_LARGE`.
+    /// `offset.metadata.max.bytes`. Error: `OFFSET_METADATA_TOO_LARGE`.
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`: how long an empty group's offsets are kept.
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_check_interval: Duration,
-    /// `offsets.commit.timeout.ms`: an answer that waits longer for its records' commit is `COORDINATOR_NOT_AVAILABLE`.
+    /// `offsets.commit.timeout.ms`: how long a response may wait for its records to commit. Error:
+    /// `COORDINATOR_NOT_AVAILABLE`.
     pub commit_timeout: Duration,
-    /// `group.consumer.session.timeout.ms`, of the new protocol (KIP-848).
+    /// `group.consumer.session.timeout.ms`, for KIP-848 members.
     pub consumer_session_timeout: Duration,
-    /// `group.consumer.heartbeat.interval.ms`, told to members of the new protocol.
+    /// `group.consumer.heartbeat.interval.ms`, which is sent to KIP-848 members.
     pub consumer_heartbeat_interval: Duration,
-    /// As [`SNAPSHOT_AFTER`]; not Kafka's.
+    /// The fewest records between snapshots; see [`SNAPSHOT_AFTER`]. Not a Kafka config.
     pub snapshot_after: u64,
-    /// `group.consumer.migration.policy`: which way a group with members may change its protocol.
+    /// `group.consumer.migration.policy`: the directions in which a group with members may change protocol.
     pub migration: MigrationPolicy,
     /// Whether heartbeats carry a topic filter, because ACLs are enforced. Not a Kafka config.
     pub filters_topics: bool,
 }
 
-/// Which way a group may change its protocol while it has members.
+/// The directions in which a group may change protocol while it has members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// Neither.
+    /// A group with members never changes protocol.
     Disabled,
-    /// From the classic protocol to the new one: when a consumer of the new one joins.
+    /// A classic group becomes a KIP-848 group when a KIP-848 consumer joins.
     Upgrade,
-    /// From the new protocol to the classic one: when the last consumer of the new one goes, and others stay.
+    /// A KIP-848 group becomes a classic group when only classic members remain.
     Downgrade,
-    /// Both.
+    /// Both upgrades and downgrades are allowed.
     Bidirectional,
 }
 
 impl MigrationPolicy {
-    /// All, with Kafka's words for them.
+    /// Every policy, with its name in Kafka's config.
     pub const ALL: [(&'static str, Self); 4] = [
         ("bidirectional", Self::Bidirectional),
         ("upgrade", Self::Upgrade),
@@ -58,19 +58,19 @@ impl MigrationPolicy {
         ("disabled", Self::Disabled),
     ];
 
-    /// Whether a classic group may become one of the new protocol.
+    /// Returns whether a classic group may become a KIP-848 group.
     #[must_use]
     pub const fn upgrades(self) -> bool {
         matches!(self, Self::Upgrade | Self::Bidirectional)
     }
 
-    /// Whether a group of the new protocol may become a classic one.
+    /// Returns whether a KIP-848 group may become a classic group.
     #[must_use]
     pub const fn downgrades(self) -> bool {
         matches!(self, Self::Downgrade | Self::Bidirectional)
     }
 
-    /// Kafka's word.
+    /// Returns the policy as Kafka's config spells it.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -83,7 +83,8 @@ impl MigrationPolicy {
 }
 
 impl GroupsConfig {
-    /// What the runtime keeps to. An append may take less than what a commit waits for, which would not know what came of it.
+    /// Returns the runtime's settings. The append timeout is shorter than the commit timeout, so that a stuck append is
+    /// rolled back before waiting requests time out with an unknown outcome.
     #[must_use]
     pub fn pace(&self) -> Pace {
         Pace { patience: self.commit_timeout * 4 / 5, snapshot_after: self.snapshot_after }
@@ -110,101 +111,101 @@ impl Default for GroupsConfig {
     }
 }
 
-/// Groups of one coordinator partition. Beyond: `GROUP_MAX_SIZE_REACHED` to a member, `INVALID_COMMIT_OFFSET_SIZE` to
-/// a commit without one.
+/// The most groups in one coordinator partition. Error: `GROUP_MAX_SIZE_REACHED` for a joining member, and
+/// `INVALID_COMMIT_OFFSET_SIZE` for a commit without membership.
 pub const GROUPS_MAX: usize = 20_000;
 
-/// Members of one group, whatever is configured.
+/// The most members of one group, regardless of the configuration.
 pub const MEMBERS_MAX: usize = 4_096;
 
-/// Member ids of one group given out (error 79) and not yet used. Beyond: `GROUP_MAX_SIZE_REACHED`.
+/// The most unused member ids that one group has issued with `MEMBER_ID_REQUIRED`. Error: `GROUP_MAX_SIZE_REACHED`.
 pub const PENDING_MEMBERS_MAX: usize = MEMBERS_MAX;
 
-/// A group, member, instance or client id, a host, the name of a protocol. Longer: `INVALID_REQUEST`, of a group's id
-/// `INVALID_GROUP_ID`.
+/// The longest group, instance or client id, host, or protocol name. Error: `INVALID_GROUP_ID` for a group id, and
+/// otherwise `INVALID_REQUEST`.
 pub const NAME_BYTES_MAX: usize = 1_024;
 
-/// A member id made here: a client's id or instance id, a dash and 36 digits.
+/// The longest member id: a client id or instance id, a dash, and a UUID of 36 characters.
 pub const MEMBER_ID_BYTES_MAX: usize = NAME_BYTES_MAX + 37;
 
-/// Protocols that one member offers. Beyond: `INVALID_REQUEST`.
+/// The most protocols that one member offers. Error: `INVALID_REQUEST`.
 pub const PROTOCOLS_MAX: usize = 32;
 
-/// What one member says in all its protocols. Beyond: `INVALID_REQUEST`.
+/// The largest total size of one member's protocol names and metadata. Error: `INVALID_REQUEST`.
 pub const MEMBER_BYTES_MAX: usize = 1 << 20;
 
-/// What all members of a classic group say, and what is assigned to them: each at most this, so that the group's
-/// record fits an entry. Beyond: `GROUP_MAX_SIZE_REACHED` to who joins, `UNKNOWN_SERVER_ERROR` to who assigns.
+/// The limit on a classic group's total member metadata, and separately on its total assignments, so that its record
+/// fits in an entry. Error: `GROUP_MAX_SIZE_REACHED` for JoinGroup, and `UNKNOWN_SERVER_ERROR` for SyncGroup.
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// Topics and partitions named by one commit, fetch or delete of offsets. Beyond: `INVALID_REQUEST`.
+/// The most partitions in one OffsetCommit, OffsetFetch or OffsetDelete. Error: `INVALID_REQUEST`.
 pub const REQUEST_PARTITIONS_MAX: usize = 10_000;
 
-/// Partitions of which one group has an offset. Beyond: `INVALID_COMMIT_OFFSET_SIZE`.
+/// The most committed offsets of one group. Error: `INVALID_COMMIT_OFFSET_SIZE`.
 pub const GROUP_OFFSETS_MAX: usize = 100_000;
 
-/// A committed offset's text, whatever is configured.
+/// The longest metadata string of a committed offset, regardless of the configuration.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 32_767;
 
-/// Members named by one LeaveGroup. Beyond: `INVALID_REQUEST`.
+/// The most members in one LeaveGroup. Error: `INVALID_REQUEST`.
 pub const LEAVING_MAX: usize = MEMBERS_MAX;
 
-/// Topics that one member of the new protocol subscribes to. Beyond: `INVALID_REQUEST`.
+/// The most topics that a KIP-848 member subscribes to by name. Error: `INVALID_REQUEST`.
 pub const SUBSCRIBED_TOPICS_MAX: usize = 2_000;
 
-/// Topics that the expression of a member of the new protocol counts for; of more that it matches, the first ones by
-/// name count.
+/// The most topics that one regular expression subscribes to. If more match, the first ones by name are used.
 pub const MATCHED_TOPICS_MAX: usize = 10_000;
 
-/// Topics that a member of the new protocol may own partitions of. Beyond: `INVALID_REQUEST`.
+/// The most topics in which a KIP-848 member owns partitions. Error: `INVALID_REQUEST`.
 pub const ASSIGNED_TOPICS_MAX: usize = SUBSCRIBED_TOPICS_MAX + MATCHED_TOPICS_MAX;
 
-/// A regular expression's text. Longer: `INVALID_REGULAR_EXPRESSION`.
+/// The longest regular expression. Error: `INVALID_REGULAR_EXPRESSION`.
 pub const EXPRESSION_BYTES_MAX: usize = 2_048;
 
-/// How deep a regular expression's parts may lie within each other. Deeper: `INVALID_REGULAR_EXPRESSION`.
+/// The deepest nesting in a regular expression. Error: `INVALID_REGULAR_EXPRESSION`.
 pub const EXPRESSION_NESTING_MAX: u32 = 100;
 
-/// What a regular expression's automaton takes. More: `INVALID_REGULAR_EXPRESSION`.
+/// The largest automaton of one regular expression. Error: `INVALID_REGULAR_EXPRESSION`.
 pub const EXPRESSION_AUTOMATON_BYTES_MAX: usize = 1 << 20;
 
-/// Different regular expressions of all groups. Beyond: `GROUP_MAX_SIZE_REACHED` to who brings another one.
+/// The most distinct regular expressions across all groups. Error: `GROUP_MAX_SIZE_REACHED`.
 pub const EXPRESSIONS_MAX: usize = 1_000;
 
-/// The automata of all groups' expressions. Beyond: `GROUP_MAX_SIZE_REACHED` to who brings another one. The names that
-/// they match are kept in what is left of it.
+/// The memory for the automata of all groups. Error: `GROUP_MAX_SIZE_REACHED`. Any remainder caches the matching topic
+/// names.
 pub const EXPRESSIONS_BYTES_MAX: usize = 16 << 20;
 
-/// The topic filters for which one regular expression's matches are cached.
+/// The most topic filters for which one regular expression's matches are cached.
 pub const CACHED_FILTERS_MAX: usize = 8;
 
-/// Partitions of one topic that a member of the new protocol may own. Beyond: `INVALID_REQUEST`.
+/// The most partitions of one topic that a KIP-848 member owns. Error: `INVALID_REQUEST`.
 pub const ASSIGNED_PARTITIONS_MAX: usize = 200_000;
 
-/// Answers that wait for a commit. Beyond: `COORDINATOR_LOAD_IN_PROGRESS`, which clients retry.
+/// The most responses that wait for a commit. Error: `COORDINATOR_LOAD_IN_PROGRESS`, which clients retry.
 pub const WITHHELD_MAX: usize = 65_536;
 
-/// Records of one append that expiry makes; more expires at the next tick.
+/// The most tombstones that one expiry pass writes. The rest is left for the next pass.
 pub const EXPIRED_RECORDS_MAX: usize = 1_000;
 
-/// After an append was refused, what is due in its group all the same (a session that ended, a change of topics) is tried
-/// again then.
+/// The delay after a rejected append before its group retries overdue work, such as a session expiry or topic change.
 pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the JoinGroup of a member without a session may wait: what the client sends anew after that counts as a
-/// new member (Kafka's `NewMemberJoinTimeoutMs`).
+/// The longest time that a new member's JoinGroup may wait, like Kafka's `NewMemberJoinTimeoutMs`. After that, the
+/// member is removed and a retry counts as a new member.
 pub const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// The longest a rebalance may be asked to take; more is cut to this.
+/// The longest rebalance timeout. Larger values are reduced to this one.
 pub const REBALANCE_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 const _: () = assert!(
     2 * GROUP_BYTES_MAX + (1 << 20) < raftline_proto::limits::ENTRY_PAYLOAD_BYTES_MAX as usize,
-    "a group's record fits an entry"
+    "a group's record must fit in an entry"
 );
 const _: () = assert!(MEMBER_BYTES_MAX <= GROUP_BYTES_MAX);
-const _: () =
-    assert!(4 * EXPRESSION_AUTOMATON_BYTES_MAX <= EXPRESSIONS_BYTES_MAX, "a few of the largest fit");
+const _: () = assert!(
+    4 * EXPRESSION_AUTOMATON_BYTES_MAX <= EXPRESSIONS_BYTES_MAX,
+    "the cache must hold four of the largest automata"
+);
 
-/// What members are told while partitions move between them: each step of a move waits for a heartbeat.
+/// The heartbeat interval while partitions move between members. It is short because each step needs a heartbeat.
 pub const RECONCILING_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);

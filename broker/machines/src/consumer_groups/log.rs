@@ -1,7 +1,7 @@
-//! The leader's end of the log: what is appended and not yet committed, and the answers that wait for it.
+//! Tracks the leader's uncommitted records, and the responses that wait for their commit.
 //!
-//! Positions count records since leadership began. Records are applied in the order in which they were appended, so
-//! "everything up to here is committed" is one comparison.
+//! A position counts the records appended since this leadership began. Records are applied in append order, so one
+//! comparison shows whether everything up to a position is committed.
 
 use super::committed::CommittedOffsets;
 use super::limits::GroupsConfig;
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
-/// What one call may look at and do besides the group it is about.
+/// The time, configuration and output queues that a group uses during one call.
 pub(super) struct Turn<'a> {
     pub now: Now,
     pub config: &'a GroupsConfig,
@@ -23,28 +23,28 @@ pub(super) struct Turn<'a> {
     pub outputs: &'a mut Vec<GroupOutput>,
 }
 
-/// Appended, uncommitted.
+/// The records that are appended but not yet committed, and their waiters.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     appended: u64,
-    /// Invariant: at most `appended`.
+    /// The number of applied or discarded records. Invariant: at most `appended`.
     applied: u64,
-    /// Invariant: by position, and so by deadline.
+    /// The waiters. Invariant: sorted by position, and therefore also by deadline.
     withheld: VecDeque<Withheld>,
-    /// Offsets with records under way. Invariant: no empty inner maps.
+    /// The offsets that have uncommitted records, by group. Invariant: no inner map is empty.
     offsets: BTreeMap<String, BTreeMap<OffsetKey, Uncommitted>>,
-    /// Groups with other records under way, and how many. Invariant: no zeros.
+    /// The number of other uncommitted records of each group. Invariant: no count is zero.
     groups: BTreeMap<String, u64>,
 }
 
-/// What was under way and will never be committed.
+/// A summary of the uncommitted records that were dropped after a rejected append.
 #[derive(Debug)]
 pub(super) struct Discarded {
-    /// Groups with offsets in it.
+    /// The groups that lost offset records.
     pub offsets: BTreeSet<String>,
-    /// Groups with other records in it.
+    /// The groups that lost other records.
     pub groups: BTreeSet<String>,
-    /// All that waited.
+    /// All actions that were waiting for a commit.
     pub withheld: Vec<After>,
 }
 
@@ -55,35 +55,35 @@ struct Withheld {
     after: After,
 }
 
-/// What happens once everything appended before is committed.
+/// An action that runs once all earlier records are committed.
 #[derive(Debug)]
 pub(super) enum After {
-    /// A request about a group is answered.
+    /// Sends the response to a request about `group`.
     Respond { request: RequestId, group: String, response: GroupResponse },
-    /// A classic generation has its assignment.
+    /// Completes SyncGroup for a generation of a classic group.
     Synced { group: String, generation: i32 },
 }
 
-/// Records of one offset that are not committed yet.
+/// The pending records of one offset key.
 #[derive(Clone, Copy, Debug)]
 struct Uncommitted {
     count: u32,
-    /// Whether the last of them is a value, not a tombstone.
+    /// Whether the newest record is a value rather than a tombstone.
     last_is_value: bool,
 }
 
 impl Turn<'_> {
-    /// Answers now.
+    /// Sends the result immediately, without waiting for a commit.
     pub fn respond(&mut self, request: RequestId, answer: Answer) {
         self.outputs.push(GroupOutput::Respond { request, answer });
     }
 
-    /// Refuses now.
+    /// Fails the request immediately.
     pub fn refuse(&mut self, request: RequestId, error: GroupError) {
         self.respond(request, Err(error));
     }
 
-    /// Appends a batch; of nothing, nothing.
+    /// Appends the records as one atomic batch. Does nothing if there are none.
     pub fn append(&mut self, records: Vec<GroupRecord>) {
         if records.is_empty() {
             return;
@@ -92,7 +92,7 @@ impl Turn<'_> {
         self.outputs.push(GroupOutput::Append { records });
     }
 
-    /// Appends records that need not be committed together, in batches of a size that every log takes.
+    /// Appends records that need not commit atomically, split into batches that are small enough for any log.
     pub fn append_each(&mut self, records: Vec<GroupRecord>) {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
@@ -107,15 +107,15 @@ impl Turn<'_> {
         self.append(batch);
     }
 
-    /// Lets something wait until all that is appended by now is committed.
+    /// Schedules an action for when all records appended so far are committed.
     pub fn after_commit(&mut self, after: After) {
         let deadline = self.now.monotonic + self.config.commit_timeout;
         let position = self.log.appended;
         self.log.withheld.push_back(Withheld { position, deadline, after });
     }
 
-    /// Answers once all that is appended by now is committed: at once, if it is. What was planned and may still be
-    /// lost is never told.
+    /// Responds once all records appended so far are committed, which may be immediately. This ensures that clients
+    /// never see state that could still be lost.
     pub fn respond_committed(&mut self, request: RequestId, group: &str, response: GroupResponse) {
         if self.log.applied == self.log.appended {
             self.respond(request, Ok(response));
@@ -126,17 +126,17 @@ impl Turn<'_> {
 }
 
 impl Log {
-    /// How many answers wait.
+    /// Returns the number of actions that wait for a commit.
     pub fn withheld(&self) -> usize {
         self.withheld.len()
     }
 
-    /// When the first of them gives up.
+    /// Returns the time at which the oldest waiter times out.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.withheld.front().map(|withheld| withheld.deadline)
     }
 
-    /// A record was committed. False: it is not of this leadership, or not in order.
+    /// Marks the oldest pending record as committed. Returns false if this leader has no pending records.
     pub fn applied(&mut self, record: &GroupRecord) -> bool {
         if self.applied == self.appended {
             return false;
@@ -153,7 +153,7 @@ impl Log {
         true
     }
 
-    /// Nothing that is under way will be committed.
+    /// Discards all uncommitted records and their waiters.
     pub fn refuse(&mut self) -> Discarded {
         self.applied = self.appended;
         Discarded {
@@ -163,7 +163,7 @@ impl Log {
         }
     }
 
-    /// Takes what waits for nothing any more.
+    /// Removes the oldest waiter, if its records are committed.
     pub fn take_ready(&mut self) -> Option<After> {
         if self.withheld.front()?.position > self.applied {
             return None;
@@ -171,7 +171,7 @@ impl Log {
         self.withheld.pop_front().map(|withheld| withheld.after)
     }
 
-    /// Takes what waits for too long.
+    /// Removes the oldest waiter, if its deadline has passed.
     pub fn take_overdue(&mut self, now: Monotonic) -> Option<After> {
         if self.withheld.front()?.deadline > now {
             return None;
@@ -179,17 +179,17 @@ impl Log {
         self.withheld.pop_front().map(|withheld| withheld.after)
     }
 
-    /// Takes everything that waits.
+    /// Removes and returns all waiters.
     pub fn take_all(&mut self) -> VecDeque<After> {
         core::mem::take(&mut self.withheld).into_iter().map(|withheld| withheld.after).collect()
     }
 
-    /// Whether a record of this offset is under way.
+    /// Returns whether this offset has an uncommitted record.
     pub fn is_under_way(&self, group: &str, key: &OffsetKey) -> bool {
         self.offsets.get(group).is_some_and(|offsets| offsets.contains_key(key))
     }
 
-    /// The offsets that a group will have once all is committed.
+    /// Returns the offsets that a group will have once all pending records are committed.
     pub fn planned_offsets(&self, store: &Store, group: &str) -> BTreeSet<OffsetKey> {
         let mut keys: BTreeSet<OffsetKey> = store
             .offsets
@@ -206,7 +206,7 @@ impl Log {
         keys
     }
 
-    /// Whether a group will have this offset once all is committed.
+    /// Returns whether a group will have this offset once all pending records are committed.
     pub fn has_planned_offset(&self, store: &Store, group: &str, key: &OffsetKey) -> bool {
         match self.offsets.get(group).and_then(|offsets| offsets.get(key)) {
             Some(under_way) => under_way.last_is_value,
@@ -214,7 +214,7 @@ impl Log {
         }
     }
 
-    /// Whether a group will have any offset once all is committed.
+    /// Returns whether a group will have any offset once all pending records are committed.
     pub fn has_planned_offsets(&self, store: &Store, group: &str) -> bool {
         if self.offsets.contains_key(group) {
             return !self.planned_offsets(store, group).is_empty();
@@ -222,18 +222,18 @@ impl Log {
         store.offsets.contains_key(group)
     }
 
-    /// An upper bound of how many offsets a group will have.
+    /// Returns an upper bound on the number of offsets that a group will have.
     pub fn planned_offsets_max(&self, store: &Store, group: &str) -> usize {
         let committed = store.offsets.get(group).map_or(0, CommittedOffsets::len);
         committed + self.offsets.get(group).map_or(0, BTreeMap::len)
     }
 
-    /// How many groups have offsets under way.
+    /// Returns the number of groups that have uncommitted offsets.
     pub fn groups_len(&self) -> usize {
         self.offsets.len()
     }
 
-    /// Groups with offsets under way.
+    /// Returns the groups that have uncommitted offsets.
     pub fn groups(&self) -> impl Iterator<Item = &String> {
         self.offsets.keys()
     }
@@ -267,7 +267,7 @@ impl Log {
     }
 }
 
-/// About how many bytes a record takes. Records of classic groups are never split from others.
+/// Estimates a record's encoded size. A classic group's value is not counted, because it is never appended this way.
 fn record_bytes(record: &GroupRecord) -> usize {
     let value = match record {
         GroupRecord::Offset { topic, value, .. } => {
@@ -292,7 +292,7 @@ fn record_bytes(record: &GroupRecord) -> usize {
 }
 
 fn assignment_bytes(assignment: &Assignment) -> usize {
-    // A topic's id, its name, sizes; of a partition also the epoch in which the member got it.
+    // Each topic has an id, a name and size prefixes. Each partition has a number and an assignment epoch.
     assignment.iter().map(|(topic, partitions)| topic.len() + 32 + 8 * partitions.len()).sum()
 }
 

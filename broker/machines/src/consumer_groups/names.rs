@@ -1,12 +1,12 @@
-//! Ids of members, made here, and the checks of names that come in.
+//! Maps groups to coordinator partitions, generates member ids, and validates names in requests.
 
 use super::limits::{MEMBER_ID_BYTES_MAX, NAME_BYTES_MAX};
 use super::types::GroupError;
 use alloc::format;
 use alloc::string::String;
 
-/// Which partition of the internal topic coordinates a group: Kafka's rule, the absolute value of Java's hash of the
-/// id, modulo the count. The count must never change while groups exist.
+/// Returns the partition of `__consumer_offsets` that coordinates a group. As in Kafka, this is the absolute value of
+/// Java's hash of the id, modulo `partitions`. The partition count must never change while groups exist.
 ///
 /// # Panics
 /// If `partitions` is zero.
@@ -18,12 +18,12 @@ pub fn coordinator_partition(group: &str, partitions: u32) -> u32 {
     absolute % partitions
 }
 
-/// A new member's id: what its client calls itself and 128 bits drawn at the edge, written as a UUID.
+/// Builds a member id from a client or instance id and 128 random bits, formatted as a UUID.
 pub(super) fn member_id(prefix: &str, fresh_id: u128) -> String {
     format!("{prefix}-{}", uuid(fresh_id))
 }
 
-/// 128 bits as a UUID.
+/// Formats 128 bits as hyphenated hexadecimal.
 pub(super) fn uuid(id: u128) -> String {
     format!(
         "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
@@ -35,7 +35,7 @@ pub(super) fn uuid(id: u128) -> String {
     )
 }
 
-/// A group's id.
+/// Checks that a group id is neither empty nor too long.
 pub(super) fn check_group(group: &str) -> Result<(), GroupError> {
     if group.is_empty() || group.len() > NAME_BYTES_MAX {
         return Err(GroupError::InvalidGroupId);
@@ -43,7 +43,7 @@ pub(super) fn check_group(group: &str) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Any other name.
+/// Checks the length of a name, which may be empty.
 pub(super) fn check_name(name: &str) -> Result<(), GroupError> {
     if name.len() > NAME_BYTES_MAX {
         return Err(GroupError::InvalidRequest("a name is longer than 1024 bytes".into()));
@@ -51,7 +51,7 @@ pub(super) fn check_name(name: &str) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// A name that may be absent, and not empty.
+/// Checks that a name, if present, is neither empty nor too long.
 pub(super) fn check_optional_name(name: Option<&String>) -> Result<(), GroupError> {
     match name {
         Some(name) if name.is_empty() => Err(GroupError::InvalidRequest("a name is empty".into())),
@@ -60,7 +60,7 @@ pub(super) fn check_optional_name(name: Option<&String>) -> Result<(), GroupErro
     }
 }
 
-/// A member's id, or none.
+/// Checks the length of a member id, which may be empty.
 pub(super) fn check_member_id(id: &str) -> Result<(), GroupError> {
     if id.len() > MEMBER_ID_BYTES_MAX {
         return Err(GroupError::InvalidRequest("a member id is longer than 1061 bytes".into()));
@@ -72,12 +72,12 @@ pub(super) fn check_member_id(id: &str) -> Result<(), GroupError> {
 mod tests {
     use super::*;
 
-    /// Hashes as Java's `String.hashCode` has them.
+    /// The expected hashes are those of Java's `String.hashCode`.
     #[test]
-    fn groups_go_where_kafka_puts_them() {
+    fn groups_map_to_the_same_partitions_as_in_kafka() {
         assert_eq!(coordinator_partition("", 50), 0);
         assert_eq!(coordinator_partition("abc", 50), 96_354 % 50);
-        // The first hash is 1498789909 there, the second i32::MIN.
+        // Java hashes the first string to 1498789909, and the second to i32::MIN.
         assert_eq!(coordinator_partition("Hello, World!", 50), 1_498_789_909 % 50);
         assert_eq!(coordinator_partition("polygenelubricants", 50), 0);
     }

@@ -1,5 +1,5 @@
-//! Committed offsets. A commit is checked against the group as it is now, written, and told once it is committed;
-//! a fetch sees what is committed and nothing else.
+//! OffsetCommit, OffsetFetch and OffsetDelete. A commit is validated against the group's current state, and is
+//! acknowledged once its records are committed. A fetch sees only committed offsets.
 
 use super::committed::CommittedOffsets;
 use super::consumer::Topics;
@@ -31,8 +31,8 @@ impl Leading<'_> {
             let key = (asked.topic_partition.topic.clone(), asked.topic_partition.partition);
             let known = self.turn.log.has_planned_offset(self.store, &commit.group, &key);
             let error = if !self.may_exist(&key) {
-                // A member that has not heard yet that its topic is gone. What it commits would be there for the next topic
-                // of that name.
+                // The member does not know yet that its topic was deleted. Its offset would otherwise apply to the next
+                // topic with that name.
                 Some(GroupError::UnknownTopicOrPartition)
             } else if asked.metadata.len() > metadata_bytes_max {
                 Some(GroupError::OffsetMetadataTooLarge)
@@ -108,7 +108,7 @@ impl Leading<'_> {
             let key = (asked.topic.clone(), asked.partition);
             let mut error = checked.err();
             if error.is_none() {
-                // What is left of a partition that is gone can be deleted.
+                // An offset can be deleted even if its partition no longer exists.
                 if self.turn.log.has_planned_offset(self.store, &delete.group, &key) {
                     records.push(offset_record(&delete.group, key, None));
                 } else if !self.may_exist(&key) {
@@ -122,13 +122,13 @@ impl Leading<'_> {
         self.answer_partitions(request, &delete.group, nothing, outcomes);
     }
 
-    /// Tombstones for all offsets that the group has or is about to have.
+    /// Returns tombstones for all committed and pending offsets of the group.
     pub(super) fn offset_tombstones(&self, group: &str) -> Vec<GroupRecord> {
         let keys = self.turn.log.planned_offsets(self.store, group);
         keys.into_iter().map(|key| offset_record(group, key, None)).collect()
     }
 
-    /// Tombstones for the offsets of topics that are gone, in all groups.
+    /// Appends tombstones for the offsets of deleted topics, in all groups.
     pub(super) fn forget_topics(&mut self, gone: &BTreeSet<String>) {
         let affected = self
             .store
@@ -145,7 +145,7 @@ impl Leading<'_> {
         }
     }
 
-    /// Whether there is such a group, of any kind.
+    /// Returns whether the group is live or has offsets.
     pub(super) fn exists(&self, group: &str) -> bool {
         self.groups.get(group).is_some() || self.turn.log.has_planned_offsets(self.store, group)
     }
@@ -154,13 +154,13 @@ impl Leading<'_> {
         match self.groups.get_mut(&commit.group) {
             Some(ProtocolState::Classic(group)) => group.check_commit(commit, &self.turn),
             Some(ProtocolState::Consumer(group)) => group.check_commit(commit),
-            // A group that only has offsets, or is to have its first ones.
+            // The group has only offsets, or this commit creates it.
             None if commit.generation < 0 => Ok(()),
             None => Err(GroupError::IllegalGeneration),
         }
     }
 
-    /// Whether there is such a partition, as far as is known.
+    /// Returns whether the partition exists. Returns true while the topics are still unknown.
     fn may_exist(&self, (topic, partition): &OffsetKey) -> bool {
         let is_there = |topics: &Topics| {
             topics.get(topic).is_some_and(|topic| (0..topic.partitions).contains(partition))
@@ -175,7 +175,7 @@ impl Leading<'_> {
         }
     }
 
-    /// How many more offsets the group may have.
+    /// Returns the number of offsets that the group may still add.
     fn offsets_room(&self, group: &str) -> usize {
         let offsets = self.turn.log.planned_offsets_max(self.store, group);
         let groups = self.store.offsets.len() + self.turn.log.groups_len();
@@ -206,7 +206,7 @@ impl Leading<'_> {
     }
 }
 
-/// The record of one offset; `None` forgets it.
+/// Builds the record of one offset. A `value` of `None` makes it a tombstone.
 pub(super) fn offset_record(
     group: &str,
     (topic, partition): OffsetKey,

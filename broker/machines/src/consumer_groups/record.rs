@@ -1,7 +1,6 @@
-//! What the coordinator writes to its partition of the internal topic: one record for each key, the last one holds.
+//! The records that the coordinator writes to its partition of `__consumer_offsets`. The last record of each key wins.
 //!
-//! Invariant: replay needs no order but that of records with the same key, so a log whose older records of a key were
-//! compacted away leads to the same state.
+//! Invariant: replay depends only on the order of records with the same key, so a compacted log yields the same state.
 
 use super::types::GroupProtocol;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -9,46 +8,39 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::time::Timestamp;
 
-/// Partitions by topic. Invariant: no empty sets.
+/// Sets of partition numbers, by topic name. Invariant: no set is empty.
 pub type Assignment = BTreeMap<String, BTreeSet<i32>>;
 
-/// Epochs by topic and partition. Invariant: no empty inner maps.
+/// Assignment epochs, by topic and partition. Invariant: no inner map is empty.
 pub type PartitionEpochs = BTreeMap<String, BTreeMap<i32, i32>>;
 
-/// One record; a value of `None` is a tombstone.
+/// A decoded record of `__consumer_offsets`. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupRecord {
     /// A committed offset.
     Offset {
         group: String,
-        /// The topic's name.
+        /// The name of the consumed topic.
         topic: String,
-        /// The partition's number.
         partition: i32,
-        /// What is committed.
         value: Option<OffsetValue>,
     },
     /// A classic group's generation with its assignment.
     Classic { group: String, value: Option<ClassicValue> },
-    /// A group of the new protocol.
+    /// The epoch and topic digest of a KIP-848 group.
     Consumer { group: String, value: Option<ConsumerValue> },
-    /// The epoch that the targets of a group of the new protocol were made for.
+    /// The epoch of a KIP-848 group's target assignment.
     ConsumerTargetEpoch { group: String, value: Option<i32> },
-    /// A member of a group of the new protocol.
-    ConsumerMember {
-        group: String,
-        member_id: String,
-        /// What it says of itself.
-        value: Option<ConsumerMemberValue>,
-    },
-    /// What a member of the new protocol is to own in the end.
+    /// The subscription and settings of a KIP-848 member.
+    ConsumerMember { group: String, member_id: String, value: Option<ConsumerMemberValue> },
+    /// The target assignment of a KIP-848 member.
     ConsumerTarget { group: String, member_id: String, value: Option<Assignment> },
-    /// What a member of the new protocol may own now.
+    /// The current assignment of a KIP-848 member.
     ConsumerCurrent { group: String, member_id: String, value: Option<CurrentValue> },
 }
 
 impl GroupRecord {
-    /// The group that it is about.
+    /// Returns the id of the group that the record belongs to.
     #[must_use]
     pub fn group(&self) -> &str {
         match self {
@@ -63,117 +55,116 @@ impl GroupRecord {
     }
 }
 
-/// A committed offset.
+/// The stored state of a committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetValue {
     /// The next offset to read.
     pub offset: i64,
-    /// The leader epoch of the last record read; -1: unknown.
+    /// The leader epoch of the last record read, or -1 if unknown.
     pub leader_epoch: i32,
-    /// The client's text, at most [`super::limits::OFFSET_METADATA_BYTES_MAX`].
+    /// An opaque string from the client, of at most [`super::limits::OFFSET_METADATA_BYTES_MAX`].
     pub metadata: String,
-    /// When it was committed: what retention goes by.
+    /// The time of the commit, used for retention.
     pub commit_timestamp: Timestamp,
 }
 
-/// A classic group, once its leader's assignment is there.
+/// The stored state of a classic group, written when a generation has its assignment or the group becomes empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicValue {
     pub generation: i32,
-    /// `consumer`, `connect`, ….
+    /// The kind of client, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// The protocol chosen; `None` of an empty group.
+    /// The selected protocol. `None` if the group is empty.
     pub protocol: Option<String>,
-    /// Who assigned; `None` of an empty group.
+    /// The member id of the group leader. `None` if the group is empty.
     pub leader: Option<String>,
-    /// When it came to this state: retention of an empty group goes by it.
+    /// The time of the last state change, used for the retention of an empty group.
     pub state_timestamp: Timestamp,
-    /// By member id.
+    /// The members, sorted by member id.
     pub members: Vec<ClassicMemberValue>,
 }
 
-/// A member of a classic group.
+/// The stored state of one member of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicMemberValue {
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// As its client says.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// Silent this long, it is removed.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout_ms: u32,
-    /// How long others wait for it.
+    /// The time that a rebalance waits for the member to rejoin.
     pub rebalance_timeout_ms: u32,
-    /// What it says in the protocol chosen.
+    /// The member's metadata for the selected protocol.
     pub subscription: Vec<u8>,
     pub assignment: Vec<u8>,
 }
 
-/// A group of the new protocol.
+/// The stored group-level state of a KIP-848 group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerValue {
-    /// Moves with every change of members or subscriptions.
+    /// The group epoch, which increases with every change of members or subscriptions.
     pub epoch: i32,
-    /// A digest of the topics subscribed to as they were at `epoch`: another one says that targets are out of date.
+    /// A digest of the subscribed topics at `epoch`. If the current digest differs, the target assignment is stale.
     pub topics_digest: u64,
-    /// When `epoch` was made: retention of an empty group goes by it.
+    /// The time of the last epoch bump, used for the retention of an empty group.
     pub epoch_timestamp: Timestamp,
 }
 
-/// A member of a group of the new protocol.
+/// The stored subscription and settings of one member of a KIP-848 group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerMemberValue {
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
-    /// As its client says.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// How long it may take to give partitions up.
+    /// The time within which the member must revoke partitions.
     pub rebalance_timeout_ms: u32,
-    /// By name.
+    /// The topics subscribed to by name.
     pub subscribed_topics: BTreeSet<String>,
-    /// By a regular expression over whole names, never empty.
+    /// A regular expression that matches whole topic names. Never an empty string.
     pub subscribed_regex: Option<String>,
-    /// The assignor that it asks for.
+    /// The assignor that the member requests.
     pub server_assignor: Option<String>,
-    /// Of a member that speaks the classic protocol.
+    /// Set if the member uses the classic protocol.
     pub classic: Option<ClassicSupport>,
 }
 
-/// What a member says that speaks the classic protocol in a group of the new one.
+/// The additional settings of a classic member in a KIP-848 group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicSupport {
-    /// Silent this long, it is removed.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout_ms: u32,
-    /// What it can do, the best first: should the group become a classic one.
+    /// The member's protocols in order of preference, which a conversion to a classic group needs.
     pub protocols: Vec<GroupProtocol>,
 }
 
-/// Where a member stands on its way to its target.
+/// A member's current assignment and its progress towards the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CurrentValue {
-    /// Its epoch; -2 of a static member that left for a while.
+    /// The member's epoch, or -2 for a static member that has left temporarily.
     pub member_epoch: i32,
-    /// The one before: the answer that told the new one may have been lost.
+    /// The epoch before `member_epoch`. It is still accepted, because the response with the new epoch may be lost.
     pub previous_epoch: i32,
-    /// What it is waiting for.
     pub state: MemberState,
-    /// What it may own.
+    /// The partitions that the member may own.
     pub assigned: Assignment,
-    /// What it is giving up, and may still own.
+    /// The partitions that the member must revoke, and may still own.
     pub revoking: Assignment,
-    /// Of partitions that it has had since before `member_epoch`: the epoch in which it got them, the
-    /// *assignment epoch* (KIP-1251). Invariant: only of partitions of `assigned` and `revoking`.
+    /// The *assignment epoch* (KIP-1251) of each partition that the member received before `member_epoch`. Invariant:
+    /// contains only partitions in `assigned` or `revoking`.
     pub earlier_epochs: PartitionEpochs,
 }
 
 impl CurrentValue {
-    /// The epoch in which the member got a partition that it has; it has had it ever since. Records of versions that
-    /// did not keep that say no more than that it had it in `member_epoch`.
+    /// Returns the epoch since which the member has continuously owned a partition, or `None` if it does not own it.
+    /// Records from versions that did not store assignment epochs yield `member_epoch`.
     #[must_use]
     pub fn owned_since(&self, topic: &str, partition: i32) -> Option<i32> {
         let is_in = |own: &Assignment| own.get(topic).is_some_and(|own| own.contains(&partition));
@@ -181,10 +172,10 @@ impl CurrentValue {
         (is_in(&self.assigned) || is_in(&self.revoking)).then(|| earlier.unwrap_or(self.member_epoch))
     }
 
-    /// The same after `before`, with the epochs in which the member got what it still has.
+    /// Carries over from `before` the assignment epochs of the partitions that the member still has.
     ///
-    /// The epochs of members that join (0) and of those that left for a while (-2) are none to own anything in: what is
-    /// only known to have been theirs then begins anew.
+    /// Epochs 0 (joining) and -2 (temporarily left) are not valid assignment epochs. A partition that is known only
+    /// from such an epoch counts as newly assigned.
     #[must_use]
     pub(super) fn after(self, before: &Self) -> Self {
         let mut earlier_epochs = PartitionEpochs::new();
@@ -200,14 +191,14 @@ impl CurrentValue {
     }
 }
 
-/// What a member of the new protocol is waiting for.
+/// The reconciliation state of a KIP-848 member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// Nothing: it is at its epoch's target.
+    /// The member has its complete target for its epoch.
     #[default]
     Stable,
-    /// It has to give partitions up and say so.
+    /// The member must revoke partitions and confirm that.
     UnrevokedPartitions,
-    /// Others have to give partitions up.
+    /// The member is waiting for other members to release partitions.
     UnreleasedPartitions,
 }

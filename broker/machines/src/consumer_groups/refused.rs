@@ -1,4 +1,5 @@
-//! An append that was not made, as on a full disk: what was planned on it is taken back, and the groups go on.
+//! Rolls back the leader's planned state after a rejected append, for example on a full disk, so that groups keep
+//! working.
 
 use super::Groups;
 use super::leading::{Leading, ProtocolState};
@@ -9,11 +10,11 @@ use alloc::vec::Vec;
 use raftline_proto::time::Now;
 
 impl Groups {
-    /// Nothing of what was appended and is not applied yet is in the log, nor ever will be. Groups that it was about are as
-    /// what is committed says; members of classic groups, who live in memory, stay. Who waits for it is told
-    /// `COORDINATOR_NOT_AVAILABLE`, which clients try again; who waits for others' records is answered.
+    /// Discards all uncommitted records, and reverts the affected groups to their committed state. Members of classic
+    /// groups exist only in memory and remain. Requests that depend on a discarded record fail with a retriable error,
+    /// and the other waiting requests succeed.
     ///
-    /// So heartbeats and fetches of offsets are answered, and a member whose commits are refused keeps its place.
+    /// Heartbeats and offset fetches therefore keep working, and a member whose commits fail stays in its group.
     pub(super) fn go_on_without(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
         let Some(mut leading) = self.leading(now, outputs) else { return };
         let refused = leading.turn.log.refuse();
@@ -33,11 +34,11 @@ impl Leading<'_> {
             (Some(ProtocolState::Consumer(live)), Some(ProtocolState::Consumer(committed))) => {
                 Some(ProtocolState::Consumer(live.taken_back(committed, now + REFUSED_PAUSE)))
             }
-            // Its record is of its last generation; who has joined since is in memory alone.
+            // The record holds only the last generation. Members that joined since then exist only in memory.
             (Some(ProtocolState::Classic(live)), Some(ProtocolState::Classic(_)) | None) => {
                 Some(ProtocolState::Classic(live))
             }
-            // It was about to change its protocol, or to go.
+            // The rejected append would have created, converted or deleted the group.
             (live, committed) => {
                 let waiting = live.map(|mut body| body.take_waiting()).unwrap_or_default();
                 for request in waiting {
@@ -74,7 +75,8 @@ impl Leading<'_> {
     }
 }
 
-/// Whether an answer tells of what was refused of its group: offsets, or other records.
+/// Returns whether a response depends on discarded records. `offsets` and `records` say whether its group lost offset
+/// records and other records.
 const fn is_at_stake(response: &GroupResponse, records: bool, offsets: bool) -> bool {
     match response {
         GroupResponse::Partitions(_) => offsets,

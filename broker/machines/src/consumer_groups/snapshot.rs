@@ -1,11 +1,12 @@
-//! Snapshots of what is committed, part by part. A coordinator may have a million offsets, so these are packed: a group's and a
-//! topic's names stand once for all partitions in a row. All else is there as its records in the log.
+//! Writes and restores snapshots of the committed state, in parts. A coordinator may hold a million offsets, so they
+//! use a compact format that names the group and topic once for many partitions. All other state is stored as log
+//! records.
 //!
 //! ```text
 //! a part is one or more of
 //!   u8 1, text group, text topic, u32 count, each: i32 partition, i64 offset, i32 leader epoch, i64 commit time, text metadata
 //!   u8 2, bytes key, bytes value
-//! text, bytes: u32 size, and so many bytes
+//! text, bytes: u32 size, then the content
 //! ```
 
 use super::Groups;
@@ -18,19 +19,19 @@ use core::ops::Bound::{Excluded, Included, Unbounded};
 use raftline_proto::cursor::{CursorError, Reader, Writer};
 use raftline_proto::time::Timestamp;
 
-/// The last thing that a part says: the next one goes on after it.
+/// The last item of a snapshot part. The next part resumes after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cursor {
     /// A committed offset.
     Offset { group: String, topic: String, partition: i32 },
-    /// Another record of a classic group.
+    /// The record of a classic group.
     Classic { group: String },
-    /// Another record of a group of the new protocol.
+    /// A record of a KIP-848 group.
     Consumer {
         group: String,
-        /// Its kind, in the order of the state's records.
+        /// The record's type, numbered in the order in which the store lists records.
         kind: u8,
-        /// Of which member; empty if it is the group's own.
+        /// The member that the record belongs to, or empty for a group-level record.
         member_id: String,
     },
 }
@@ -38,10 +39,10 @@ pub enum Cursor {
 const OFFSETS: u8 = 1;
 const RECORD: u8 = 2;
 
-/// The least that an offset takes.
+/// The encoded size of an offset with empty metadata.
 const OFFSET_BYTES: usize = 28;
 
-/// A part being made.
+/// The encoder of one snapshot part.
 struct Packer {
     writer: Writer,
     bytes_max: usize,
@@ -49,14 +50,15 @@ struct Packer {
 }
 
 impl Groups {
-    /// Packs what comes after a place.
+    /// Encodes the snapshot part that follows `after`.
     pub(super) fn packed(&self, after: Option<&Cursor>, bytes_max: usize) -> StatePart<Cursor> {
         let mut packer = Packer { writer: Writer::new(), bytes_max, records: 0 };
         let next = self.pack(after, &mut packer);
         StatePart { state: packer.writer.into_bytes(), records: packer.records, next }
     }
 
-    /// Says where it stopped, unless that is the end.
+    /// Fills `packer` with the state that follows `after`. Returns the last item written, or `None` at the end of the
+    /// state.
     fn pack(&self, after: Option<&Cursor>, packer: &mut Packer) -> Option<Cursor> {
         let place = match after {
             None => self.pack_offsets("", None, packer),
@@ -117,11 +119,11 @@ impl Groups {
         None
     }
 
-    /// Takes a part in. What is known already and said again is replaced.
+    /// Loads a snapshot part, overwriting existing entries. Returns the number of records that it represents.
     pub(super) fn unpack(&mut self, part: &[u8]) -> Result<u64, String> {
         let mut reader = Reader::new(part);
         let mut records = 0;
-        let failed = |error: CursorError| format!("a snapshot of group coordinators: {error}");
+        let failed = |error: CursorError| format!("the group coordinator's snapshot is corrupt: {error}");
         while reader.remaining() > 0 {
             match reader.u8().map_err(failed)? {
                 OFFSETS => {
@@ -141,7 +143,11 @@ impl Groups {
                     records += 1;
                     self.load(key, Some(value))?;
                 }
-                found => return Err(format!("a snapshot of group coordinators has a part of kind {found}")),
+                found => {
+                    return Err(format!(
+                        "the group coordinator's snapshot has an item of unknown kind {found}"
+                    ));
+                }
             }
         }
         Ok(records)
@@ -153,7 +159,7 @@ impl Packer {
         self.writer.len() >= self.bytes_max
     }
 
-    /// Says whether the part is full.
+    /// Writes a record, and returns whether the part is now full.
     fn record(&mut self, (key, value): KeyValue) -> bool {
         self.writer.u8(RECORD);
         self.bytes(&key);
@@ -162,7 +168,7 @@ impl Packer {
         self.is_full()
     }
 
-    /// Takes offsets of one topic until the part is full: the last one then.
+    /// Writes offsets of one topic. If the part becomes full, stops and returns the last partition written.
     fn offsets<'a>(
         &mut self,
         group: &str,
@@ -199,11 +205,11 @@ impl Packer {
     }
 
     fn size(&mut self, size: usize) {
-        self.writer.u32(u32::try_from(size).expect("what is in a log's record fits 32 bits"));
+        self.writer.u32(u32::try_from(size).expect("a record's size fits in 32 bits"));
     }
 }
 
-/// Where a record stands among those of its group, of the new protocol.
+/// Returns the sort key of a record within its KIP-848 group.
 fn rank(record: &GroupRecord) -> (u8, &str) {
     match record {
         GroupRecord::Offset { .. } | GroupRecord::Classic { .. } | GroupRecord::Consumer { .. } => (0, ""),

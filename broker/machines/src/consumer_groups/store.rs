@@ -1,4 +1,4 @@
-//! What committed records say: the same on every replica, and all that a new leader has.
+//! The state built from committed records. It is the same on every replica, and is all that a new leader starts with.
 
 use super::committed::CommittedOffsets;
 use super::record::{
@@ -7,10 +7,10 @@ use super::record::{
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
-/// A topic's name and a partition's number.
+/// A topic name and a partition number.
 pub(super) type OffsetKey = (String, i32);
 
-/// All groups of the partition. Invariant: no empty inner maps, so that equal records make equal stores.
+/// The committed state of all groups. Invariant: no inner map is empty, so that equal records produce equal stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Store {
     pub offsets: BTreeMap<String, CommittedOffsets>,
@@ -18,11 +18,11 @@ pub(super) struct Store {
     pub consumer: BTreeMap<String, ConsumerState>,
 }
 
-/// A group of the new protocol.
+/// The values of all records of one KIP-848 group, except its offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ConsumerState {
     pub group: Option<ConsumerValue>,
-    /// The epoch that `targets` were made for.
+    /// The group epoch for which `targets` was computed.
     pub target_epoch: Option<i32>,
     pub members: BTreeMap<String, ConsumerMemberValue>,
     pub targets: BTreeMap<String, Assignment>,
@@ -30,7 +30,7 @@ pub(super) struct ConsumerState {
 }
 
 impl Store {
-    /// Takes a committed offset.
+    /// Stores a committed offset.
     pub fn commit(&mut self, group: &str, topic: &str, partition: i32, value: OffsetValue) {
         match self.offsets.get_mut(group) {
             Some(offsets) => offsets.insert(topic, partition, value),
@@ -38,7 +38,7 @@ impl Store {
         }
     }
 
-    /// Takes one record. The last one of a key holds, whatever came before.
+    /// Applies a record, which replaces any earlier value of its key.
     pub fn apply(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::Offset { group, topic, partition, value: Some(value) } => {
@@ -68,7 +68,7 @@ impl Store {
         }
     }
 
-    /// The whole state as records, one a key.
+    /// Returns the whole state as one record per key.
     pub fn records(&self) -> impl Iterator<Item = GroupRecord> + '_ {
         let offsets = self.offsets.iter().flat_map(|(group, offsets)| {
             offsets.iter().map(|((topic, partition), value)| GroupRecord::Offset {
@@ -86,14 +86,14 @@ impl Store {
         offsets.chain(classic).chain(consumer)
     }
 
-    /// The offset of one partition.
+    /// Returns a group's committed offset for one partition.
     pub fn offset(&self, group: &str, key: &OffsetKey) -> Option<&OffsetValue> {
         self.offsets.get(group)?.get(key)
     }
 }
 
 impl ConsumerState {
-    /// The whole state as records, one a key.
+    /// Returns the group's state as one record per key.
     pub fn records<'a>(&'a self, group: &'a str) -> impl Iterator<Item = GroupRecord> + 'a {
         let own = self.group.iter().map(move |value| GroupRecord::Consumer {
             group: String::from(group),
@@ -121,7 +121,7 @@ impl ConsumerState {
         own.chain(target_epoch).chain(members).chain(targets).chain(currents)
     }
 
-    /// Takes a record of this group; of another kind, none.
+    /// Applies a record of this group. Offset and classic group records are ignored.
     pub fn apply(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::Consumer { value, .. } => self.group.clone_from(value),

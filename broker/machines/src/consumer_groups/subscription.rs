@@ -1,8 +1,9 @@
-//! What the coordinator reads and writes of classic consumers' embedded protocol: Kafka's `ConsumerProtocolSubscription`
-//! and `ConsumerProtocolAssignment`. Big-endian; a text has an `i16` size, lists and bytes an `i32` count.
+//! Encodes and decodes the protocol that classic consumers embed in JoinGroup and SyncGroup: Kafka's
+//! `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`. Integers are big-endian, strings have an `i16`
+//! size, and lists and bytes have an `i32` count.
 //!
-//! A subscription is version `i16`, topics, user data bytes, from version 1 on what the member owns (a cooperative one),
-//! and more that is not read here. An assignment is version `i16`, topics with their partitions, user data bytes.
+//! A subscription holds an `i16` version, topics, user data, the owned partitions (from version 1), and further fields
+//! that are ignored. An assignment holds an `i16` version, topics with their partitions, and user data.
 
 use super::record::Assignment;
 use alloc::borrow::ToOwned;
@@ -12,18 +13,18 @@ use alloc::vec::Vec;
 use raftline_proto::cursor::Reader;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 
-/// What a classic consumer says of itself.
+/// The decoded JoinGroup metadata of a classic consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subscription {
-    /// By name.
+    /// The names of the subscribed topics.
     pub topics: BTreeSet<String>,
-    /// What it holds on to while it joins; an eager consumer nothing.
+    /// The partitions that a cooperative consumer keeps while it rejoins. Empty for an eager consumer.
     pub owned: Assignment,
     version: i16,
 }
 
 impl Subscription {
-    /// Reads one; `None` if it is none.
+    /// Decodes a subscription. Returns `None` if it is malformed.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let (version, topics) = head(&mut reader)?;
@@ -32,12 +33,12 @@ impl Subscription {
         Some(Self { topics, owned, version })
     }
 
-    /// An assignment for this member, as it reads them.
+    /// Encodes an assignment in a version that this member can read.
     pub fn assignment(&self, assigned: &Assignment) -> Vec<u8> {
         let mut bytes = self.version.min(ASSIGNMENT_VERSION_MAX).to_be_bytes().to_vec();
         bytes.extend(count(assigned.len()));
         for (topic, partitions) in assigned {
-            let size = i16::try_from(topic.len()).expect("names are bounded where they come in");
+            let size = i16::try_from(topic.len()).expect("request validation limits name lengths");
             bytes.extend(size.to_be_bytes());
             bytes.extend(topic.as_bytes());
             bytes.extend(count(partitions.len()));
@@ -49,12 +50,12 @@ impl Subscription {
     }
 }
 
-/// The topics of a subscription; `None` if it is not one.
+/// Returns the topics of an encoded subscription, or `None` if it is malformed.
 pub(super) fn topics_of(subscription: &[u8]) -> Option<BTreeSet<String>> {
     head(&mut Reader::new(subscription)).map(|(_, topics)| topics)
 }
 
-/// What an assignment gives; `None` if it is not one.
+/// Decodes a `ConsumerProtocolAssignment`. Returns `None` if it is malformed.
 #[must_use]
 pub fn assignment_of(bytes: &[u8]) -> Option<Assignment> {
     let mut reader = Reader::new(bytes);
@@ -62,7 +63,7 @@ pub fn assignment_of(bytes: &[u8]) -> Option<Assignment> {
     if version < 0 { None } else { partitions(&mut reader) }
 }
 
-/// The version and the topics, with which a subscription begins.
+/// Reads the version and the topics at the start of a subscription.
 fn head(reader: &mut Reader<'_>) -> Option<(i16, BTreeSet<String>)> {
     let version = i16::from_be_bytes(reader.array().ok()?);
     let count = i32::from_be_bytes(reader.array().ok()?);
@@ -70,7 +71,7 @@ fn head(reader: &mut Reader<'_>) -> Option<(i16, BTreeSet<String>)> {
         return None;
     }
     let mut topics = BTreeSet::new();
-    // Ends at the first string that is not there, whatever the count claims.
+    // The loop ends at the first missing string, however large the count is.
     for _ in 0..count {
         topics.insert(topic(reader)?);
     }
@@ -87,7 +88,7 @@ fn skip_bytes(reader: &mut Reader<'_>) -> Option<()> {
     let size = i32::from_be_bytes(reader.array().ok()?);
     match usize::try_from(size) {
         Ok(size) => reader.bytes(size).ok().map(drop),
-        // Null.
+        // A size of -1 means null.
         Err(_) => (size == -1).then_some(()),
     }
 }
@@ -110,13 +111,13 @@ fn partitions(reader: &mut Reader<'_>) -> Option<Assignment> {
 }
 
 fn count(count: usize) -> [u8; 4] {
-    i32::try_from(count).expect("lists are bounded where they come in").to_be_bytes()
+    i32::try_from(count).expect("request validation limits list lengths").to_be_bytes()
 }
 
-/// Subscriptions say from this version on what the member owns.
+/// The first subscription version that includes the owned partitions.
 const OWNED_FROM: i16 = 1;
 
-/// The newest version of an assignment; all look alike.
+/// The newest assignment version. All versions have the same layout.
 const ASSIGNMENT_VERSION_MAX: i16 = 3;
 
 #[cfg(test)]
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_and_anything_else_is_not() {
+    fn topics_are_decoded_and_malformed_input_is_rejected() {
         let bytes = [0, 3, 0, 0, 0, 2, 0, 1, b'a', 0, 2, b'b', b'c', 255, 255, 255, 255];
         let topics = topics_of(&bytes).expect("a subscription");
         assert_eq!(topics.iter().map(|topic| topic.as_str()).collect::<Vec<_>>(), ["a", "bc"]);
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_owns_is_read_from_version_1_on() {
+    fn owned_partitions_are_decoded_from_version_1() {
         let mut bytes = [0, 1, 0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 2, 9, 9].to_vec();
         bytes.extend([0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 2, 0, 0, 0, 4, 0, 0, 0, 7]);
         let read = Subscription::read(&bytes).expect("a subscription");
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_comes_back_as_it_was() {
+    fn assignment_round_trips() {
         let bytes = [0, 3, 0, 0, 0, 0, 255, 255, 255, 255, 0, 0, 0, 0];
         let subscription = Subscription::read(&bytes).expect("a subscription");
         let assigned: Assignment =

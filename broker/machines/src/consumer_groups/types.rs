@@ -1,5 +1,5 @@
-//! What is asked of the group coordinator and what it answers, in plain types: mapping to the wire, and one message
-//! that names several groups, are the listener's.
+//! The group coordinator's requests and responses, independent of any wire format. The API layer encodes them, and
+//! splits requests that name several groups.
 
 mod classic;
 mod consumer;
@@ -26,39 +26,41 @@ use crate::machine::Freshness;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// One request to the coordinator of its group.
+/// A client operation, routed to the coordinator of its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupRequest {
-    /// API 11.
+    /// JoinGroup (API 11).
     Join(JoinGroup),
-    /// API 14.
+    /// SyncGroup (API 14).
     Sync(SyncGroup),
-    /// API 12.
+    /// Heartbeat (API 12).
     Heartbeat(Heartbeat),
-    /// API 13.
+    /// LeaveGroup (API 13).
     Leave(LeaveGroup),
-    /// API 8.
+    /// OffsetCommit (API 8).
     OffsetCommit(OffsetCommit),
-    /// API 9, one group.
+    /// OffsetFetch (API 9), for one group.
     OffsetFetch(OffsetFetch),
-    /// API 47.
+    /// OffsetDelete (API 47).
     OffsetDelete(OffsetDelete),
-    /// API 42, one group.
+    /// DeleteGroups (API 42), for one group.
     DeleteGroup { group: String },
-    /// API 15, one group.
+    /// DescribeGroups (API 15), for one group.
     Describe { group: String },
-    /// API 16.
+    /// ListGroups (API 16).
     List(ListGroups),
-    /// API 68.
+    /// ConsumerGroupHeartbeat (API 68).
     ConsumerHeartbeat(ConsumerHeartbeat),
-    /// Answered [`GroupResponse::Done`] once the member's next heartbeat would bring news, or once it asks this again. Changes nothing.
+    /// A long poll that changes no state. It returns [`GroupResponse::Done`] when the member's next heartbeat would
+    /// change its epoch or assignment, or when the member sends another such request.
     HoldHeartbeat { group: String, member_id: String, member_epoch: i32 },
-    /// API 69, one group.
+    /// ConsumerGroupDescribe (API 69), for one group.
     ConsumerDescribe { group: String },
 }
 
 impl GroupRequest {
-    /// What a client may expect of the answer. A consumer that was told an old offset would read records twice.
+    /// Returns the consistency that the request needs. Reads are linearizable, because a consumer that received a stale
+    /// offset would process records twice.
     #[must_use]
     pub const fn freshness(&self) -> Freshness {
         let reads =
@@ -66,7 +68,7 @@ impl GroupRequest {
         if reads { Freshness::Linearizable } else { Freshness::AsKnown }
     }
 
-    /// The group that it is about; `None` of a list.
+    /// Returns the id of the addressed group, or `None` for ListGroups.
     #[must_use]
     pub fn group(&self) -> Option<&str> {
         Some(match self {
@@ -87,33 +89,34 @@ impl GroupRequest {
     }
 }
 
-/// What is answered where nothing is refused as a whole.
+/// The result of a request that did not fail as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupResponse {
-    /// To [`GroupRequest::Join`].
+    /// The result of [`GroupRequest::Join`].
     Joined(Joined),
-    /// To [`GroupRequest::Sync`].
+    /// The result of [`GroupRequest::Sync`].
     Synced(Synced),
-    /// To [`GroupRequest::Heartbeat`] and [`GroupRequest::DeleteGroup`].
+    /// Success without data, as for [`GroupRequest::Heartbeat`] and [`GroupRequest::DeleteGroup`].
     Done,
-    /// To [`GroupRequest::Leave`], in the order of the request.
+    /// The result of [`GroupRequest::Leave`], in request order.
     Left(Vec<LeftMember>),
-    /// To [`GroupRequest::OffsetCommit`] and [`GroupRequest::OffsetDelete`], in the order of the request.
+    /// The result of [`GroupRequest::OffsetCommit`] and [`GroupRequest::OffsetDelete`], in request order.
     Partitions(Vec<PartitionOutcome>),
-    /// To [`GroupRequest::OffsetFetch`], in the order of the request; of "all", in the order of their names.
+    /// The result of [`GroupRequest::OffsetFetch`], in request order. A fetch of all offsets is sorted by topic and
+    /// partition.
     Offsets(Vec<FetchedOffset>),
-    /// To [`GroupRequest::Describe`].
+    /// The result of [`GroupRequest::Describe`].
     Described(ClassicDescription),
-    /// To [`GroupRequest::List`], by group id.
+    /// The result of [`GroupRequest::List`], sorted by group id.
     Listed(Vec<GroupListing>),
-    /// To [`GroupRequest::ConsumerHeartbeat`].
+    /// The result of [`GroupRequest::ConsumerHeartbeat`].
     ConsumerHeartbeat(ConsumerHeartbeatAnswer),
-    /// To [`GroupRequest::ConsumerDescribe`].
+    /// The result of [`GroupRequest::ConsumerDescribe`].
     ConsumerDescribed(ConsumerDescription),
 }
 
-/// What the runtime is to do, in order.
+/// A response to send or a batch to append. The runtime performs outputs in order.
 pub type GroupOutput = crate::machine::Output<Answer, GroupRecord>;
 
-/// An answer to a request as a whole.
+/// A response, or the error that failed the whole request.
 pub type Answer = Result<GroupResponse, GroupError>;

@@ -1,10 +1,11 @@
-//! Linearizable reads (ReadIndex, section 6.4 of Ongaro's thesis): a read waits until a majority has followed this leader after the read came.
+//! Linearizable reads (ReadIndex, section 6.4 of Ongaro's thesis). A read waits until a majority has confirmed this
+//! leader after the read arrived. This prevents the following stale read:
 //!
-//! 1. A coordinator stands still, and another one is elected.
-//! 2. That one acknowledges offset 40.
-//! 3. The first one wakes, and would answer 10 from its memory.
+//! 1. A coordinator is paused, and another one is elected.
+//! 2. The new coordinator acknowledges offset 40.
+//! 3. The old coordinator resumes, and returns offset 10 from its memory.
 //!
-//! The machine has applied all that it has acknowledged itself, so there is no index to wait for.
+//! The state machine has applied every write that it acknowledged, so there is no index to wait for.
 
 use super::{Action, Actions, LogQuestion, Runtime};
 use crate::limits::READS_WAITING_MAX;
@@ -14,11 +15,11 @@ use core::{fmt, mem};
 use raftline_proto::time::Now;
 use raftline_shard::types::{FetchError, RequestId};
 
-/// Reads that wait. Invariant: the log is being asked exactly if `covered` has any.
+/// The requests that wait for a confirmation. Invariant: one is in flight exactly if `covered` is not empty.
 pub(super) struct Reads<R> {
-    /// They came before the log was asked.
+    /// The reads that arrived before the confirmation in flight was requested.
     covered: Vec<(RequestId, R)>,
-    /// They came after that, and share the next question.
+    /// The reads that arrived later, and share the next confirmation.
     later: Vec<(RequestId, R)>,
 }
 
@@ -35,7 +36,7 @@ impl<R> fmt::Debug for Reads<R> {
 }
 
 impl<M: Machine> Runtime<M> {
-    /// The log's answer to [`LogQuestion::Confirm`]. If it is a refusal, those who waited for it are told to come again.
+    /// Handles the result of [`LogQuestion::Confirm`]. On an error, the waiting reads fail with a retriable error.
     pub fn confirmed(&mut self, now: Now, outcome: &Result<(), FetchError>, actions: &mut Actions<M>) {
         for (id, request) in mem::take(&mut self.reads.covered) {
             match outcome {

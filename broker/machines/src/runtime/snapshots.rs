@@ -1,37 +1,37 @@
-//! When the machine's state is written into its log again, so that the next leader need not read all of that.
+//! Decides when to write a snapshot into the log, so that the next leader need not replay all records.
 
 use crate::limits::SNAPSHOT_PART_BYTES;
 use crate::machine::{Machine, StatePart};
 use alloc::vec::Vec;
 
-/// How far snapshots are.
+/// The schedule and progress of snapshot writing.
 #[derive(Debug)]
 pub(super) struct Snapshots<P> {
-    /// The fewest records between two.
+    /// The fewest records between two snapshots.
     after: u64,
-    /// Records in the log since the last one began.
+    /// The number of records appended since the last snapshot started.
     since: u64,
-    /// How many the last one stands for.
+    /// The number of records that the last snapshot represents.
     size: u64,
-    /// The one that is being written.
+    /// The snapshot that is being written, if any.
     under_way: Option<SnapshotInProgress<P>>,
-    /// Whether a part was written last: what else there is goes first then.
+    /// True after a snapshot part was written. Queued records then take priority.
     was_last: bool,
 }
 
 #[derive(Debug)]
 struct SnapshotInProgress<P> {
-    /// How many parts are written.
+    /// The number of parts produced so far.
     parts: u32,
-    /// After what the next one goes on.
+    /// The position at which the next part resumes.
     cursor: Option<P>,
-    /// How many records they stand for.
+    /// The number of records that these parts represent.
     size: u64,
-    /// How many came into the log since it began.
+    /// The number of records appended since this snapshot started.
     since: u64,
 }
 
-/// A part to be written.
+/// A piece of a snapshot that is ready to be appended.
 pub(super) struct Part {
     pub number: u32,
     pub is_last: bool,
@@ -43,12 +43,12 @@ impl<P> Snapshots<P> {
         Self { after, since: 0, size: 0, under_way: None, was_last: false }
     }
 
-    /// The log has a snapshot that stands for so many records, and so many after it.
+    /// Records that the last snapshot represents `size` records, and that `since` records follow it.
     pub fn found(&mut self, size: u64, since: u64) {
         (self.size, self.since) = (size, since);
     }
 
-    /// Records came into the log.
+    /// Counts newly committed records.
     pub fn note(&mut self, records: usize) {
         self.was_last = false;
         self.since += records as u64;
@@ -57,7 +57,7 @@ impl<P> Snapshots<P> {
         }
     }
 
-    /// The next part, if it is time for one. `others_wait`: there is something else to append.
+    /// Returns the next snapshot part, if one is due. `others_wait` says whether records are queued for appending.
     pub fn next<M: Machine<Cursor = P>>(&mut self, machine: &M, others_wait: bool) -> Option<Part> {
         let is_due = self.under_way.is_some() || self.since >= self.after.max(self.size);
         if !is_due || others_wait && self.was_last {
@@ -74,7 +74,7 @@ impl<P> Snapshots<P> {
         Some(Part { number, is_last, state })
     }
 
-    /// The part is in the log.
+    /// Marks the last part as committed, and completes the snapshot if no part remains.
     pub fn written(&mut self) {
         self.was_last = true;
         if let Some(SnapshotInProgress { cursor: None, size, since, .. }) = self.under_way {
@@ -83,7 +83,7 @@ impl<P> Snapshots<P> {
         }
     }
 
-    /// It is not, and will not be: another one is begun after as many records again.
+    /// Abandons the snapshot after a rejected part. The next attempt starts after another full interval.
     pub fn refused(&mut self) {
         (self.since, self.under_way) = (0, None);
     }

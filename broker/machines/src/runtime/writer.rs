@@ -1,4 +1,4 @@
-//! What a runtime appends: one batch at a time.
+//! Queues the runtime's records, and appends them one batch at a time.
 
 use super::Halt;
 use crate::limits::APPEND_BYTES;
@@ -8,36 +8,36 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::time::Monotonic;
 
-/// What is appended, in order.
+/// The append in flight and the batches that wait behind it.
 #[derive(Debug)]
 pub(super) struct Writer<R> {
     under_way: Option<PendingAppend<R>>,
-    /// What is appended next.
+    /// The state machine's batches, in order.
     queued: VecDeque<Vec<R>>,
-    /// What goes before it: the log has it in an earlier version's layout.
+    /// Batches that rewrite legacy records. They are appended before `queued`.
     rewritten: VecDeque<Vec<KeyValue>>,
-    /// Whether the last append was refused: what is told once of it.
+    /// Whether the last append was rejected, so that only changes of this status are reported.
     is_refused: bool,
     patience: Duration,
 }
 
-/// What an append brings to the log.
+/// The content of one batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Appended<R> {
-    /// What the machine wanted.
+    /// Records from the state machine.
     Records(Vec<R>),
-    /// Records of an earlier version, in the layout of this one.
+    /// Legacy records, rewritten in the current format.
     Rewritten,
     /// A part of a snapshot.
     Snapshot,
 }
 
-/// An append whose outcome is not known yet.
+/// A batch in flight, whose outcome is not known yet.
 #[derive(Debug)]
 struct PendingAppend<R> {
     what: Appended<R>,
     since: Monotonic,
-    /// It took too long: whoever waited for it was refused. Whether it will be made is not known.
+    /// True if the append timed out and its waiting requests failed. It may still commit.
     is_given_up: bool,
 }
 
@@ -51,40 +51,40 @@ impl<R: PartialEq> Writer<R> {
         self.queued.push_back(records);
     }
 
-    /// These go before all that is queued.
+    /// Sets the batches that rewrite legacy records. They take priority over queued records.
     pub fn rewrite(&mut self, batches: Vec<Vec<KeyValue>>) {
         self.rewritten = batches.into();
     }
 
-    /// When the append that is under way has taken too long.
+    /// Returns the time at which the append in flight times out.
     pub fn patience_ends(&self) -> Option<Monotonic> {
         let waited_for = self.under_way.as_ref().filter(|under_way| !under_way.is_given_up);
         waited_for.map(|under_way| under_way.since + self.patience)
     }
 
-    /// Waits for it no longer: what is queued from now on is refused, until it is known what became of it.
+    /// Marks the append in flight as timed out. New records are rejected until its outcome is known.
     pub fn give_up(&mut self) {
         if let Some(under_way) = &mut self.under_way {
             under_way.is_given_up = true;
         }
     }
 
-    /// Whether something is queued behind an append that was given up.
+    /// Returns whether records are queued behind an append that timed out.
     pub fn is_stuck(&self) -> bool {
         !self.queued.is_empty() && self.under_way.as_ref().is_some_and(|under_way| under_way.is_given_up)
     }
 
-    /// It is committed.
+    /// Completes the append in flight as committed, and returns its content.
     ///
     /// # Errors
-    /// It was given up: the machine has taken it back.
+    /// Fails if the append had timed out, because the state machine has already rolled it back.
     pub fn made(&mut self) -> Result<Appended<R>, Halt> {
         let Some(PendingAppend { what, is_given_up, .. }) = self.under_way.take() else {
             return Ok(Appended::Records(Vec::new()));
         };
-        // A snapshot changes nothing that was taken back.
+        // A late snapshot part is harmless, because it contains no rolled-back changes.
         if is_given_up && what != Appended::Snapshot {
-            return Err(Halt::Append("it was acknowledged after it had been given up".into()));
+            return Err(Halt::Append("it was acknowledged after it had timed out".into()));
         }
         if what == Appended::Rewritten {
             self.rewritten.pop_front();
@@ -92,44 +92,44 @@ impl<R: PartialEq> Writer<R> {
         Ok(what)
     }
 
-    /// It never will be committed.
+    /// Completes the append in flight as rejected, and returns its content.
     pub fn not_made(&mut self) -> Option<Appended<R>> {
         self.under_way.take().map(|under_way| under_way.what)
     }
 
-    /// Whether a part of a snapshot may go next. Not before all of an earlier version is rewritten: who begins with a snapshot would not
-    /// know of the rest.
+    /// Returns whether a snapshot part may be appended next. All legacy records must be rewritten first, because a
+    /// leader that starts from a snapshot would not see the remaining ones.
     pub fn may_snapshot(&self) -> bool {
         self.under_way.is_none() && !self.is_refused && self.rewritten.is_empty()
     }
 
-    /// Whether something is queued.
+    /// Returns whether records are waiting to be appended.
     pub fn has_queued(&self) -> bool {
         !self.queued.is_empty()
     }
 
-    /// A part of a snapshot is appended.
+    /// Marks a snapshot part as the append in flight.
     pub fn begin_snapshot(&mut self, now: Monotonic) {
         self.under_way = Some(PendingAppend { what: Appended::Snapshot, since: now, is_given_up: false });
     }
 
-    /// Appends are taken. Whether that is news.
+    /// Records that an append succeeded. Returns true if the previous one had failed.
     pub fn can_write(&mut self) -> bool {
         core::mem::take(&mut self.is_refused)
     }
 
-    /// They are not, and what is queued goes. Whether that is news.
+    /// Records that an append failed, and drops the queued records. Returns true if the previous one had succeeded.
     pub fn cannot_write(&mut self) -> bool {
         self.queued.clear();
         !core::mem::replace(&mut self.is_refused, true)
     }
 
-    /// The next batch, if none is under way: of all that is queued, as far as it is one of a moderate size.
+    /// Returns the next batch, unless one is in flight. Queued batches are combined up to `APPEND_BYTES`.
     pub fn next(&mut self, now: Monotonic, encode: impl Fn(&R) -> KeyValue) -> Option<Vec<KeyValue>> {
         if self.under_way.is_some() {
             return None;
         }
-        // Where that was refused, it is tried again with whatever comes next.
+        // After a rejection, the rewrite is retried only when new records are queued.
         let is_due = !self.is_refused || !self.queued.is_empty();
         let (what, encoded) = match self.rewritten.front().filter(|_| is_due) {
             Some(batch) => (Appended::Rewritten, batch.clone()),

@@ -1,5 +1,5 @@
-//! Any request at any time, from clients that follow no rule, for groups of both types. Nothing panics, everything is
-//! answered, replicas stay equal, and the coordinator's own records never give a partition to two members.
+//! Sends random requests of both protocols at random times. The coordinator must never panic, must answer every
+//! request, must keep replicas equal, and must never assign a partition to two members.
 
 use crate::random::{Failing, Random, seeds};
 use crate::world::*;
@@ -13,7 +13,7 @@ use raftline_machines::machine::Machine;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Good ones and bad ones.
+/// A mix of valid and invalid regular expressions.
 const EXPRESSIONS: [Option<&str>; 12] = [
     None,
     None,
@@ -32,7 +32,7 @@ const EXPRESSIONS: [Option<&str>; 12] = [
 struct Fuzz {
     world: World,
     rng: Random,
-    /// Ids that were seen, and some that were not.
+    /// Member ids from responses, plus a few that the coordinator never issued.
     ids: Vec<String>,
     owners: BTreeMap<(String, String), Assignment>,
     looked_at: usize,
@@ -62,7 +62,7 @@ impl Fuzz {
         [None, None, Some("i".into()), Some("j".into())][self.rng.index(4)].clone()
     }
 
-    /// A generation or an epoch.
+    /// Returns a random generation or epoch.
     fn number(&mut self) -> i32 {
         i32::try_from(self.rng.below(9)).expect("small") - 2
     }
@@ -210,7 +210,7 @@ impl Fuzz {
 }
 
 #[test]
-fn nothing_breaks_it() {
+fn random_requests_never_violate_invariants() {
     for seed in seeds(300) {
         let _failing = Failing(seed);
         let mut fuzz = Fuzz::new(seed);
@@ -223,7 +223,7 @@ fn nothing_breaks_it() {
         fuzz.world.pass(Duration::from_secs(3_600));
         assert_eq!(fuzz.world.unanswered, 0, "requests without an answer");
         fuzz.world.fail_over();
-        // Everybody is gone, and in the end every trace of them.
+        // All members have timed out, and the retention period removes all remaining state.
         fuzz.world.pass(Duration::from_secs(9 * 24 * 3_600));
         assert_eq!(fuzz.world.groups.next_deadline(), None);
         assert_eq!(fuzz.world.groups.records().count(), 0);

@@ -1,4 +1,4 @@
-//! Every bound, one past it.
+//! Tests that each of the coordinator's limits rejects the first value beyond it.
 
 use crate::world::*;
 use raftline_machines::consumer_groups::limits::{
@@ -11,7 +11,7 @@ use raftline_machines::consumer_groups::types::{
 };
 use raftline_machines::machine::Machine;
 
-/// A commit of `count` partitions from number `first` on.
+/// Builds a commit of `count` consecutive partitions, starting at `first`.
 fn many(first: usize, count: usize) -> OffsetCommit {
     let offset = |number: usize| CommitOffset {
         topic_partition: at("t", i32::try_from(number).expect("a partition")),
@@ -27,17 +27,17 @@ fn sized(bytes: usize) -> Vec<GroupProtocol> {
 }
 
 #[test]
-fn a_member_may_say_so_much() {
+fn member_protocol_count_and_size_are_limited() {
     let mut world = World::prompt();
     let protocols = (0..=PROTOCOLS_MAX).map(|number| protocol(&number.to_string(), &[])).collect();
     assert_eq!(code(&world.call(GroupRequest::Join(JoinGroup { protocols, ..join("") }))), 42);
     let protocols = sized(MEMBER_BYTES_MAX);
     assert_eq!(code(&world.call(GroupRequest::Join(JoinGroup { protocols, ..join("") }))), 42);
-    assert_eq!(world.groups.next_deadline(), None, "nothing was made");
+    assert_eq!(world.groups.next_deadline(), None, "no group was created");
 }
 
 #[test]
-fn a_group_may_say_so_much() {
+fn total_member_metadata_is_limited() {
     let mut world = World::prompt();
     let big = |fresh_id: u128| JoinGroup {
         protocols: sized(MEMBER_BYTES_MAX - 5),
@@ -52,7 +52,7 @@ fn a_group_may_say_so_much() {
 }
 
 #[test]
-fn an_assignment_may_be_so_large() {
+fn assignment_size_is_limited() {
     let mut world = World::prompt();
     let id = world.id();
     let request = world.ask(GroupRequest::Join(join(&id)));
@@ -60,11 +60,11 @@ fn an_assignment_may_be_so_large() {
     let mut sync = sync(&id, generation, &[]);
     sync.assignments = vec![(id.clone(), vec![0; (4 << 20) + 1])];
     assert_eq!(code(&world.call(GroupRequest::Sync(sync))), -1);
-    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "it is to try again");
+    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "the member must rejoin");
 }
 
 #[test]
-fn ids_are_given_out_to_so_many() {
+fn pending_member_ids_are_limited() {
     let mut world = World::prompt();
     for _ in 0..PENDING_MEMBERS_MAX {
         world.id();
@@ -75,15 +75,15 @@ fn ids_are_given_out_to_so_many() {
 }
 
 #[test]
-fn there_are_so_many_groups() {
+fn group_count_is_limited() {
     let mut world = World::prompt();
     let to = |number: usize| JoinGroup { group: format!("g{number}"), ..join("") };
     for number in 0..GROUPS_MAX {
         assert_eq!(code(&world.call(GroupRequest::Join(to(number)))), 79);
     }
     assert_eq!(code(&world.call(GroupRequest::Join(to(GROUPS_MAX)))), 81);
-    assert_eq!(code(&world.call(GroupRequest::Join(to(0)))), 79, "those that are there go on");
-    // Groups that only have offsets have a bound of their own.
+    assert_eq!(code(&world.call(GroupRequest::Join(to(0)))), 79, "existing groups still accept members");
+    // Groups that have only offsets are counted separately.
     let to = |number: usize| OffsetCommit { group: format!("o{number}"), ..commit("", -1, 0, 1) };
     for number in 0..GROUPS_MAX {
         world.call(GroupRequest::OffsetCommit(to(number))).expect("committed");
@@ -94,7 +94,7 @@ fn there_are_so_many_groups() {
 }
 
 #[test]
-fn a_group_has_so_many_offsets() {
+fn offsets_per_request_and_per_group_are_limited() {
     let mut world = World::prompt();
     let too_many = many(0, REQUEST_PARTITIONS_MAX + 1);
     assert_eq!(code(&world.call(GroupRequest::OffsetCommit(too_many))), 42);
@@ -105,11 +105,11 @@ fn a_group_has_so_many_offsets() {
     let Ok(GroupResponse::Partitions(outcomes)) = answer else { panic!("outcomes") };
     let codes: Vec<_> =
         outcomes.iter().map(|outcome| outcome.error.as_ref().map(|error| error.code())).collect();
-    assert_eq!(codes, [None, Some(28)], "one that is there may move on");
+    assert_eq!(codes, [None, Some(28)], "an existing offset can still be updated");
 }
 
 #[test]
-fn so_many_leave_at_once() {
+fn members_per_leave_group_are_limited() {
     let mut world = World::prompt();
     let leaving = LeavingMember { member_id: "x".into(), instance_id: None };
     let members = vec![leaving; LEAVING_MAX + 1];
@@ -117,7 +117,7 @@ fn so_many_leave_at_once() {
 }
 
 #[test]
-fn so_many_answers_wait() {
+fn responses_waiting_for_a_commit_are_limited() {
     let mut world = World::prompt();
     world.commits = false;
     let one = || GroupRequest::OffsetCommit(commit("", -1, 0, 1));
@@ -129,7 +129,7 @@ fn so_many_answers_wait() {
     world.commit_one();
     assert_eq!(world.take(first).map(|answer| code(&answer)), Some(0));
     let next = world.ask(one());
-    assert!(world.take(next).is_none(), "there is room again");
+    assert!(world.take(next).is_none(), "a new request may wait again");
     world.commit_all();
     assert_eq!(world.unanswered, 0);
 }

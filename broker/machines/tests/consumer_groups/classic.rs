@@ -1,4 +1,4 @@
-//! The classic protocol, rule by rule.
+//! Tests the classic group protocol, one rule at a time.
 
 use crate::world::*;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
@@ -29,7 +29,7 @@ fn a_new_member_gets_an_id_and_then_a_generation() {
 }
 
 #[test]
-fn an_old_client_needs_no_id() {
+fn old_client_joins_without_requesting_an_id() {
     let mut world = World::prompt();
     let old = JoinGroup { member_id_rule: MemberIdRule::NotRequired, ..join("") };
     let request = world.ask(GroupRequest::Join(old));
@@ -37,7 +37,7 @@ fn an_old_client_needs_no_id() {
 }
 
 #[test]
-fn a_new_group_waits_for_company() {
+fn initial_rebalance_delay_waits_for_more_members() {
     let mut world = World::new(GroupsConfig::default());
     let first = world.id();
     let request_first = world.ask(GroupRequest::Join(join(&first)));
@@ -46,14 +46,18 @@ fn a_new_group_waits_for_company() {
     let second = world.id();
     let request_second = world.ask(GroupRequest::Join(join(&second)));
     world.pass(seconds(2));
-    assert!(world.take(request_first).is_none(), "company came: another 3 s");
+    assert!(world.take(request_first).is_none(), "a second member extends the delay by 3 s");
     world.pass(seconds(2));
     assert_eq!(joined(world.take(request_first)).members.len(), 2);
-    assert_eq!(joined(world.take(request_second)).members.len(), 0, "only the leader is told");
+    assert_eq!(
+        joined(world.take(request_second)).members.len(),
+        0,
+        "only the leader receives the member list"
+    );
 }
 
 #[test]
-fn bad_joins_are_refused() {
+fn invalid_joins_are_rejected() {
     let mut world = World::prompt();
     let short = JoinGroup { session_timeout_ms: 5_999, ..join("") };
     let long = JoinGroup { session_timeout_ms: 30 * 60_000 + 1, ..join("") };
@@ -75,7 +79,7 @@ fn bad_joins_are_refused() {
 }
 
 #[test]
-fn a_full_group_takes_nobody() {
+fn full_classic_group_rejects_new_members() {
     let mut world = World::prompt();
     world.config.members_max = 2;
     world.fail_over();
@@ -84,7 +88,7 @@ fn a_full_group_takes_nobody() {
 }
 
 #[test]
-fn the_protocol_most_want_is_chosen() {
+fn most_preferred_common_protocol_is_selected() {
     let mut world = World::new(GroupsConfig::default());
     let offers: [&[&str]; 3] = [&["range", "sticky"], &["sticky", "range"], &["other", "sticky", "range"]];
     let mut requests = Vec::new();
@@ -100,7 +104,7 @@ fn the_protocol_most_want_is_chosen() {
 }
 
 #[test]
-fn assignments_are_told_once_they_are_committed() {
+fn sync_group_waits_for_the_assignment_to_commit() {
     let mut world = World::prompt();
     let id = world.id();
     let request = world.ask(GroupRequest::Join(join(&id)));
@@ -112,11 +116,11 @@ fn assignments_are_told_once_they_are_committed() {
     world.commit_all();
     assert_eq!(synced(world.take(request)).assignment, b"all");
     let again = world.call(GroupRequest::Sync(sync(&id, generation, &[])));
-    assert_eq!(synced(Some(again)).assignment, b"all", "a stable group tells again");
+    assert_eq!(synced(Some(again)).assignment, b"all", "a stable group repeats the assignment");
 }
 
 #[test]
-fn a_commit_that_never_comes_is_answered() {
+fn assignment_commit_timeout_fails_sync_and_rebalances() {
     let mut world = World::prompt();
     let id = world.id();
     let request = world.ask(GroupRequest::Join(join(&id)));
@@ -125,13 +129,13 @@ fn a_commit_that_never_comes_is_answered() {
     let request = world.ask(GroupRequest::Sync(sync(&id, generation, &[(&id, "all")])));
     world.pass(seconds(5));
     assert_eq!(world.take(request).map(|answer| code(&answer)), Some(15));
-    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "and it has to join again");
+    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "the member must rejoin");
     world.commit_all();
-    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "also if it is committed after all");
+    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "even if the assignment commits late");
 }
 
 #[test]
-fn bad_syncs_and_heartbeats_are_refused() {
+fn invalid_syncs_and_heartbeats_are_rejected() {
     let mut world = World::prompt();
     assert_eq!(code(&world.call(GroupRequest::Sync(sync("nobody", 1, &[])))), 25);
     assert_eq!(code(&world.call(heartbeat("nobody", 1))), 25);
@@ -148,7 +152,7 @@ fn bad_syncs_and_heartbeats_are_refused() {
 }
 
 #[test]
-fn a_followers_same_join_changes_nothing_and_a_leaders_does() {
+fn follower_rejoin_rebalances_only_if_its_metadata_changed() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     let again = world.call(GroupRequest::Join(join(&second)));
@@ -157,18 +161,18 @@ fn a_followers_same_join_changes_nothing_and_a_leaders_does() {
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
     let changed = JoinGroup { protocols: vec![protocol("range", &["u"])], ..join(&second) };
     let request = world.ask(GroupRequest::Join(changed));
-    assert!(world.take(request).is_none(), "it says something new");
+    assert!(world.take(request).is_none(), "changed metadata starts a rebalance");
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 27);
     let request_first = world.ask(GroupRequest::Join(join(&first)));
     assert_eq!(joined(world.take(request)).generation, generation + 1);
     let next = joined(world.take(request_first));
     assert_eq!(next.generation, generation + 1);
     let lost = joined(Some(world.call(GroupRequest::Join(join(&first)))));
-    assert_eq!(lost, next, "a lost answer is told again");
+    assert_eq!(lost, next, "a retry gets the same response");
 }
 
 #[test]
-fn a_leaders_join_asks_for_a_new_assignment() {
+fn leader_rejoin_starts_a_rebalance() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     let request = world.ask(GroupRequest::Join(join(&first)));
@@ -178,7 +182,7 @@ fn a_leaders_join_asks_for_a_new_assignment() {
 }
 
 #[test]
-fn a_silent_member_goes() {
+fn classic_member_is_removed_after_its_session_timeout() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     for _ in 0..3 {
@@ -191,7 +195,7 @@ fn a_silent_member_goes() {
 }
 
 #[test]
-fn who_does_not_join_in_time_is_left_behind() {
+fn member_that_misses_the_rebalance_timeout_is_removed() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     let request = world.ask(GroupRequest::Join(join(&first)));
@@ -204,7 +208,7 @@ fn who_does_not_join_in_time_is_left_behind() {
 }
 
 #[test]
-fn a_leader_that_does_not_assign_goes() {
+fn leader_that_never_syncs_is_removed() {
     let mut world = World::prompt();
     let (first, second, _) = world.pair();
     let one = world.ask(GroupRequest::Join(join(&first)));
@@ -233,7 +237,7 @@ fn leaving_starts_a_rebalance_and_the_last_one_empties_the_group() {
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 27);
     world.commits = false;
     let request = world.ask(leave(&first));
-    assert!(world.take(request).is_none(), "the empty group is on record first");
+    assert!(world.take(request).is_none(), "the response waits for the empty group's record");
     world.commit_all();
     assert!(world.take(request).is_some());
     let described = world.call(GroupRequest::Describe { group: G.into() });
@@ -241,11 +245,15 @@ fn leaving_starts_a_rebalance_and_the_last_one_empties_the_group() {
 }
 
 #[test]
-fn an_id_that_is_not_used_holds_nobody_up_for_long() {
+fn unused_member_id_delays_a_rebalance_only_until_it_expires() {
     let mut world = World::prompt();
     let (first, _, generation) = world.pair();
     let pending = world.id();
-    assert_eq!(code(&world.call(heartbeat(&first, generation))), 0, "an id is no member");
+    assert_eq!(
+        code(&world.call(heartbeat(&first, generation))),
+        0,
+        "a pending id does not start a rebalance"
+    );
     let second = world.ask(GroupRequest::Join(join(&first)));
     assert_eq!(code(&world.call(heartbeat(&pending, generation))), 25);
     world.pass(seconds(10));
@@ -254,7 +262,7 @@ fn an_id_that_is_not_used_holds_nobody_up_for_long() {
 }
 
 #[test]
-fn a_superseded_request_is_answered() {
+fn superseded_join_fails_with_rebalance_in_progress() {
     let mut world = World::prompt();
     let (first, _, _) = world.pair();
     let earlier = world.ask(GroupRequest::Join(join(&first)));
@@ -263,7 +271,7 @@ fn a_superseded_request_is_answered() {
     assert!(world.take(later).is_none());
 }
 
-/// Two static members in a stable generation.
+/// Creates a stable group of two static members. Returns their ids and the generation.
 fn static_pair(world: &mut World) -> (String, String, i32) {
     let one = world.ask(GroupRequest::Join(static_join("i1", "", 11)));
     let one = joined(world.take(one)).member_id;
@@ -280,7 +288,7 @@ fn static_pair(world: &mut World) -> (String, String, i32) {
 }
 
 #[test]
-fn a_static_member_comes_back_without_a_rebalance() {
+fn static_member_restarts_without_a_rebalance() {
     let mut world = World::prompt();
     let (one, two, generation) = static_pair(&mut world);
     assert!(one.starts_with("i1-"), "{one}");
@@ -295,13 +303,13 @@ fn a_static_member_comes_back_without_a_rebalance() {
     assert_eq!(code(&world.call(GroupRequest::Sync(old))), 82, "the old one is fenced");
     assert_eq!(code(&world.call(heartbeat(&two, generation))), 25);
     assert_eq!(code(&world.call(GroupRequest::Join(static_join("i9", &two, 22)))), 25);
-    // The new id survives a fail-over.
+    // The new member id survives a failover.
     world.fail_over();
     assert_eq!(code(&world.call(heartbeat(&back.member_id, generation))), 0);
 }
 
 #[test]
-fn a_static_leader_that_comes_back_skips_the_assignment() {
+fn restarted_static_leader_skips_the_assignment() {
     let mut world = World::prompt();
     let (one, _, generation) = static_pair(&mut world);
     let request = world.ask(GroupRequest::Join(static_join("i1", "", 21)));
@@ -312,19 +320,19 @@ fn a_static_leader_that_comes_back_skips_the_assignment() {
     let request = world.ask(GroupRequest::Join(old));
     let again = joined(world.take(request));
     assert!(!again.skip_assignment && again.members.is_empty());
-    assert_eq!(again.leader, back.member_id, "an old client is told of the old leader");
+    assert_eq!(again.leader, back.member_id, "an old client sees the previous leader id");
     assert_ne!(again.member_id, one);
 }
 
 #[test]
-fn a_static_member_that_waits_is_fenced_by_its_successor() {
+fn waiting_static_member_is_fenced_by_its_successor() {
     let mut world = World::prompt();
     let (one, _, _) = static_pair(&mut world);
     let earlier = world.ask(GroupRequest::Join(static_join("i1", &one, 30)));
     let later = world.ask(GroupRequest::Join(static_join("i1", "", 31)));
     assert_eq!(world.take(earlier).map(|answer| code(&answer)), Some(82));
     assert!(world.take(later).is_none());
-    // Silent, the other one keeps its place until its session ends.
+    // The other static member sends nothing, and stays in the group until its session expires.
     world.pass(seconds(9));
     assert!(world.take(later).is_none());
     world.pass(seconds(2));
@@ -348,7 +356,7 @@ fn static_members_leave_by_instance_id() {
 }
 
 #[test]
-fn a_new_leader_goes_on_where_the_log_ends() {
+fn classic_group_survives_failover_with_new_sessions() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     let before = world.call(GroupRequest::Describe { group: G.into() });
@@ -356,13 +364,13 @@ fn a_new_leader_goes_on_where_the_log_ends() {
     assert_eq!(world.call(GroupRequest::Describe { group: G.into() }), before);
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
     world.pass(seconds(9));
-    assert_eq!(code(&world.call(heartbeat(&second, generation))), 0, "sessions began anew");
+    assert_eq!(code(&world.call(heartbeat(&second, generation))), 0, "sessions restart on failover");
     world.pass(seconds(2));
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 25);
 }
 
 #[test]
-fn who_waits_is_told_that_the_leader_is_gone() {
+fn resigning_fails_waiting_requests_with_not_coordinator() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     let join_waits = world.ask(GroupRequest::Join(join(&first)));
@@ -379,7 +387,7 @@ fn who_waits_is_told_that_the_leader_is_gone() {
 }
 
 #[test]
-fn a_group_is_listed_by_state_and_type() {
+fn list_groups_filters_by_state_and_type() {
     use raftline_machines::consumer_groups::types::ListGroups;
     let mut world = World::prompt();
     world.pair();

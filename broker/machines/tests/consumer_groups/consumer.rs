@@ -1,4 +1,4 @@
-//! The new protocol (KIP-848), rule by rule.
+//! Tests the KIP-848 consumer protocol, one rule at a time.
 
 use crate::world::*;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
@@ -10,7 +10,7 @@ use raftline_machines::consumer_groups::types::{
 use raftline_machines::machine::Machine;
 use std::time::Duration;
 
-/// A world with topic `t` of `partitions`.
+/// Creates a coordinator that knows one topic, `t`, with this many partitions.
 pub fn world(partitions: i32) -> World {
     let mut world = World::prompt();
     world.topics(&[("t", partitions, 1)]);
@@ -58,7 +58,7 @@ pub fn instance(instance: &str, beat: ConsumerHeartbeat) -> ConsumerHeartbeat {
     ConsumerHeartbeat { instance_id: Some(instance.into()), ..beat }
 }
 
-/// An answer in short: the epoch and, if told, the partitions; or the error.
+/// Formats a heartbeat response as its epoch and any assignment, or as its error code.
 fn short(answer: Answer) -> String {
     match answer {
         Ok(GroupResponse::ConsumerHeartbeat(answer)) => match answer.assignment {
@@ -84,29 +84,29 @@ pub fn describe(world: &mut World) -> ConsumerDescription {
     }
 }
 
-/// `a` and `b` with two partitions each.
+/// Creates a stable group in which members `a` and `b` own two partitions each.
 pub fn pair(world: &mut World) {
     assert_eq!(say(world, entering("a")), "1 [0, 1, 2, 3]");
-    assert_eq!(say(world, entering("b")), "2 []", "a has everything yet");
-    assert_eq!(say(world, beat("a", 1)), "1 [0, 1]", "a is to give two up");
+    assert_eq!(say(world, entering("b")), "2 []", "a still owns all partitions");
+    assert_eq!(say(world, beat("a", 1)), "1 [0, 1]", "a must revoke two partitions");
     assert_eq!(say(world, beat("b", 2)), "2");
-    assert_eq!(say(world, owning("a", 1, &[0, 1])), "2", "it did");
+    assert_eq!(say(world, owning("a", 1, &[0, 1])), "2", "a revoked them");
     assert_eq!(say(world, beat("b", 2)), "2 [2, 3]");
     assert_eq!(describe(world).state, "Stable");
 }
 
 #[test]
-fn partitions_move_only_after_they_were_given_up() {
+fn partitions_move_only_after_they_are_revoked() {
     let mut world = world(4);
     pair(&mut world);
-    assert_eq!(say(&mut world, beat("a", 2)), "2", "nothing new is not told again");
+    assert_eq!(say(&mut world, beat("a", 2)), "2", "an unchanged assignment is not resent");
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 2)), "2");
-    assert_eq!(say(&mut world, entering("b")), "2 [2, 3]", "who joins again is told all");
+    assert_eq!(say(&mut world, entering("b")), "2 [2, 3]", "a rejoining member gets its full assignment");
 }
 
 #[test]
-fn who_still_owns_is_waited_for() {
+fn unrevoked_partitions_stay_until_the_rebalance_timeout() {
     let mut world = world(4);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     assert_eq!(say(&mut world, entering("b")), "2 []");
@@ -115,7 +115,7 @@ fn who_still_owns_is_waited_for() {
     assert_eq!(describe(&mut world).state, "Reconciling");
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1, 2])), "1", "not all");
     assert_eq!(say(&mut world, beat("b", 2)), "2");
-    // It never does: out it goes, and its partitions are free.
+    // `a` never revokes them, so it is removed and its partitions become free.
     for _ in 0..2 {
         world.pass(Duration::from_secs(29));
         assert_eq!(say(&mut world, beat("a", 1)), "1");
@@ -127,7 +127,7 @@ fn who_still_owns_is_waited_for() {
 }
 
 #[test]
-fn nothing_is_told_before_it_is_committed() {
+fn heartbeat_response_waits_for_its_records_to_commit() {
     let mut world = world(4);
     world.commits = false;
     let joins = world.ask(GroupRequest::ConsumerHeartbeat(entering("a")));
@@ -143,21 +143,29 @@ fn nothing_is_told_before_it_is_committed() {
 }
 
 #[test]
-fn an_answer_that_was_lost_is_told_again() {
+fn previous_epoch_is_accepted_after_a_lost_response() {
     let mut world = world(4);
     pair(&mut world);
     assert_eq!(say(&mut world, beat("b", -1)), "-1");
     assert_eq!(say(&mut world, beat("a", 2)), "3 [0, 1, 2, 3]");
     assert_eq!(say(&mut world, owning("a", 2, &[0, 1])), "3 [0, 1, 2, 3]", "from the epoch before");
-    assert_eq!(say(&mut world, beat("a", 2)), "error 110", "only with what it owns");
-    assert_eq!(say(&mut world, owning("a", 2, &[0, 1, 7])), "error 110", "and owns no more than it may");
+    assert_eq!(
+        say(&mut world, beat("a", 2)),
+        "error 110",
+        "the previous epoch requires the owned partitions"
+    );
+    assert_eq!(
+        say(&mut world, owning("a", 2, &[0, 1, 7])),
+        "error 110",
+        "the owned partitions must all be assigned"
+    );
     assert_eq!(say(&mut world, beat("a", 1)), "error 110");
     assert_eq!(say(&mut world, beat("a", 4)), "error 110");
     assert_eq!(say(&mut world, entering("a")), "3 [0, 1, 2, 3]", "a fenced member joins again");
 }
 
 #[test]
-fn bad_heartbeats_are_refused() {
+fn invalid_heartbeats_are_rejected() {
     let mut world = World::prompt();
     assert_eq!(say(&mut world, entering("a")), "error 14", "topics are not known yet");
     world.topics(&[("t", 4, 1)]);
@@ -178,14 +186,18 @@ fn bad_heartbeats_are_refused() {
     for (beat, error) in bad {
         assert_eq!(say(&mut world, beat.clone()), format!("error {error}"), "{beat:?}");
     }
-    assert_eq!(code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })), 69, "nothing was made");
+    assert_eq!(
+        code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),
+        69,
+        "no group was created"
+    );
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     assert_eq!(say(&mut world, beat("b", 1)), "error 25");
     assert_eq!(say(&mut world, beat("b", -1)), "error 25");
 }
 
 #[test]
-fn an_old_client_gets_an_id() {
+fn coordinator_generates_the_member_id_for_v0_clients() {
     let mut world = world(1);
     let Ok(GroupResponse::ConsumerHeartbeat(answer)) =
         world.call(GroupRequest::ConsumerHeartbeat(entering("")))
@@ -197,7 +209,7 @@ fn an_old_client_gets_an_id() {
 }
 
 #[test]
-fn a_full_group_takes_nobody() {
+fn full_consumer_group_rejects_new_members() {
     let mut world = World::new(GroupsConfig { members_max: 1, ..GroupsConfig::default() });
     world.topics(&[("t", 4, 1)]);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
@@ -206,7 +218,7 @@ fn a_full_group_takes_nobody() {
 }
 
 #[test]
-fn a_silent_member_goes() {
+fn consumer_is_removed_after_its_session_timeout() {
     let mut world = world(4);
     pair(&mut world);
     world.pass(Duration::from_secs(30));
@@ -220,7 +232,7 @@ fn a_silent_member_goes() {
 }
 
 #[test]
-fn a_static_member_that_left_for_a_while_keeps_its_part() {
+fn static_member_keeps_its_partitions_after_a_temporary_leave() {
     let mut world = world(4);
     assert_eq!(say(&mut world, instance("i1", entering("a"))), "1 [0, 1, 2, 3]");
     assert_eq!(say(&mut world, instance("i2", entering("b"))), "2 []");
@@ -232,7 +244,7 @@ fn a_static_member_that_left_for_a_while_keeps_its_part() {
     assert_eq!(say(&mut world, instance("i2", beat("c", -1))), "error 82");
     assert_eq!(say(&mut world, instance("i3", beat("b", -2))), "error 25");
     assert_eq!(say(&mut world, instance("i2", beat("b", -2))), "-2");
-    assert_eq!(say(&mut world, instance("i1", beat("a", 2))), "2", "nobody else notices");
+    assert_eq!(say(&mut world, instance("i1", beat("a", 2))), "2", "other members do not rebalance");
     world.fail_over();
     assert_eq!(say(&mut world, instance("i2", entering("c"))), "2 [2, 3]", "it is back under another id");
     assert_eq!(say(&mut world, instance("i2", beat("b", 2))), "error 82");
@@ -244,14 +256,14 @@ fn a_static_member_that_left_for_a_while_keeps_its_part() {
 }
 
 #[test]
-fn topics_that_change_move_the_epoch() {
+fn changes_to_subscribed_topics_bump_the_epoch() {
     let mut world = world(1);
     assert_eq!(say(&mut world, entering("a")), "1 [0]");
     world.topics(&[("t", 2, 1), ("u", 9, 2)]);
     assert_eq!(say(&mut world, beat("a", 1)), "2 [0, 1]");
     world.topics(&[("t", 2, 1)]);
     assert_eq!(say(&mut world, beat("a", 2)), "2", "it did not read u");
-    // A topic grows while nobody leads: the next leader sees it.
+    // A topic gains partitions during a failover, and the next leader notices.
     world.topics =
         Some([("t".into(), raftline_machines::machine::TopicFacts { partitions: 3, id: 1 })].into());
     world.fail_over();
@@ -262,14 +274,14 @@ fn topics_that_change_move_the_epoch() {
 }
 
 #[test]
-fn a_topic_made_again_begins_anew() {
+fn recreated_topic_has_no_committed_offsets() {
     let mut world = world(1);
     assert_eq!(say(&mut world, entering("a")), "1 [0]");
     world.call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5))).expect("committed");
     world.topics(&[("t", 1, 2)]);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(describe(&mut world).group_epoch, 2);
-    // It commits once more before it hears that the topic is gone.
+    // The member commits once more before it learns that the topic was deleted.
     world.topics(&[]);
     let outcome = |answer: Answer| match answer {
         Ok(GroupResponse::Partitions(outcomes)) => outcomes[0].error.clone(),
@@ -282,7 +294,7 @@ fn a_topic_made_again_begins_anew() {
 }
 
 #[test]
-fn range_is_chosen_by_most() {
+fn range_assignor_is_used_if_most_members_request_it() {
     let mut world = World::prompt();
     world.topics(&[("t", 3, 1)]);
     let range = |id: &str| ConsumerHeartbeat { server_assignor: Some("range".into()), ..entering(id) };
@@ -293,7 +305,7 @@ fn range_is_chosen_by_most() {
 }
 
 #[test]
-fn members_commit_and_fetch_in_their_epoch_only() {
+fn offset_requests_check_the_member_and_its_epoch() {
     let mut world = world(4);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     let from = |member_id: &str, epoch: i32| GroupRequest::OffsetCommit(commit(member_id, epoch, 0, 1));
@@ -322,7 +334,7 @@ fn members_commit_and_fetch_in_their_epoch_only() {
     );
     assert_eq!(code(&world.call(GroupRequest::DeleteGroup { group: G.into() })), 68);
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
-    assert_eq!(code(&world.call(from("", -1))), 0, "nobody is there");
+    assert_eq!(code(&world.call(from("", -1))), 0, "the group is empty");
     assert_eq!(code(&world.call(GroupRequest::DeleteGroup { group: G.into() })), 0);
     assert_eq!(code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })), 69);
     world.fail_over();
@@ -330,7 +342,7 @@ fn members_commit_and_fetch_in_their_epoch_only() {
 }
 
 #[test]
-fn an_empty_group_may_change_its_type() {
+fn empty_group_can_change_protocol_and_keeps_its_offsets() {
     let mut world = world(4);
     let (first, second, _) = world.pair();
     assert_eq!(say(&mut world, entering("a")), "error 69", "it has classic members");
@@ -351,7 +363,7 @@ fn an_empty_group_may_change_its_type() {
 }
 
 #[test]
-fn an_empty_group_expires() {
+fn empty_consumer_group_expires_after_the_retention() {
     let mut world = world(4);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     world.call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5))).expect("committed");
@@ -362,7 +374,7 @@ fn an_empty_group_expires() {
     }
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
     world.pass(6 * day);
-    assert_eq!(offsets(&mut world), ["t-0=5"], "the week begins when the last one left");
+    assert_eq!(offsets(&mut world), ["t-0=5"], "retention starts when the last member leaves");
     world.pass(2 * day);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(world.groups.next_deadline(), None);

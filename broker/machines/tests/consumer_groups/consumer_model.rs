@@ -1,5 +1,5 @@
-//! Members of the new protocol by chance: they join, give up, take over, lose answers, die and come back, while
-//! topics change, leaders die and records wait. No partition is ever with two members.
+//! A randomised model of KIP-848 members. They join, revoke and acquire partitions, lose responses and restart, while
+//! topics change, leaders fail over and commits are delayed. A partition must never have two owners.
 
 use crate::ledger::Ledger;
 use crate::random::{Failing, Random, seeds};
@@ -14,27 +14,27 @@ use raftline_shard::types::RequestId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A consumer's process.
+/// A simulated consumer process.
 struct Client {
     instance_id: Option<String>,
     member_id: String,
-    /// 0: not in the group.
+    /// The member epoch, or 0 if the client is not in the group.
     epoch: i32,
     subscribed: Vec<String>,
-    /// Empty: none.
+    /// The subscribed regular expression, or empty for none.
     regex: &'static str,
     held: Assignment,
-    /// Told, and not yet carried out.
+    /// An assignment that was received but not applied yet.
     told: Option<Assignment>,
     beat: Option<RequestId>,
-    /// The next heartbeat says everything: the client does not know what the coordinator knows.
+    /// Whether the next heartbeat sends all fields, because the coordinator's view is uncertain.
     full: bool,
-    /// The next heartbeat says what it owns: it carried out what it was told.
+    /// Whether the next heartbeat reports the owned partitions, because an assignment was applied.
     reports: bool,
     commit: Option<(RequestId, i32, i64)>,
 }
 
-/// Names and an expression: `t` alone, or `t` and `u`.
+/// Pairs of topic names and a regular expression. Each subscribes to `t`, or to both `t` and `u`.
 const SUBSCRIPTIONS: [(&[&str], &str); 7] = [
     (&["t"], ""),
     (&["t"], ""),
@@ -53,10 +53,10 @@ struct Model {
     offset: i64,
     partitions: i32,
     has_u: bool,
-    /// What committed records say of members, and how many were looked at.
+    /// The members' committed assignments, built from the first `looked_at` records of the log.
     currents: BTreeMap<String, CurrentValue>,
     looked_at: usize,
-    /// Commits of older epochs.
+    /// The numbers of accepted and rejected commits that had an older epoch.
     late_taken: usize,
     late_refused: usize,
 }
@@ -86,7 +86,7 @@ impl Client {
         self.subscribed.len() == 2 || !self.regex.is_empty()
     }
 
-    /// An answer was lost: what it was told earlier may not hold any more.
+    /// Handles a lost response, after which an earlier assignment may be stale.
     fn is_unsure(&mut self) {
         self.told = None;
         self.full = true;
@@ -99,7 +99,7 @@ impl Client {
         self.full = true;
     }
 
-    /// Another process in place of this one.
+    /// Replaces the client with a new process that has a new member id.
     fn restart(&mut self, fresh: u64) {
         self.drop_everything();
         self.member_id = format!("m{fresh}");
@@ -184,7 +184,7 @@ impl Model {
         self.world.topics(&topics[..1 + usize::from(self.has_u)]);
     }
 
-    /// A client goes on from where it is.
+    /// Advances one client by one protocol step.
     fn act(&mut self, at: usize) {
         let lost = self.rng.one_in(10);
         let client = &mut self.clients[at];
@@ -233,7 +233,7 @@ impl Model {
                 let request = self.ask_to_commit(at, client.epoch, partition);
                 self.clients[at].commit = Some(request);
             }
-            // What it commits now it said when it was in an earlier epoch.
+            // Simulates a delayed commit that was sent in an earlier epoch.
             Some(_) | None if late > 0 => {
                 let partition = held.filter(|_| late < 5).unwrap_or(any);
                 self.commit_late(at, (client.epoch - late).max(0), partition);
@@ -268,8 +268,7 @@ impl Model {
         self.clients[at].commit = Some(commit);
     }
 
-    /// Whether the member's last record is no tombstone, and whether it has had the partition in all its records from one
-    /// of this epoch or before.
+    /// Returns whether the member exists, and whether it has owned the partition continuously since `epoch` or earlier.
     fn has_had(&self, member_id: &str, epoch: i32, partition: i32) -> (bool, bool) {
         let mut since = None;
         let mut is_member = false;
@@ -327,7 +326,7 @@ impl Model {
         assert!(!waits || self.world.groups.next_deadline().is_some(), "a wait without a deadline");
     }
 
-    /// Fair weather: everything subscribed to is with somebody, and evenly so.
+    /// Stops the faults, and checks that all subscribed partitions end up evenly assigned.
     fn settle(&mut self) {
         self.world.commits = true;
         self.world.commit_all();
@@ -360,7 +359,7 @@ impl Model {
     }
 }
 
-/// What a client makes of an answer.
+/// Updates a client from a heartbeat response.
 fn answered(client: &mut Client, answer: raftline_machines::consumer_groups::types::Answer) {
     match answer {
         Ok(GroupResponse::ConsumerHeartbeat(answer)) => {
@@ -379,7 +378,7 @@ fn answered(client: &mut Client, answer: raftline_machines::consumer_groups::typ
             | GroupError::UnreleasedInstanceId
             | GroupError::CoordinatorLoadInProgress,
         ) => client.is_unsure(),
-        Err(other) => panic!("a well-behaved member was told {other:?}"),
+        Err(other) => panic!("a well-behaved member received {other:?}"),
     }
 }
 
@@ -394,13 +393,13 @@ fn one_owner_each(currents: &BTreeMap<String, CurrentValue>) {
     for (id, current) in currents {
         for item in pairs(&current.assigned).chain(pairs(&current.revoking)) {
             let earlier = owners.insert(item, id);
-            assert!(earlier.is_none(), "{item:?} is with {earlier:?} and {id}");
+            assert!(earlier.is_none(), "{item:?} is owned by both {earlier:?} and {id}");
         }
     }
 }
 
 #[test]
-fn no_partition_is_with_two_members() {
+fn no_partition_ever_has_two_owners() {
     let (mut taken, mut refused) = (0, 0);
     for seed in seeds(300) {
         let _failing = Failing(seed);

@@ -1,4 +1,4 @@
-//! Subscriptions by regular expression, in the new protocol.
+//! Tests subscriptions by regular expression in KIP-848 groups.
 
 use crate::consumer::{beat, describe, entering, owning};
 use crate::world::*;
@@ -17,7 +17,7 @@ fn world() -> World {
     world
 }
 
-/// `member_id` joins with names and an expression.
+/// Builds the heartbeat with which a member joins with topic names and a regular expression.
 fn joining(member_id: &str, names: &[&str], regex: &str) -> ConsumerHeartbeat {
     let names = names.iter().map(|name| (*name).to_owned()).collect();
     ConsumerHeartbeat {
@@ -31,7 +31,7 @@ fn changing(member_id: &str, epoch: i32, regex: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat { subscribed_regex: Some(regex.into()), ..beat(member_id, epoch) }
 }
 
-/// An answer in short: the epoch and, if told, the partitions of each topic; or the error.
+/// Formats a heartbeat response as its epoch and any assignment by topic, or as its error code.
 fn short(answer: Answer) -> String {
     match answer {
         Ok(GroupResponse::ConsumerHeartbeat(answer)) => {
@@ -53,24 +53,27 @@ fn say(world: &mut World, beat: ConsumerHeartbeat) -> String {
     short(world.call(GroupRequest::ConsumerHeartbeat(beat)))
 }
 
-/// The member says that it owns what it was told.
+/// Builds a heartbeat that reports the member's whole current assignment as owned.
 fn owning_all(world: &mut World, member_id: &str, epoch: i32) -> ConsumerHeartbeat {
     let found = describe(world).members.into_iter().find(|member| member.member_id == member_id);
     ConsumerHeartbeat { owned: found.map(|member| member.assignment), ..beat(member_id, epoch) }
 }
 
 #[test]
-fn the_topics_that_an_expression_matches_are_assigned() {
+fn matching_topics_are_assigned() {
     let mut world = world();
     assert_eq!(say(&mut world, joining("a", &[], "orders.*")), "1: orders{0, 1} orders-v2{0}");
     let described = describe(&mut world);
     assert_eq!(described.members[0].subscribed_regex.as_deref(), Some("orders.*"));
-    assert!(described.members[0].subscribed_topics.is_empty(), "only what it named");
-    assert_eq!(say(&mut world, beat("a", 1)), "1", "nothing said is nothing changed");
+    assert!(
+        described.members[0].subscribed_topics.is_empty(),
+        "matched topics are not listed as subscribed by name"
+    );
+    assert_eq!(say(&mut world, beat("a", 1)), "1", "omitted fields are unchanged");
     world.fail_over();
-    assert_eq!(say(&mut world, beat("a", 1)), "1", "nor is it with another leader");
+    assert_eq!(say(&mut world, beat("a", 1)), "1", "a failover changes nothing");
     assert_eq!(describe(&mut world).members[0].subscribed_regex.as_deref(), Some("orders.*"));
-    assert_eq!(say(&mut world, joining("b", &[], "orders.*")), "2:", "a owns everything yet");
+    assert_eq!(say(&mut world, joining("b", &[], "orders.*")), "2:", "a still owns all partitions");
     assert_eq!(say(&mut world, beat("a", 1)), "1: orders{0, 1}");
     let released = owning_all(&mut world, "a", 1);
     assert_eq!(say(&mut world, released), "2");
@@ -78,21 +81,25 @@ fn the_topics_that_an_expression_matches_are_assigned() {
 }
 
 #[test]
-fn an_expression_is_changed_and_dropped() {
+fn expression_can_be_changed_and_removed() {
     let mut world = world();
     assert_eq!(say(&mut world, joining("a", &[], "reorders")), "1: reorders{0}");
     assert_eq!(say(&mut world, changing("a", 1, "(?:re)?orders")), "2: orders{0, 1} reorders{0}");
     assert_eq!(say(&mut world, changing("a", 2, "(?:re)?orders")), "2", "the same again");
     let named = ConsumerHeartbeat { subscribed_topics: Some(vec!["orders-v2".into()]), ..beat("a", 2) };
     assert_eq!(say(&mut world, named), "3: orders{0, 1} orders-v2{0} reorders{0}", "both count");
-    assert_eq!(say(&mut world, changing("a", 3, "")), "3: orders-v2{0}", "an empty one is none");
+    assert_eq!(
+        say(&mut world, changing("a", 3, "")),
+        "3: orders-v2{0}",
+        "an empty expression removes the subscription"
+    );
     assert_eq!(describe(&mut world).members[0].subscribed_regex, None);
     let released = owning_all(&mut world, "a", 3);
     assert_eq!(say(&mut world, released), "4");
 }
 
 #[test]
-fn a_member_may_join_with_an_expression_and_no_names_at_all() {
+fn member_can_join_with_only_an_expression() {
     let mut world = world();
     let only =
         ConsumerHeartbeat { subscribed_topics: None, subscribed_regex: Some("re.*".into()), ..entering("a") };
@@ -104,28 +111,28 @@ fn a_member_may_join_with_an_expression_and_no_names_at_all() {
     assert_eq!(say(&mut world, nothing), "2:", "it is a member and reads nothing");
 }
 
-/// As Kafka's, whose clients may count on it.
+/// Kafka does the same, and its clients may depend on it.
 #[test]
-fn what_is_named_beside_a_new_expression_comes_first() {
+fn named_topics_are_assigned_before_those_of_a_new_expression() {
     let mut world = world();
     assert_eq!(say(&mut world, joining("a", &["reorders"], "orders.*")), "1: reorders{0}");
     assert_eq!(say(&mut world, beat("a", 1)), "2: orders{0, 1} orders-v2{0} reorders{0}");
     assert_eq!(say(&mut world, beat("a", 2)), "2");
-    // Of an expression that the group has already, nothing has to be waited for.
-    assert_eq!(say(&mut world, joining("b", &["reorders"], "orders.*")), "3:", "a owns everything yet");
+    // An expression that the group already uses takes effect immediately.
+    assert_eq!(say(&mut world, joining("b", &["reorders"], "orders.*")), "3:", "a still owns all partitions");
     assert_eq!(say(&mut world, beat("a", 2)), "2: orders{0, 1}");
 }
 
-/// What was announced by a leader that died before it counted.
+/// The old leader stored the expression, but crashed before it took effect.
 #[test]
-fn an_expression_counts_with_the_next_leader() {
+fn pending_expression_takes_effect_after_failover() {
     let mut world = World::prompt();
     world.topics(&[("t", 1, 1), ("u", 3, 2)]);
     let named = |member_id: &str, name: &str| joining(member_id, &[name], "");
     assert_eq!(say(&mut world, named("a", "t")), "1: t{0}");
     assert_eq!(say(&mut world, named("b", "u")), "2: u{0, 1, 2}");
     assert_eq!(say(&mut world, beat("a", 1)), "2");
-    // No topic is read that was not read before, and yet a is to get a part.
+    // The group's set of topics is unchanged, but `a` must still get a share of `u`.
     assert_eq!(say(&mut world, changing("a", 2, "t|u")), "3");
     world.fail_over();
     assert_eq!(say(&mut world, beat("b", 2)), "2: u{0, 1}");
@@ -135,18 +142,18 @@ fn an_expression_counts_with_the_next_leader() {
 }
 
 #[test]
-fn topics_that_come_and_go_are_matched_anew() {
+fn expression_is_rematched_when_topics_change() {
     let mut world = world();
     assert_eq!(say(&mut world, joining("a", &[], "orders.*")), "1: orders{0, 1} orders-v2{0}");
     world.topics(&[TOPICS[0], TOPICS[1], TOPICS[2], ("other", 1, 4)]);
-    assert_eq!(say(&mut world, beat("a", 1)), "1", "what it does not match is nothing to it");
+    assert_eq!(say(&mut world, beat("a", 1)), "1", "a topic that does not match is ignored");
     world.topics(&[TOPICS[0], TOPICS[1], TOPICS[2], ("orders-v3", 1, 5)]);
     assert_eq!(say(&mut world, beat("a", 1)), "2: orders{0, 1} orders-v2{0} orders-v3{0}");
     world.topics(&[TOPICS[0], ("orders-v3", 1, 5)]);
     assert_eq!(say(&mut world, beat("a", 2)), "2: orders{0, 1} orders-v3{0}");
     let released = owning_all(&mut world, "a", 2);
     assert_eq!(say(&mut world, released), "3");
-    // A topic comes while nobody leads: the next leader sees it.
+    // A topic is created during a failover, and the next leader notices.
     let grown = [("orders", 1), ("orders-v4", 6)];
     let image = |id| raftline_machines::machine::TopicFacts { partitions: 1, id };
     world.topics = Some(grown.into_iter().map(|(name, id)| (name.into(), image(id))).collect());
@@ -156,9 +163,9 @@ fn topics_that_come_and_go_are_matched_anew() {
     assert_eq!(say(&mut world, released), "4: orders{0} orders-v4{0}");
 }
 
-/// Whoever makes many topics costs a group two rebalances, not one for each.
+/// Creating many topics causes two rebalances, not one per topic.
 #[test]
-fn a_burst_of_topics_is_followed_in_two_steps() {
+fn burst_of_new_topics_causes_two_rebalances() {
     let mut world = world();
     let late = [("orders-v3", 1, 5), ("orders-v4", 1, 6), ("orders-v5", 1, 7)];
     let mut topics = TOPICS.to_vec();
@@ -171,7 +178,7 @@ fn a_burst_of_topics_is_followed_in_two_steps() {
     assert_eq!(
         say(&mut world, beat("a", 1)),
         "2: orders-v2{0} orders-v3{0} orders-v4{0}",
-        "all that are there"
+        "the target includes all existing topics"
     );
     topics.push(late[2]);
     world.topics(&topics);
@@ -180,14 +187,14 @@ fn a_burst_of_topics_is_followed_in_two_steps() {
     world.pass(Duration::from_millis(1));
     let all = "orders-v2{0} orders-v3{0} orders-v4{0} orders-v5{0}";
     assert_eq!(say(&mut world, beat("a", 2)), format!("3: {all}"), "two heartbeat intervals later");
-    // What is deleted goes at once, and takes along what came.
+    // A deletion takes effect immediately, together with any new topics.
     topics.retain(|(name, ..)| *name != "orders-v3");
     topics.push(("orders-v6", 1, 8));
     world.topics(&topics);
     assert_eq!(say(&mut world, beat("a", 3)), "3: orders-v2{0} orders-v4{0} orders-v5{0}");
     let released = owning_all(&mut world, "a", 3);
     assert_eq!(say(&mut world, released), "4: orders-v2{0} orders-v4{0} orders-v5{0} orders-v6{0}");
-    // Nobody is left to follow what came.
+    // The group becomes empty during the cooldown, so the new topic does not bump its epoch.
     topics.push(("orders-v7", 1, 9));
     world.topics(&topics);
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
@@ -197,17 +204,17 @@ fn a_burst_of_topics_is_followed_in_two_steps() {
 }
 
 #[test]
-fn a_static_member_comes_back_with_its_expression() {
+fn restarted_static_member_keeps_its_expression() {
     let mut world = world();
     let fixed = |beat: ConsumerHeartbeat| ConsumerHeartbeat { instance_id: Some("i".into()), ..beat };
     assert_eq!(say(&mut world, fixed(joining("a", &[], "re.*"))), "1: reorders{0}");
     assert_eq!(say(&mut world, fixed(beat("a", -2))), "-2");
     let back = ConsumerHeartbeat { subscribed_topics: Some(Vec::new()), ..entering("b") };
-    assert_eq!(say(&mut world, fixed(back)), "1: reorders{0}", "it says nothing of it, and has it");
+    assert_eq!(say(&mut world, fixed(back)), "1: reorders{0}", "the expression is inherited");
     assert_eq!(describe(&mut world).members[0].subscribed_regex.as_deref(), Some("re.*"));
 }
 
-/// As in Kafka: only who may read it could keep a member from it, and that is not for the coordinator to say.
+/// As in Kafka, only permissions can hide an internal topic from a member.
 #[test]
 fn internal_topics_are_matched_like_others() {
     let mut world = World::prompt();
@@ -217,7 +224,7 @@ fn internal_topics_are_matched_like_others() {
 }
 
 #[test]
-fn bad_expressions_are_refused_with_a_reason() {
+fn invalid_expressions_are_rejected_with_a_reason() {
     let mut world = world();
     let reason = |world: &mut World, regex: &str| match world.call(GroupRequest::ConsumerHeartbeat(joining(
         "a",
@@ -234,11 +241,15 @@ fn bad_expressions_are_refused_with_a_reason() {
         reason(&mut world, "^.*[0"),
         "the regular expression `^.*[0` is not valid: unclosed character class"
     );
-    assert!(reason(&mut world, "(a{1000}){1000}").contains("its automaton would pass"));
+    assert!(reason(&mut world, "(a{1000}){1000}").contains("its automaton would exceed"));
     let long = "x".repeat(EXPRESSION_BYTES_MAX + 1);
-    assert!(reason(&mut world, &long).ends_with("it is 2049 bytes long, and may have 2048"));
-    assert!(reason(&mut world, &long).len() < 400, "it is not sent back as a whole");
-    assert_eq!(code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })), 69, "nothing was made");
+    assert!(reason(&mut world, &long).ends_with("it is 2049 bytes long, and the limit is 2048"));
+    assert!(reason(&mut world, &long).len() < 400, "the quoted expression is truncated");
+    assert_eq!(
+        code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),
+        69,
+        "no group was created"
+    );
     assert_eq!(say(&mut world, joining("a", &[], "re.*")), "1: reorders{0}");
     assert_eq!(say(&mut world, changing("a", 1, "re(")), "error 128");
     assert_eq!(
@@ -250,7 +261,7 @@ fn bad_expressions_are_refused_with_a_reason() {
 }
 
 #[test]
-fn offsets_of_matched_topics_are_not_deleted() {
+fn offsets_of_matched_topics_cannot_be_deleted() {
     let mut world = world();
     assert_eq!(say(&mut world, joining("a", &[], "re.*")), "1: reorders{0}");
     let delete = OffsetDelete { group: G.into(), partitions: vec![at("reorders", 0), at("orders", 0)] };
@@ -262,7 +273,7 @@ fn offsets_of_matched_topics_are_not_deleted() {
 }
 
 #[test]
-fn so_many_topics_are_matched() {
+fn matched_topics_are_limited() {
     let mut world = World::prompt();
     let names: Vec<String> = (0..MATCHED_TOPICS_MAX + 2).map(|number| format!("t{number:05}")).collect();
     let topics: Vec<(&str, i32, u128)> = names.iter().map(|name| (name.as_str(), 1, 1)).collect();
@@ -274,12 +285,12 @@ fn so_many_topics_are_matched() {
     assert!(assigned.keys().eq(&names[..MATCHED_TOPICS_MAX]), "the first ones by name");
     world.fail_over();
     let owning = ConsumerHeartbeat { owned: Some(assigned), ..beat("a", 1) };
-    assert_eq!(say(&mut world, owning), "1", "what was written is read");
+    assert_eq!(say(&mut world, owning), "1", "the assignment survives a failover");
 }
 
-/// Expressions have a bound on their memory; those that nobody has any more make room.
+/// Unused expressions are evicted when the cache is full.
 #[test]
-fn so_many_expressions_are_kept() {
+fn memory_for_expressions_is_limited() {
     let mut world = world();
     let large = |number: usize| format!("{number}|.*[acegikmoqsuwy].{{9}}");
     let mut members = 0;
@@ -294,15 +305,19 @@ fn so_many_expressions_are_kept() {
     assert_eq!(
         say(&mut world, joining("n", &[], &large(0))),
         format!("{}:", members + 1),
-        "one that is there"
+        "a cached expression is accepted"
     );
     assert_eq!(say(&mut world, beat("m0", -1)), "-1");
-    assert_eq!(say(&mut world, joining("o", &[], &large(members))), "error 81", "n has it yet");
+    assert_eq!(
+        say(&mut world, joining("o", &[], &large(members))),
+        "error 81",
+        "n still uses the expression"
+    );
     assert_eq!(say(&mut world, beat("n", -1)), "-1");
     let told = say(&mut world, joining("o", &[], &large(members)));
-    assert!(told.contains(':'), "{told}: now there is room");
+    assert!(told.contains(':'), "{told}: the unused expression was evicted");
     world.fail_over();
-    assert!(describe(&mut world).members.len() > members - 2, "whoever was let in stays");
+    assert!(describe(&mut world).members.len() > members - 2, "admitted members survive a failover");
 }
 
 /// Adds a filter that allows only `topics`.

@@ -1,4 +1,4 @@
-//! Members hear of news without waiting for their intervals.
+//! Tests that members learn of assignment changes without waiting for the heartbeat interval.
 
 use crate::consumer::{entering, owning, say, world};
 use crate::world::*;
@@ -10,7 +10,7 @@ fn hold(world: &mut World, member_id: &str, member_epoch: i32) -> RequestId {
 }
 
 #[test]
-fn a_heartbeat_is_held_until_its_member_has_something_to_do() {
+fn held_heartbeat_completes_when_its_member_has_a_change() {
     let mut world = world(2);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1]");
     let of_a = hold(&mut world, "a", 1);
@@ -32,7 +32,7 @@ fn a_heartbeat_is_held_until_its_member_has_something_to_do() {
 }
 
 #[test]
-fn no_held_heartbeat_is_left_behind() {
+fn every_held_heartbeat_is_eventually_answered() {
     let mut world = world(1);
     say(&mut world, entering("a"));
     let [stranger, first, second] = ["nobody", "a", "a"].map(|member_id| hold(&mut world, member_id, 1));

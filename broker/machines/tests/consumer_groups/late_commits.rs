@@ -1,11 +1,11 @@
-//! Commits in an epoch that a heartbeat has moved meanwhile (KIP-1251).
+//! Tests offset commits whose epoch was superseded by a concurrent heartbeat (KIP-1251).
 
 use crate::consumer::{beat, entering, instance, owning, pair, say, world};
 use crate::world::*;
 use raftline_machines::consumer_groups::record::{CurrentValue, GroupRecord, PartitionEpochs};
 use raftline_machines::consumer_groups::types::{GroupRequest, OffsetCommit};
 
-/// A commit of partitions of `t` in an epoch: its code.
+/// Commits partitions of `t` with the given epoch, and returns the error code.
 fn committing(world: &mut World, member_id: &str, epoch: i32, partitions: &[i32]) -> i16 {
     let one = |partition: &i32| commit(member_id, epoch, *partition, 1).offsets;
     let offsets = partitions.iter().flat_map(one).collect();
@@ -14,7 +14,7 @@ fn committing(world: &mut World, member_id: &str, epoch: i32, partitions: &[i32]
 }
 
 #[test]
-fn a_commit_of_an_older_epoch_is_taken_for_what_the_member_has_had_since() {
+fn older_epoch_can_commit_partitions_owned_since_then() {
     let mut world = world(4);
     pair(&mut world);
     for _ in 0..2 {
@@ -24,19 +24,19 @@ fn a_commit_of_an_older_epoch_is_taken_for_what_the_member_has_had_since() {
         assert_eq!(committing(&mut world, "a", 1, &[9]), 113, "it never had that one");
         assert_eq!(committing(&mut world, "a", 0, &[0]), 113);
         assert_eq!(committing(&mut world, "a", 3, &[0]), 113, "there is no such epoch yet");
-        assert_eq!(committing(&mut world, "b", 1, &[2]), 113, "it has that one since 2");
+        assert_eq!(committing(&mut world, "b", 1, &[2]), 113, "b has owned it only since epoch 2");
         assert_eq!(committing(&mut world, "b", 1, &[0]), 113, "that is not its own");
         assert_eq!(committing(&mut world, "b", 2, &[2]), 0);
         world.fail_over();
     }
-    // It gets back what it had before. In between another one has had it.
+    // `a` regains partitions that `b` owned in between.
     assert_eq!(say(&mut world, beat("b", -1)), "-1");
     assert_eq!(say(&mut world, beat("a", 2)), "3 [0, 1, 2, 3]");
     assert_eq!(committing(&mut world, "a", 1, &[0, 1]), 0);
     assert_eq!(committing(&mut world, "a", 1, &[2]), 113);
     assert_eq!(committing(&mut world, "a", 2, &[2]), 113);
     assert_eq!(committing(&mut world, "a", 3, &[2]), 0);
-    // What it is to give up is still its own.
+    // A member still owns the partitions that it must revoke.
     assert_eq!(say(&mut world, entering("c")), "4 []");
     assert_eq!(say(&mut world, owning("a", 3, &[0, 1, 2, 3])), "3 [0, 1]");
     assert_eq!(committing(&mut world, "a", 1, &[0, 1]), 0);
@@ -45,7 +45,7 @@ fn a_commit_of_an_older_epoch_is_taken_for_what_the_member_has_had_since() {
 }
 
 #[test]
-fn what_a_member_is_to_give_up_it_has_had_since_it_got_it() {
+fn partition_being_revoked_keeps_its_assignment_epoch() {
     let mut world = world(4);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     world.topics(&[("t", 6, 1)]);
@@ -53,7 +53,7 @@ fn what_a_member_is_to_give_up_it_has_had_since_it_got_it() {
     assert_eq!(say(&mut world, entering("b")), "3 []");
     assert_eq!(say(&mut world, beat("a", 2)), "2 [0, 1, 2]");
     for _ in 0..2 {
-        assert_eq!(committing(&mut world, "a", 1, &[0, 3]), 0, "3 is to go and has not gone");
+        assert_eq!(committing(&mut world, "a", 1, &[0, 3]), 0, "partition 3 is not revoked yet");
         assert_eq!(committing(&mut world, "a", 1, &[4]), 113);
         world.fail_over();
     }
@@ -62,9 +62,9 @@ fn what_a_member_is_to_give_up_it_has_had_since_it_got_it() {
     assert_eq!(committing(&mut world, "a", 2, &[3]), 113);
 }
 
-/// Earlier versions did not write when a member got what it has.
+/// Older versions did not store assignment epochs.
 #[test]
-fn of_what_an_earlier_version_wrote_the_epoch_it_was_written_in_counts() {
+fn record_without_assignment_epochs_uses_the_member_epoch() {
     let mut world = world(4);
     pair(&mut world);
     let as_before = |record: &GroupRecord| match record.clone() {
@@ -86,7 +86,7 @@ fn of_what_an_earlier_version_wrote_the_epoch_it_was_written_in_counts() {
 }
 
 #[test]
-fn a_static_member_that_is_back_has_had_nothing_under_its_new_id() {
+fn static_member_with_a_new_id_cannot_commit_with_older_epochs() {
     let mut world = world(2);
     let entering = |id: &str| instance("i", entering(id));
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1]");

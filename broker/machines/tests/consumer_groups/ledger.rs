@@ -1,5 +1,5 @@
-//! What was promised about offsets, by anybody who commits: an acknowledged offset is there ever after, and none
-//! moves back unasked. Values come from one counter, so that a later commit has a larger one.
+//! Checks the guarantees on committed offsets: an acknowledged offset is never lost, and no offset moves backwards. All
+//! values come from one counter, so a later commit has a larger offset.
 
 use crate::world::{World, fetch_all};
 use raftline_machines::consumer_groups::types::{Answer, GroupResponse};
@@ -17,7 +17,7 @@ impl Ledger {
         self.asked.insert((partition, offset));
     }
 
-    /// The answer to a commit of one partition.
+    /// Records the response to a commit of one partition.
     pub fn answer(&mut self, partition: i32, offset: i64, answer: &Answer) {
         if let Ok(GroupResponse::Partitions(outcomes)) = answer {
             assert!(outcomes.iter().all(|outcome| outcome.error.is_none()), "{outcomes:?}");
@@ -31,13 +31,13 @@ impl Ledger {
         let fetched: BTreeMap<i32, i64> =
             offsets.iter().map(|offset| (offset.topic_partition.partition, offset.offset)).collect();
         for (partition, offset) in &fetched {
-            assert!(self.asked.contains(&(*partition, *offset)), "{partition}={offset} was never asked for");
+            assert!(self.asked.contains(&(*partition, *offset)), "{partition}={offset} was never committed");
         }
         for (partition, least) in self.acknowledged.iter().chain(&self.seen) {
             let found = fetched.get(partition);
             assert!(
                 found.is_some_and(|found| found >= least),
-                "{partition}: {least} was there, {found:?} is"
+                "{partition}: the offset moved back from {least} to {found:?}"
             );
         }
         self.seen = fetched;

@@ -1,4 +1,4 @@
-//! Conversations with the group coordinator, rule by rule, and a model that holds its promises against chance.
+//! Tests of the group coordinator: scripted scenarios for each rule, and randomised models that check its invariants.
 
 mod anything;
 mod bounds;

@@ -1,6 +1,5 @@
-//! Groups that change their protocol while their members live: a rolling restart from classic consumers to those of the new
-//! protocol, and back. Clients are played as they are: eager or cooperative ones, and ones of the new protocol. At no moment
-//! do two of them have one partition.
+//! Tests online migration: rolling restarts from classic consumers to KIP-848 consumers and back. The simulated clients
+//! are eager, cooperative or KIP-848 consumers. A partition must never have two owners.
 
 use crate::consumer::{beat, describe, entering, instance, owns, say, world};
 use crate::world::*;
@@ -14,18 +13,18 @@ use std::time::Duration;
 
 type Partitions = BTreeSet<i32>;
 
-/// How a client takes part.
+/// The rebalance protocol of a simulated client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// Gives everything up before it joins again.
+    /// Revokes all partitions before it rejoins.
     Eager,
-    /// Keeps what it has, and joins once more after it gave something up.
+    /// Keeps its partitions while it rejoins, and rejoins again after revoking any.
     Cooperative,
-    /// Of the new protocol.
+    /// Uses the KIP-848 protocol.
     Consumer,
 }
 
-/// A client of topic `t`.
+/// A simulated consumer of topic `t`.
 struct Client {
     kind: Kind,
     id: String,
@@ -57,7 +56,7 @@ fn assignment(partitions: &Partitions) -> Vec<u8> {
     [&[0, 1][..], &assigned_bytes(partitions), &[255; 4]].concat()
 }
 
-/// The partitions of `t` in an assignment.
+/// Decodes the partitions of `t` from an encoded assignment.
 fn read(assignment: &[u8]) -> Partitions {
     let numbers = |bytes: &[u8]| -> Vec<i32> {
         bytes.chunks_exact(4).map(|four| i32::from_be_bytes(four.try_into().expect("small"))).collect()
@@ -83,7 +82,7 @@ impl Client {
         JoinGroup { protocols: embedded(self.kind, &self.owned), ..join(&self.id) }
     }
 
-    /// One look at what came, and the next thing to do.
+    /// Handles any pending response, or sends the next request.
     fn step(&mut self, world: &mut World) {
         if self.kind == Kind::Consumer {
             self.beat(world);
@@ -135,7 +134,8 @@ impl Client {
         let mut parts = Vec::new();
         if joined.leader == self.id {
             let count = i32::try_from(joined.members.len()).expect("small");
-            // As a cooperative assignor: what another one still has is given in the next generation.
+            // Like a cooperative assignor, withholds a partition that another member still owns until the next
+            // generation.
             let owned = |metadata: &[u8]| read(&[&[0, 3][..], &metadata[13..]].concat());
             for (at, member) in (0..).zip(&joined.members) {
                 let is_free = |partition: &i32| {
@@ -153,8 +153,8 @@ impl Client {
     }
 
     fn synced(&mut self, told: Partitions) {
-        // A cooperative consumer that gives something up joins again to say so, and takes what is new in the meantime: here
-        // the coordinator, or its protocol's leader, has made sure that it is free.
+        // A cooperative consumer rejoins to report a revocation. It takes new partitions immediately, because the
+        // coordinator or the group leader has made sure that they are free.
         self.has_to_join = self.kind == Kind::Cooperative && !self.owned.is_subset(&told);
         self.owned = told;
     }
@@ -168,7 +168,7 @@ impl Client {
         }
     }
 
-    /// It is no member any more, and joins as a new one.
+    /// Resets a client that was removed from the group, so that it joins as a new member.
     fn lost(&mut self) {
         self.owned.clear();
         self.id.clear();
@@ -205,7 +205,7 @@ impl Client {
     }
 }
 
-/// Lets the clients go on until they have everything between them; asserts that nothing is ever with two.
+/// Steps the clients until they share all partitions evenly. Asserts that no partition ever has two owners.
 fn settle(world: &mut World, clients: &mut [Client]) {
     for _ in 0..200 {
         for at in 0..clients.len() {
@@ -213,7 +213,7 @@ fn settle(world: &mut World, clients: &mut [Client]) {
             let mut owners = Partitions::new();
             for client in clients.iter() {
                 for partition in &client.owned {
-                    assert!(owners.insert(*partition), "partition {partition} is with two");
+                    assert!(owners.insert(*partition), "partition {partition} has two owners");
                 }
             }
         }
@@ -234,7 +234,7 @@ fn settle(world: &mut World, clients: &mut [Client]) {
         }
     }
     let shares: Vec<_> = clients.iter().map(|client| (&client.id, client.epoch, &client.owned)).collect();
-    panic!("they never have all: {shares:?}");
+    panic!("the clients never converge: {shares:?}");
 }
 
 fn is_classic(world: &mut World) -> bool {
@@ -256,13 +256,10 @@ fn restart_each(kinds: [Kind; 3], later: Kind, fails_over: bool) -> World {
         if fails_over {
             clients[at].step(&mut world);
             world.fail_over();
-            // What was asked of the old leader is asked anew.
+            // The clients retry the requests that were waiting at the old leader.
             for client in &mut clients {
                 for request in client.joining.take().into_iter().chain(client.syncing.take()) {
-                    assert!(
-                        world.take(request).is_some(),
-                        "an answer, if only that the coordinator is another one"
-                    );
+                    assert!(world.take(request).is_some(), "a waiting request is answered on failover");
                     client.has_to_join = true;
                 }
             }
@@ -273,7 +270,7 @@ fn restart_each(kinds: [Kind; 3], later: Kind, fails_over: bool) -> World {
 }
 
 #[test]
-fn consumers_change_to_the_new_protocol_one_by_one_and_back() {
+fn rolling_restart_migrates_to_kip_848_and_back() {
     for kind in [Kind::Eager, Kind::Cooperative] {
         for fails_over in [false, true] {
             let mut upgraded = restart_each([kind; 3], Kind::Consumer, fails_over);
@@ -284,7 +281,7 @@ fn consumers_change_to_the_new_protocol_one_by_one_and_back() {
             );
 
             let mut back = restart_each([Kind::Consumer; 3], kind, fails_over);
-            assert!(is_classic(&mut back), "the last one of the new protocol has gone");
+            assert!(is_classic(&mut back), "the last KIP-848 member has left");
         }
     }
 }
@@ -299,20 +296,20 @@ fn members_of_both_protocols_share_a_group() {
     let described = describe(&mut world);
     let classic: Vec<bool> = described.members.iter().map(|member| member.is_classic).collect();
     assert_eq!((classic.iter().filter(|classic| **classic).count(), classic.len()), (2, 3));
-    // Each commits in its own words.
+    // Each member commits with its own generation or epoch.
     let of = |client: &Client| commit(&client.id, client.epoch, 0, 7);
     for client in &clients {
         world.call(GroupRequest::OffsetCommit(of(client))).expect("committed");
     }
     let mut old = of(&clients[0]);
     old.generation -= 1;
-    assert_eq!(code(&world.call(GroupRequest::OffsetCommit(old))), 22, "a generation of the past");
+    assert_eq!(code(&world.call(GroupRequest::OffsetCommit(old))), 22, "an old generation");
     world.fail_over();
     settle(&mut world, &mut clients);
 }
 
 #[test]
-fn the_policy_says_which_way_a_group_may_change() {
+fn migration_policy_controls_the_allowed_directions() {
     let with = |migration| {
         let config =
             GroupsConfig { migration, initial_rebalance_delay: Duration::ZERO, ..GroupsConfig::default() };
@@ -336,7 +333,7 @@ fn the_policy_says_which_way_a_group_may_change() {
         let consumer = Client { has_to_join: false, ..Client::new(Kind::Consumer, "new") };
         let mut clients = vec![consumer];
         settle(&mut world, &mut clients);
-        // Members of the classic protocol may always come.
+        // Classic members can join under every policy.
         clients.push(Client::new(Kind::Cooperative, ""));
         settle(&mut world, &mut clients);
         clients.remove(0).leave(&mut world);
@@ -346,7 +343,7 @@ fn the_policy_says_which_way_a_group_may_change() {
 }
 
 #[test]
-fn what_is_no_consumer_does_not_change() {
+fn non_consumer_members_cannot_migrate() {
     let mut world = world(8);
     let connect = JoinGroup { protocol_type: "connect".into(), ..join(&world.id()) };
     let request = world.ask(GroupRequest::Join(connect.clone()));
@@ -362,13 +359,13 @@ fn what_is_no_consumer_does_not_change() {
 }
 
 #[test]
-fn a_member_that_does_not_join_again_is_removed() {
+fn classic_member_that_does_not_rejoin_is_removed() {
     let mut world = world(8);
     let mut clients = vec![Client::new(Kind::Eager, ""), Client::new(Kind::Eager, "")];
     settle(&mut world, &mut clients);
     clients.push(Client { has_to_join: false, ..Client::new(Kind::Consumer, "new") });
     clients[2].step(&mut world);
-    // The first one goes on heartbeating, and never joins.
+    // The first member keeps sending heartbeats, but never rejoins.
     let silent = clients.remove(0);
     assert_eq!(code(&world.call(heartbeat(&silent.id, silent.epoch))), 27);
     for _ in 0..14 {
@@ -388,7 +385,7 @@ fn a_member_that_does_not_join_again_is_removed() {
 }
 
 #[test]
-fn a_static_member_takes_its_place_in_the_other_protocol() {
+fn static_member_keeps_its_partitions_across_protocols() {
     let mut world = world(8);
     let static_join = |fresh_id| {
         let protocols = embedded(Kind::Eager, &Partitions::new());
@@ -401,11 +398,11 @@ fn a_static_member_takes_its_place_in_the_other_protocol() {
     request.assignments = vec![(member.member_id.clone(), assignment(&all))];
     let request = world.ask(GroupRequest::Sync(request));
     assert_eq!(read(&synced(world.take(request)).assignment), all);
-    // It is restarted with the new protocol, without a word: static members do not leave.
+    // The member restarts with KIP-848 and sends no LeaveGroup, because static members never do.
     assert_eq!(say(&mut world, instance("i", entering("new"))), "1 [0, 1, 2, 3, 4, 5, 6, 7]");
     assert_eq!(describe(&mut world).members.len(), 1);
     assert_eq!(code(&world.call(heartbeat(&member.member_id, member.generation))), 25);
-    // And back: of the classic protocol alone, the group is a classic one again.
+    // It restarts with the classic protocol. Only classic members remain, so the group converts back.
     let request = world.ask(GroupRequest::Join(static_join(2)));
     let back = joined(world.take(request));
     assert!(is_classic(&mut world));
@@ -414,10 +411,10 @@ fn a_static_member_takes_its_place_in_the_other_protocol() {
     assert_eq!(code(&answer), 27, "it joins again, as in any classic group: {answer:?}");
 }
 
-/// The group's epoch moves with whoever goes; classic members do not know it yet. Told `ILLEGAL_GENERATION`, clients would drop
-/// what they have at once and be as new.
+/// The leave bumps the group epoch, which the classic members do not know yet. `ILLEGAL_GENERATION` would make them
+/// drop their partitions immediately and join as new members.
 #[test]
-fn who_stays_when_the_last_consumer_goes_keeps_what_it_has_until_it_joins_again() {
+fn classic_members_keep_their_partitions_during_a_downgrade() {
     let mut world = world(8);
     assert_eq!(say(&mut world, entering("new")), "1 [0, 1, 2, 3, 4, 5, 6, 7]");
     let mut classic = Client::new(Kind::Cooperative, "");

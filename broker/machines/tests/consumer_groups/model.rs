@@ -1,5 +1,5 @@
-//! Classic members by chance: they join, assign, commit, fall silent and come back, while leaders die and records
-//! wait. What was promised holds all the time, and everything settles once the weather is fair.
+//! A randomised model of classic members. They join, assign, commit, time out and restart, while leaders fail over and
+//! commits are delayed. The invariants must always hold, and the group must stabilise once the faults stop.
 
 use crate::ledger::Ledger;
 use crate::random::{Failing, Random, seeds};
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const PARTITIONS: u8 = 8;
 
-/// Where a member is in the protocol.
+/// A client's progress through the classic protocol.
 enum Stage {
     Out,
     Joining(RequestId),
@@ -36,7 +36,7 @@ struct Model {
     rng: Random,
     clients: Vec<Client>,
     ledger: Ledger,
-    /// Who owns what in each generation that anybody was told of.
+    /// The owner of each partition, in every generation for which a client received an assignment.
     owners: BTreeMap<i32, BTreeMap<u8, String>>,
     offset: i64,
 }
@@ -55,7 +55,7 @@ impl Client {
         })
     }
 
-    /// What a client does with an error.
+    /// Handles an error as a real client would, by dropping its partitions and rejoining.
     fn refused(&mut self, error: &GroupError) {
         match error {
             GroupError::MemberIdRequired { member_id } => self.member_id.clone_from(member_id),
@@ -101,7 +101,7 @@ impl Model {
             90..92 => self.world.fail_over(),
             92..94 => self.world.refuse(),
             94..97 => {
-                // The process dies; another one with its instance id, if it has one, comes later.
+                // The process crashes. It restarts later, with the same instance id if it has one.
                 let at = self.rng.index(self.clients.len());
                 let client = &mut self.clients[at];
                 client.member_id.clear();
@@ -116,7 +116,7 @@ impl Model {
         assert!(!waits || self.world.groups.next_deadline().is_some(), "a wait without a deadline");
     }
 
-    /// A client goes on from where it is.
+    /// Advances one client by one protocol step.
     fn act(&mut self, at: usize) {
         let client = &mut self.clients[at];
         if let Some((request, partition, offset)) = client.commit
@@ -175,7 +175,7 @@ impl Model {
     fn synced(&mut self, at: usize, generation: i32, assignment: Vec<u8>) {
         let client = &mut self.clients[at];
         let owners = self.owners.entry(generation).or_default();
-        // A static member's successor takes over from it.
+        // A restarted static member counts as the same owner.
         let name = client.instance_id.clone().unwrap_or_else(|| client.member_id.clone());
         for partition in &assignment {
             let owner = owners.entry(*partition).or_insert_with(|| name.clone());
@@ -185,7 +185,7 @@ impl Model {
         client.stage = Stage::Stable(generation);
     }
 
-    /// A stable member heartbeats and commits.
+    /// Sends an offset commit and a heartbeat for a stable member.
     fn live(&mut self, at: usize, generation: i32) {
         let client = &mut self.clients[at];
         let partition = client.owned.first().copied().map(i32::from);
@@ -213,7 +213,7 @@ impl Model {
         }
     }
 
-    /// Fair weather: everybody ends in one generation that shares out everything.
+    /// Stops the faults, and checks that all clients reach one generation that assigns every partition.
     fn settle(&mut self) {
         self.world.commits = true;
         self.world.commit_all();
@@ -238,7 +238,7 @@ impl Model {
         let mut owned: Vec<u8> = self.clients.iter().flat_map(|client| client.owned.clone()).collect();
         owned.sort_unstable();
         assert_eq!(owned, (0..PARTITIONS).collect::<Vec<u8>>());
-        // Everybody falls silent: whatever waits is answered all the same.
+        // All clients stop. Every waiting request must still be answered.
         self.world.pass(Duration::from_secs(3_600));
         assert_eq!(self.world.unanswered, 0, "requests without an answer");
         self.ledger.check(&mut self.world);
@@ -248,7 +248,7 @@ impl Model {
 }
 
 #[test]
-fn promises_hold_in_any_weather() {
+fn classic_invariants_hold_under_random_faults() {
     for seed in seeds(300) {
         let _failing = Failing(seed);
         let mut model = Model::new(seed);

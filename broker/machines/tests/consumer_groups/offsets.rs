@@ -1,4 +1,4 @@
-//! Committed offsets, rule by rule.
+//! Tests committing, fetching, deleting and expiring offsets.
 
 use crate::world::*;
 use raftline_machines::consumer_groups::types::{
@@ -22,7 +22,7 @@ fn delete_group() -> GroupRequest {
     GroupRequest::DeleteGroup { group: G.into() }
 }
 
-/// The errors of a request's partitions.
+/// Returns the error code of each partition in a response.
 fn codes(answer: &Answer) -> Vec<i16> {
     match answer {
         Ok(GroupResponse::Partitions(outcomes)) => {
@@ -33,7 +33,7 @@ fn codes(answer: &Answer) -> Vec<i16> {
 }
 
 #[test]
-fn an_offset_is_seen_and_told_once_it_is_committed() {
+fn offset_is_visible_and_acknowledged_only_after_its_commit() {
     let mut world = World::prompt();
     world.commits = false;
     let request = world.ask(standalone(0, 5));
@@ -47,7 +47,7 @@ fn an_offset_is_seen_and_told_once_it_is_committed() {
 }
 
 #[test]
-fn what_is_not_committed_is_fetched_as_minus_one() {
+fn missing_offset_is_fetched_as_minus_one() {
     let mut world = World::prompt();
     world.call(standalone(0, 5)).expect("committed");
     let partitions = Some(vec![at("t", 1), at("t", 0), at("u", 0)]);
@@ -63,7 +63,7 @@ fn what_is_not_committed_is_fetched_as_minus_one() {
 }
 
 #[test]
-fn members_commit_in_their_generation_only() {
+fn members_can_commit_only_in_the_current_generation() {
     let mut world = World::prompt();
     let from =
         |member_id: &str, generation: i32| GroupRequest::OffsetCommit(commit(member_id, generation, 0, 1));
@@ -76,7 +76,7 @@ fn members_commit_in_their_generation_only() {
     let mut fenced = commit(&first, generation, 0, 1);
     fenced.instance_id = Some("i".into());
     assert_eq!(code(&world.call(GroupRequest::OffsetCommit(fenced))), 25);
-    // While members join, the old generation may still commit; until the next one has its assignment, none may.
+    // The old generation may commit during the join phase. Then no member may, until the new assignment exists.
     let one = world.ask(GroupRequest::Join(join(&first)));
     assert_eq!(code(&world.call(from(&second, generation))), 0);
     world.ask(GroupRequest::Join(join(&second)));
@@ -86,7 +86,7 @@ fn members_commit_in_their_generation_only() {
 }
 
 #[test]
-fn a_commit_keeps_the_session() {
+fn offset_commit_keeps_the_session_alive() {
     let mut world = World::prompt();
     let (first, _, generation) = world.pair();
     for offset in 0..4 {
@@ -96,7 +96,7 @@ fn a_commit_keeps_the_session() {
 }
 
 #[test]
-fn long_metadata_is_refused_by_partition() {
+fn oversized_metadata_fails_only_its_partition() {
     let mut world = World::prompt();
     let mut request = commit("", -1, 0, 1);
     let mut long = request.offsets[0].clone();
@@ -108,7 +108,7 @@ fn long_metadata_is_refused_by_partition() {
 }
 
 #[test]
-fn offsets_of_subscribed_topics_are_not_deleted() {
+fn offsets_of_subscribed_topics_cannot_be_deleted() {
     let mut world = World::prompt();
     assert_eq!(code(&world.call(delete(&[at("t", 0)]))), 69);
     let (first, second, generation) = world.pair();
@@ -127,7 +127,7 @@ fn offsets_of_subscribed_topics_are_not_deleted() {
 }
 
 #[test]
-fn a_deleted_group_takes_along_what_is_under_way() {
+fn deleting_a_group_also_deletes_its_pending_offsets() {
     let mut world = World::prompt();
     assert_eq!(code(&world.call(delete_group())), 69);
     world.call(standalone(0, 5)).expect("committed");
@@ -150,14 +150,14 @@ fn offsets_of_an_empty_group_expire() {
     world.pass(4 * DAY);
     world.call(standalone(1, 6)).expect("committed");
     world.pass(4 * DAY);
-    assert_eq!(offsets(&mut world), ["t-1=6"], "each by its own age");
+    assert_eq!(offsets(&mut world), ["t-1=6"], "each offset expires by its own commit time");
     world.pass(4 * DAY);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(world.groups.next_deadline(), None, "nothing is left to wait for");
 }
 
 #[test]
-fn offsets_stay_while_the_clock_is_doubted() {
+fn offsets_do_not_expire_while_the_clock_is_untrusted() {
     let mut world = World::prompt();
     world.call(standalone(0, 5)).expect("committed");
     world.expiry = Expiry::Held;
@@ -169,7 +169,7 @@ fn offsets_stay_while_the_clock_is_doubted() {
 }
 
 #[test]
-fn offsets_live_with_their_group() {
+fn retention_starts_when_the_group_becomes_empty() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     world.call(GroupRequest::OffsetCommit(commit(&first, generation, 0, 1))).expect("committed");
@@ -181,10 +181,10 @@ fn offsets_live_with_their_group() {
         world.pass(Duration::from_secs(6));
         assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
     }
-    assert_eq!(offsets(&mut world), ["t-0=1"], "somebody is there");
+    assert_eq!(offsets(&mut world), ["t-0=1"], "the group has a member");
     world.call(leave(&first)).expect("left");
     world.pass(6 * DAY);
-    assert_eq!(offsets(&mut world), ["t-0=1"], "the week begins when the last one left");
+    assert_eq!(offsets(&mut world), ["t-0=1"], "retention starts when the last member leaves");
     world.pass(2 * DAY);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(code(&world.call(GroupRequest::Describe { group: G.into() })), 69);
@@ -193,7 +193,7 @@ fn offsets_live_with_their_group() {
 }
 
 #[test]
-fn many_offsets_expire_step_by_step() {
+fn many_offsets_expire_over_several_passes() {
     let mut world = World::prompt();
     let mut request = commit("", -1, 0, 1);
     request.offsets = (0..2_500)

@@ -1,4 +1,4 @@
-//! Appends that are not made, as on a full disk: who waits for them is told to try again, and the groups go on.
+//! Tests rejected appends, as on a full disk. Waiting requests fail with a retriable error, and groups keep working.
 
 use crate::consumer::{beat, describe, entering, owning, say, world};
 use crate::world::*;
@@ -10,7 +10,7 @@ use std::time::Duration;
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 
-/// A classic consumer of `t` that can take part in a group of the new protocol.
+/// Builds the JoinGroup of a classic consumer of `t` that can also join a KIP-848 group.
 fn classic() -> JoinGroup {
     let metadata = [&[0, 3, 0, 0, 0, 1, 0, 1, b't'][..], &[255; 4], &[0; 4]].concat();
     let protocols = vec![GroupProtocol { name: "range".into(), metadata }];
@@ -25,7 +25,7 @@ fn describe_classic(world: &mut World) -> (String, usize) {
 }
 
 #[test]
-fn a_member_whose_commits_are_refused_keeps_its_place() {
+fn member_stays_in_the_group_while_its_commits_fail() {
     let mut world = World::prompt();
     let (first, second, generation) = world.pair();
     assert!(world.call(GroupRequest::OffsetCommit(commit(&first, generation, 0, 5))).is_ok());
@@ -36,7 +36,7 @@ fn a_member_whose_commits_are_refused_keeps_its_place() {
         for member in [&first, &second] {
             assert_eq!(code(&world.call(heartbeat(member, generation))), 0);
         }
-        assert_eq!(offsets(&mut world), ["t-0=5"], "what is committed is told");
+        assert_eq!(offsets(&mut world), ["t-0=5"], "committed offsets are still returned");
         world.pass(Duration::from_secs(3));
     }
     world.refuses = false;
@@ -47,7 +47,7 @@ fn a_member_whose_commits_are_refused_keeps_its_place() {
 }
 
 #[test]
-fn several_appends_are_refused_together_and_others_are_not_touched() {
+fn all_pending_appends_fail_together() {
     let mut world = World::prompt();
     let (first, _, generation) = world.pair();
     world.commits = false;
@@ -65,9 +65,9 @@ fn several_appends_are_refused_together_and_others_are_not_touched() {
     assert_eq!(code(&gone), 69, "nothing is left of a group that was never written");
 }
 
-/// The answer waits for what was appended before it: it must not be lost with others' records.
+/// A response waits for all earlier records, but must not fail when only another group's records are discarded.
 #[test]
-fn who_waits_for_others_records_is_answered() {
+fn response_that_waits_for_another_groups_records_succeeds() {
     let mut world = world(4);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     world.commits = false;
@@ -81,7 +81,7 @@ fn who_waits_for_others_records_is_answered() {
 }
 
 #[test]
-fn an_assignment_that_is_refused_is_asked_for_again() {
+fn rejected_assignment_starts_a_new_rebalance() {
     let mut world = World::prompt();
     let member = world.id();
     world.refuses = true;
@@ -92,7 +92,7 @@ fn an_assignment_that_is_refused_is_asked_for_again() {
         assert!(generation > before, "a generation of its own each time");
         before = generation;
         let request = GroupRequest::Sync(sync(&member, generation, &[(&member, "all")]));
-        // Java's client knows no other refusal of its assignment after which it goes on.
+        // This is the only SyncGroup error for a failed write that the Java client retries.
         assert_eq!(code(&world.call(request)), COORDINATOR_NOT_AVAILABLE);
         assert_eq!(describe_classic(&mut world), ("PreparingRebalance".to_owned(), 1));
     }
@@ -103,9 +103,9 @@ fn an_assignment_that_is_refused_is_asked_for_again() {
     assert_eq!(synced(world.take(request)).assignment, b"all");
 }
 
-/// What was planned is forgotten: the group is as its log says, and nobody has a partition that another one has.
+/// The rollback must not leave a partition with two owners.
 #[test]
-fn a_group_of_the_new_protocol_is_as_its_log_says() {
+fn consumer_group_reverts_to_its_committed_state() {
     let mut world = world(4);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     let before = describe(&mut world);
@@ -120,16 +120,16 @@ fn a_group_of_the_new_protocol_is_as_its_log_says() {
     assert_eq!(say(&mut world, entering("b")), "2 []");
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1, 2, 3])), "1 [0, 1]");
     world.refuses = true;
-    assert_eq!(say(&mut world, owning("a", 1, &[0, 1])), "error 14", "its next step is not made");
-    assert_eq!(say(&mut world, beat("b", 2)), "2", "so the other one does not get what it has");
+    assert_eq!(say(&mut world, owning("a", 1, &[0, 1])), "error 14", "the revocation is rolled back");
+    assert_eq!(say(&mut world, beat("b", 2)), "2", "b does not receive a's partitions");
     world.refuses = false;
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1])), "2");
     assert_eq!(say(&mut world, beat("b", 2)), "2 [2, 3]");
 }
 
-/// A session that ends while nothing can be written ends once it can; until then the coordinator does not spin.
+/// While appends fail, the coordinator must retry the removal without spinning.
 #[test]
-fn a_silent_member_is_removed_once_that_can_be_written() {
+fn expired_member_is_removed_once_appends_succeed() {
     let mut world = world(4);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
     world.refuses = true;
@@ -141,7 +141,7 @@ fn a_silent_member_is_removed_once_that_can_be_written() {
 }
 
 #[test]
-fn topics_that_change_meanwhile_are_followed_once_that_can_be_written() {
+fn topic_change_is_applied_once_appends_succeed() {
     let mut world = world(2);
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1]");
     world.refuses = true;
@@ -154,7 +154,7 @@ fn topics_that_change_meanwhile_are_followed_once_that_can_be_written() {
 }
 
 #[test]
-fn a_change_of_protocol_that_is_refused_is_none() {
+fn rejected_upgrade_leaves_the_group_classic() {
     let mut world = world(4);
     let request = world.ask(GroupRequest::Join(classic()));
     let Joined { member_id, generation, .. } = joined(world.take(request));
@@ -163,15 +163,15 @@ fn a_change_of_protocol_that_is_refused_is_none() {
     world.refuses = true;
     assert_eq!(say(&mut world, entering("new")), "error 14");
     assert_eq!(describe_classic(&mut world), ("Stable".to_owned(), 1));
-    assert_eq!(code(&world.call(heartbeat(&member_id, generation))), 0, "the classic member goes on");
+    assert_eq!(code(&world.call(heartbeat(&member_id, generation))), 0, "the classic member is unaffected");
     world.refuses = false;
     assert!(!say(&mut world, entering("new")).starts_with("error"));
     assert_eq!(describe(&mut world).members.len(), 2);
 }
 
-/// The other way round: the last consumer of the new protocol goes, and that cannot be written.
+/// The last KIP-848 member leaves, but the conversion cannot be written.
 #[test]
-fn a_change_back_that_is_refused_is_none() {
+fn rejected_downgrade_leaves_the_group_unchanged() {
     let mut world = world(4);
     assert!(!say(&mut world, entering("new")).starts_with("error"));
     let request = world.ask(GroupRequest::Join(classic()));
@@ -185,12 +185,12 @@ fn a_change_back_that_is_refused_is_none() {
     assert_eq!(
         code(&world.call(heartbeat(&id, 2))),
         27,
-        "it is to join again, and keeps what it has until then"
+        "the member must rejoin, and keeps its partitions until then"
     );
 }
 
 #[test]
-fn a_group_that_cannot_be_deleted_stays() {
+fn rejected_deletion_keeps_the_group() {
     let mut world = World::prompt();
     assert!(world.call(GroupRequest::OffsetCommit(commit("", -1, 0, 5))).is_ok());
     let member = world.id();
@@ -209,9 +209,8 @@ fn a_group_that_cannot_be_deleted_stays() {
     assert_eq!(code(&world.call(GroupRequest::Describe { group: G.into() })), 69);
 }
 
-/// What is due is tried again and again, at a pace.
 #[test]
-fn what_expires_is_tried_again() {
+fn rejected_expiry_is_retried() {
     let mut world = World::prompt();
     assert!(world.call(GroupRequest::OffsetCommit(commit("", -1, 0, 5))).is_ok());
     world.refuses = true;

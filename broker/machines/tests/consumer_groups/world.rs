@@ -1,4 +1,4 @@
-//! One coordinator with a log that commits when it is told to.
+//! The test harness: one coordinator over a fake log, whose commits the test controls.
 
 use raftline_machines::consumer_groups::Groups;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
@@ -19,19 +19,19 @@ pub struct World {
     pub config: GroupsConfig,
     pub now: Now,
     pub expiry: Expiry,
-    /// Committed records.
+    /// The committed records, in order.
     pub log: Vec<GroupRecord>,
-    /// Appended records.
+    /// The records that are appended but not yet committed.
     pub uncommitted: VecDeque<GroupRecord>,
-    /// Of the batches that these are of, how many records are not committed yet, and whether any is.
+    /// For each pending batch, the number of uncommitted records and whether any record is committed.
     batches: VecDeque<(usize, bool)>,
-    /// Whether what is appended is committed at once.
+    /// Whether appends commit immediately.
     pub commits: bool,
-    /// Whether what is appended is refused at once.
+    /// Whether appends are rejected immediately.
     pub refuses: bool,
     pub answers: BTreeMap<RequestId, Answer>,
     pub unanswered: usize,
-    /// What the coordinator was told of topics.
+    /// The topics last reported to the coordinator.
     pub topics: Option<BTreeMap<String, TopicFacts>>,
     next: u64,
 }
@@ -58,12 +58,12 @@ impl World {
         }
     }
 
-    /// Without a delay for the first members.
+    /// Creates a coordinator with no initial rebalance delay.
     pub fn prompt() -> Self {
         Self::new(GroupsConfig { initial_rebalance_delay: Duration::ZERO, ..GroupsConfig::default() })
     }
 
-    /// A number that never comes twice.
+    /// Returns a number that was never returned before.
     pub fn fresh(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -78,19 +78,19 @@ impl World {
         id
     }
 
-    /// The answer to a request, if it is there.
+    /// Removes and returns the response to a request, if it has arrived.
     pub fn take(&mut self, id: RequestId) -> Option<Answer> {
         self.answers.remove(&id)
     }
 
-    /// Asks what is answered without anybody else's doing.
+    /// Sends a request that must be answered immediately, and returns the response.
     pub fn call(&mut self, request: GroupRequest) -> Answer {
         let shown = format!("{request:?}");
         let id = self.ask(request);
         self.take(id).unwrap_or_else(|| panic!("not answered: {shown}"))
     }
 
-    /// Topics by name, partitions and id.
+    /// Replaces the cluster's topics. Each is given as name, partition count and id.
     pub fn topics(&mut self, topics: &[(&str, i32, u128)]) {
         let image = |(name, partitions, id): &(&str, i32, u128)| {
             ((*name).into(), TopicFacts { partitions: *partitions, id: *id })
@@ -105,7 +105,7 @@ impl World {
         self.carry_out(outputs);
     }
 
-    /// Commits one appended record.
+    /// Commits the oldest pending record. Returns false if there is none.
     pub fn commit_one(&mut self) -> bool {
         let Some(record) = self.uncommitted.pop_front() else { return false };
         if let Some((left, is_begun)) = self.batches.front_mut() {
@@ -127,7 +127,8 @@ impl World {
         while self.commit_one() {}
     }
 
-    /// What is appended is not made, as on a full disk. Batches are made as a whole or not at all.
+    /// Rejects all pending appends, as on a full disk. A partly committed batch is completed first, because batches are
+    /// atomic.
     pub fn refuse(&mut self) {
         while matches!(self.batches.front(), Some((_, true))) {
             self.commit_one();
@@ -139,7 +140,7 @@ impl World {
         self.take_outputs(outputs);
     }
 
-    /// Lets time pass, with all that becomes due on the way.
+    /// Advances the clock, and ticks the coordinator at every deadline on the way.
     pub fn pass(&mut self, span: Duration) {
         let until = self.now.monotonic + span;
         while let Some(deadline) = self.groups.next_deadline().filter(|deadline| *deadline <= until) {
@@ -153,7 +154,8 @@ impl World {
         self.set_clock(until);
     }
 
-    /// The leader dies with what is not committed; another one has only the log.
+    /// Replaces the leader with one rebuilt from the committed log. Also checks that compaction and snapshots preserve
+    /// the state.
     pub fn fail_over(&mut self) {
         let mut outputs = Vec::new();
         self.groups.resign(&mut outputs);
@@ -175,7 +177,7 @@ impl World {
             copied.apply(self.now, &record, &mut Vec::new());
         }
         assert!(groups.same_state(&copied), "its records lose nothing");
-        // Parts of any size.
+        // The part size varies with the length of the log.
         let (mut restored, mut place) = (Groups::new(self.config.clone()), None);
         let bytes_max = 1 + self.log.len() * 37 % 1500;
         loop {
@@ -197,7 +199,7 @@ impl World {
         self.carry_out(outputs);
     }
 
-    /// The log with the last record of each key only.
+    /// Returns the last record of each key, in log order.
     fn compacted(&self) -> Vec<&GroupRecord> {
         let mut keys = BTreeSet::new();
         let mut kept: Vec<_> =
@@ -231,7 +233,7 @@ impl World {
                     self.unanswered -= 1;
                 }
                 GroupOutput::Append { records } => {
-                    assert!(!records.is_empty(), "an append of nothing");
+                    assert!(!records.is_empty(), "an empty append");
                     self.batches.push_back((records.len(), false));
                     self.uncommitted.extend(records);
                 }
@@ -240,7 +242,7 @@ impl World {
     }
 }
 
-/// Kafka's error number; 0 for none.
+/// Returns the Kafka error code, or 0 on success.
 pub fn code(answer: &Answer) -> i16 {
     answer.as_ref().err().map_or(0, |error| error.code())
 }
@@ -261,7 +263,7 @@ pub fn synced(answer: Option<Answer>) -> Synced {
 
 pub const G: &str = "group";
 
-/// A consumer's subscription, as Kafka's clients write it.
+/// Encodes a classic consumer's subscription as Kafka's clients do.
 pub fn subscription(topics: &[&str]) -> Vec<u8> {
     let mut bytes = vec![0, 0];
     bytes.extend(i32::try_from(topics.len()).expect("few").to_be_bytes());
@@ -349,7 +351,7 @@ pub fn fetch_all() -> GroupRequest {
     })
 }
 
-/// All offsets of the group, as `topic-partition=offset`.
+/// Fetches all offsets of the group, formatted as `topic-partition=offset`.
 pub fn offsets(world: &mut World) -> Vec<String> {
     match world.call(fetch_all()) {
         Ok(GroupResponse::Offsets(offsets)) => offsets
@@ -364,7 +366,7 @@ pub fn offsets(world: &mut World) -> Vec<String> {
 }
 
 impl World {
-    /// A new dynamic member asks for its id.
+    /// Obtains a member id for a new dynamic member.
     pub fn id(&mut self) -> String {
         let fresh_id = u128::from(self.fresh());
         match self.call(GroupRequest::Join(JoinGroup { fresh_id, ..join("") })) {
@@ -375,7 +377,7 @@ impl World {
         }
     }
 
-    /// Two members, the first of them leading, in a stable generation.
+    /// Creates a stable classic group. Returns the leader's id, the follower's id and the generation.
     pub fn pair(&mut self) -> (String, String, i32) {
         let first = self.id();
         let request = self.ask(GroupRequest::Join(join(&first)));

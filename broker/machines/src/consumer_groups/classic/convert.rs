@@ -1,4 +1,4 @@
-//! The classic side of a group that changes its protocol while its members live: see the new protocol's `convert`.
+//! The classic group's half of the online migration to and from KIP-848. `consumer::convert` has the other half.
 
 use super::{ClassicGroup, Member};
 use crate::consumer_groups::limits::{GROUP_BYTES_MAX, SUBSCRIBED_TOPICS_MAX};
@@ -11,7 +11,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::time::Monotonic;
 
-/// A member on its way to a group of the new protocol, and what it has.
+/// A classic member converted for a KIP-848 group, with the partitions that it owns.
 pub(in crate::consumer_groups) struct Migrating {
     pub member_id: String,
     pub value: ConsumerMemberValue,
@@ -19,33 +19,31 @@ pub(in crate::consumer_groups) struct Migrating {
 }
 
 impl ClassicGroup {
-    /// The members as the new protocol has them; `None` if they are no consumers that can be understood,
-    /// or too many for one batch of records.
+    /// Converts the members for a KIP-848 group. Returns `None` if they are not consumers with valid subscriptions, or
+    /// are too large for one record batch.
     pub fn migrating(&self) -> Option<Vec<Migrating>> {
         if self.protocol_type() != super::view::CONSUMER {
             return None;
         }
         let bytes: usize =
             self.members.values().map(|member| member.bytes() + 2 * member.assignment.len()).sum();
-        // All of it is one batch.
+        // The conversion must be written as one batch.
         if bytes > GROUP_BYTES_MAX {
             return None;
         }
         self.members.iter().map(|(id, member)| member.migrating(id)).collect()
     }
 
-    /// The number of the generation.
     pub const fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// How many members there are.
     pub fn members_len(&self) -> usize {
         self.members.len()
     }
 
-    /// A group that was of the new protocol: `value` says what it is, `offers` all that each member can do. Its members have
-    /// to join again.
+    /// Builds the classic group that replaces a KIP-848 group. `offers` holds each member's full protocol list, which
+    /// `value` lacks. The caller must start a rebalance.
     pub fn from_consumer(
         id: &str,
         value: &ClassicValue,
@@ -61,7 +59,7 @@ impl ClassicGroup {
         group
     }
 
-    /// The record of the group as it is.
+    /// Builds the group's record with the current assignments.
     pub fn to_record(&self) -> GroupRecord {
         self.record()
     }
@@ -73,7 +71,8 @@ impl Member {
         if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
             return None;
         }
-        // While the group rebalances nothing is assigned; a cooperative member still has what it said it owns.
+        // There is no assignment during a rebalance, but a cooperative member still owns the partitions that it
+        // reported.
         let assigned = match assignment_of(&self.assignment) {
             Some(assigned) => assigned,
             None => subscription.owned,

@@ -1,4 +1,4 @@
-//! JoinGroup: who may join, and what joining changes.
+//! JoinGroup for classic groups: admits new, returning and static members.
 
 use super::{ClassicGroup, ClassicState, Joining, Member, member_bytes};
 use crate::consumer_groups::limits::{
@@ -15,7 +15,8 @@ use core::time::Duration;
 use raftline_shard::types::RequestId;
 
 impl ClassicGroup {
-    /// A member joins. The answer comes with the next generation, or at once.
+    /// Handles JoinGroup. The response is sent when the next generation starts, or immediately if no rebalance is
+    /// needed.
     pub fn join(&mut self, join: JoinGroup, request: RequestId, turn: &mut Turn<'_>) {
         if let Err(error) = self.check_join(&join, turn) {
             turn.refuse(request, error);
@@ -54,7 +55,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// A member without an id.
+    /// Handles a JoinGroup that has no member id.
     fn join_new(&mut self, join: JoinGroup, request: RequestId, turn: &mut Turn<'_>) {
         let prefix = join.instance_id.as_ref().unwrap_or(&join.client_id);
         let id = member_id(prefix, join.fresh_id);
@@ -75,7 +76,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A member that is in the group.
+    /// Handles a JoinGroup from an existing member.
     fn join_known(&mut self, join: JoinGroup, request: RequestId, turn: &mut Turn<'_>) {
         let id = join.member_id.clone();
         let Some(member) = self.members.get_mut(&id) else {
@@ -85,13 +86,13 @@ impl ClassicGroup {
         let same = member.protocols == join.protocols;
         let is_leader = self.leader.as_ref() == Some(&id);
         match self.state {
-            // It lost the answer and asks again: the generation stands.
+            // The member lost the response and retried, so the generation is unchanged.
             ClassicState::CompletingRebalance(_) if same => {
                 let joined = self.joined(&id);
                 self.alive(&id, turn);
                 turn.respond(request, Ok(GroupResponse::Joined(joined)));
             }
-            // A follower that says nothing new; a leader's JoinGroup asks for a new assignment.
+            // An unchanged follower needs no rebalance. The leader rejoins to request a new assignment.
             ClassicState::Stable if same && !is_leader => {
                 let joined = Joined { members: Vec::new(), ..self.joined(&id) };
                 self.alive(&id, turn);
@@ -139,7 +140,8 @@ impl ClassicGroup {
         self.rebalance(turn);
     }
 
-    /// A static member came back under a new id (KIP-345): it takes over all that the old one had.
+    /// Replaces a restarted static member (KIP-345). The new member id inherits the old one's assignment and
+    /// leadership.
     fn replace_static(
         &mut self,
         old_id: &str,
@@ -165,13 +167,13 @@ impl ClassicGroup {
         member.alive(turn.now.monotonic);
         self.members.insert(id.clone(), member);
         if self.state == ClassicState::Stable && self.protocol == self.select_protocol() {
-            // Nothing to assign anew: the member gets what its predecessor had.
+            // No rebalance is needed: the member keeps its previous assignment.
             turn.append(vec![self.record()]);
             let mut joined = self.joined(&id);
             if can_skip_assignment {
                 joined.skip_assignment = is_leader;
             } else {
-                // A client that cannot skip the assignment must not think that it leads.
+                // A client that cannot skip the assignment must not learn that it is the leader.
                 joined.members = Vec::new();
                 joined.leader = old_leader.unwrap_or_default();
             }
@@ -188,7 +190,7 @@ impl ClassicGroup {
         self.rebalance(turn);
     }
 
-    /// What a member of the generation is told; the members too, if it leads.
+    /// Builds a member's JoinGroup response. Only the leader's response lists the members.
     pub(super) fn joined(&self, id: &str) -> Joined {
         let leads = self.leader.as_deref() == Some(id);
         Joined {
@@ -202,7 +204,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the group would still share a protocol with who joins.
+    /// Returns whether the joining member has the group's protocol type and a protocol that all members offer.
     fn supports(&self, join: &JoinGroup) -> bool {
         if self.members.is_empty() {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
@@ -224,7 +226,7 @@ impl ClassicGroup {
 }
 
 impl Member {
-    /// Takes over what a JoinGroup says.
+    /// Copies the client details, timeouts and protocols from a JoinGroup request.
     fn update(&mut self, join: JoinGroup) {
         self.client_id = join.client_id;
         self.client_host = join.client_host;

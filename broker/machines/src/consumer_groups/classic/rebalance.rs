@@ -1,4 +1,4 @@
-//! From "members are joining" to the next generation, and all that time does to a group.
+//! Rebalances of classic groups, from the join phase to the next generation, and the groups' timeouts.
 
 use super::{Assigning, ClassicGroup, ClassicState, InitialDelay, Joining, Member};
 use crate::consumer_groups::log::Turn;
@@ -12,7 +12,7 @@ use core::time::Duration;
 use raftline_proto::time::Monotonic;
 
 impl ClassicGroup {
-    /// What is due by now.
+    /// Handles expired pending ids, sessions, and join and sync deadlines.
     pub fn tick(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.monotonic;
         let pending = self.pending.len();
@@ -33,7 +33,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Members changed: all have to join again.
+    /// Starts or advances a rebalance, in which all members must rejoin.
     pub fn rebalance(&mut self, turn: &mut Turn<'_>) {
         match self.state {
             ClassicState::PreparingRebalance(_) => self.maybe_complete_join(turn),
@@ -47,7 +47,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes members; the others have to join again if any went.
+    /// Removes the matching members, and rebalances if there were any.
     pub(super) fn remove_where(&mut self, remove: impl Fn(&Member) -> bool, turn: &mut Turn<'_>) {
         let gone = self.members.iter().filter(|(_, member)| remove(member)).map(|(id, _)| id.clone());
         let gone: Vec<String> = gone.collect();
@@ -59,7 +59,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes a member out, and nothing more.
+    /// Removes a member and fails its waiting requests, without starting a rebalance.
     pub(super) fn remove(&mut self, id: &str, turn: &mut Turn<'_>) {
         let Some(mut member) = self.members.remove(id) else { return };
         for waiting in [member.joining.take(), member.syncing.take()].into_iter().flatten() {
@@ -73,7 +73,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The generation begins as soon as everybody has joined.
+    /// Starts the next generation if all members have rejoined and no initial delay is running.
     pub(super) fn maybe_complete_join(&mut self, turn: &mut Turn<'_>) {
         let ClassicState::PreparingRebalance(Joining { initial: None, .. }) = self.state else { return };
         if self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some()) {
@@ -81,7 +81,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Refuses the SyncGroups that wait; their members' sessions begin anew.
+    /// Fails the waiting SyncGroup requests, and restarts the sessions of their members.
     pub(super) fn refuse_syncs(&mut self, error: &GroupError, turn: &mut Turn<'_>) {
         self.sync_deadline = None;
         for member in self.members.values_mut() {
@@ -93,8 +93,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The protocol that most members put first, of those that all can do; of equals the first by name. `None`
-    /// without members.
+    /// Returns the protocol that most members prefer, among those that all members offer. Ties go to the first name.
+    /// Returns `None` if there are no members.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let offers =
             |member: &Member, name: &str| member.protocols.iter().any(|offered| offered.name == name);
@@ -109,7 +109,7 @@ impl ClassicGroup {
         votes.iter().find(|(_, count)| **count == most).map(|(name, _)| (*name).to_owned())
     }
 
-    /// All members, as the leader is told.
+    /// Builds the member list for the leader's JoinGroup response.
     pub(super) fn joined_members(&self) -> Vec<JoinedMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let joined = |(member_id, member): (&String, &Member)| JoinedMember {
@@ -120,7 +120,7 @@ impl ClassicGroup {
         self.members.iter().map(joined).collect()
     }
 
-    /// The first member of an empty group: others may follow soon.
+    /// Starts the first rebalance of an empty group, with an initial delay in which more members can join.
     fn prepare_first(&mut self, turn: &mut Turn<'_>) {
         let delay = turn.config.initial_rebalance_delay;
         if delay.is_zero() {
@@ -135,7 +135,7 @@ impl ClassicGroup {
         self.state = ClassicState::PreparingRebalance(Joining { deadline, initial });
     }
 
-    /// Nobody is waited for any longer, unless the group is new and still growing.
+    /// Ends the join phase, or extends the initial delay if members are still arriving.
     fn join_deadline(&mut self, joining: Joining, turn: &mut Turn<'_>) {
         match joining.initial {
             Some(InitialDelay { remaining, member_added: true }) if !remaining.is_zero() => {
@@ -149,7 +149,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The next generation: of those that joined, and of static members that may still come back.
+    /// Starts the next generation. It consists of the members that rejoined and all static members.
     fn complete_join(&mut self, turn: &mut Turn<'_>) {
         let gone = |member: &Member| member.joining.is_none() && member.instance_id.is_none();
         let gone: Vec<String> =
@@ -158,12 +158,12 @@ impl ClassicGroup {
             self.remove(id, turn);
         }
         if !self.members.is_empty() && !self.elect_leader() {
-            // Only static members are left and none has joined: their sessions decide.
+            // Only static members remain, and none has rejoined. Wait until one does or their sessions expire.
             let deadline = turn.now.monotonic + self.rebalance_timeout().max(SILENT_WAIT_MIN);
             self.state = ClassicState::PreparingRebalance(Joining { deadline, initial: None });
             return;
         }
-        // Past the last number comes the first again: a member of so long ago is gone.
+        // The generation wraps around to 1. No member from the previous cycle can remain.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol = self.select_protocol();
         self.state_timestamp = turn.now.wall;
@@ -187,7 +187,7 @@ impl ClassicGroup {
             let Some(member) = self.members.get_mut(&id) else { continue };
             member.is_new = false;
             member.owes_sync = true;
-            // What the last generation gave it is no part of this one.
+            // The previous generation's assignment does not carry over.
             member.assignment = Vec::new();
             if let Some(request) = member.joining.take() {
                 member.alive(now);
@@ -196,7 +196,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A leader that has joined: the old one if it has. False if nobody has.
+    /// Keeps the leader if it has rejoined, or else picks a member that has. Returns false if no member has rejoined.
     fn elect_leader(&mut self) -> bool {
         let joined = |id: &String| self.members.get(id).is_some_and(|member| member.joining.is_some());
         if !self.leader.as_ref().is_some_and(joined) {
@@ -206,11 +206,11 @@ impl ClassicGroup {
         true
     }
 
-    /// The longest that any member asks for.
+    /// Returns the longest rebalance timeout of any member.
     fn rebalance_timeout(&self) -> Duration {
         self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
     }
 }
 
-/// Between two looks at a group of silent static members, whatever they ask for.
+/// The minimum time between checks of a group of absent static members, whatever their rebalance timeouts.
 const SILENT_WAIT_MIN: Duration = Duration::from_secs(1);

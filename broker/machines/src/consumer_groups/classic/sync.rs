@@ -1,4 +1,4 @@
-//! SyncGroup, Heartbeat and LeaveGroup.
+//! SyncGroup, Heartbeat and LeaveGroup for classic groups.
 
 use super::{Assigning, ClassicGroup, ClassicState};
 use crate::consumer_groups::limits::GROUP_BYTES_MAX;
@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use raftline_shard::types::RequestId;
 
 impl ClassicGroup {
-    /// A member asks for its part; the leader brings everybody's.
+    /// Handles SyncGroup. The leader's request carries the assignments of all members.
     pub fn sync(&mut self, sync: SyncGroup, request: RequestId, turn: &mut Turn<'_>) {
         if let Err(error) = self.check_sync(&sync) {
             turn.refuse(request, error);
@@ -47,7 +47,7 @@ impl ClassicGroup {
         self.maybe_all_synced();
     }
 
-    /// The leader's assignment is committed: everybody who waits for it gets it.
+    /// Marks the group stable after its assignment is committed, and answers the waiting SyncGroup requests.
     pub fn synced(&mut self, generation: i32, turn: &mut Turn<'_>) {
         if generation != self.generation
             || self.state != ClassicState::CompletingRebalance(Assigning::Storing)
@@ -67,7 +67,8 @@ impl ClassicGroup {
         self.maybe_all_synced();
     }
 
-    /// The leader's assignment was not committed in time. It may still be: the group goes on to another generation.
+    /// Handles an assignment that was rejected or timed out. It may still commit, so the group moves to a new
+    /// generation.
     pub fn sync_failed(&mut self, generation: i32, turn: &mut Turn<'_>) {
         if generation == self.generation
             && self.state == ClassicState::CompletingRebalance(Assigning::Storing)
@@ -77,10 +78,10 @@ impl ClassicGroup {
         }
     }
 
-    /// A member lives.
+    /// Handles Heartbeat, which restarts the member's session timeout.
     ///
     /// # Errors
-    /// What it has to do instead.
+    /// Fails if the member is unknown or fenced, has another generation, or must rejoin.
     pub fn heartbeat(&mut self, heartbeat: &Heartbeat, turn: &Turn<'_>) -> Result<(), GroupError> {
         self.check_member(&heartbeat.member_id, heartbeat.instance_id.as_ref())?;
         if heartbeat.generation != self.generation {
@@ -96,7 +97,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Members go; the answer waits for the record if the group is empty then.
+    /// Handles LeaveGroup. If the group becomes empty, the response waits for the commit of its record.
     pub fn leave(&mut self, leave: LeaveGroup, request: RequestId, turn: &mut Turn<'_>) {
         let mut left = Vec::with_capacity(leave.members.len());
         let members = self.members.len();
@@ -108,7 +109,7 @@ impl ClassicGroup {
         if self.members.len() < members {
             self.rebalance(turn);
         } else {
-            // Perhaps an id that was given out and never used goes: others need not wait for it.
+            // A pending member id may have been removed, so the rebalance need not wait for it any longer.
             self.maybe_complete_join(turn);
         }
         if self.state == ClassicState::Empty {
@@ -147,7 +148,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Makes the leader's assignment the group's; members that it does not name get nothing.
+    /// Stores and appends the leader's assignment. Members that it omits get an empty assignment.
     fn assign(&mut self, assignments: Vec<(String, Vec<u8>)>, turn: &mut Turn<'_>) {
         let mut assignments: BTreeMap<String, Vec<u8>> = assignments.into_iter().collect();
         let bytes: usize = assignments.values().map(Vec::len).sum();

@@ -1,4 +1,4 @@
-//! What a group shows of itself, and what others have to ask it before they act.
+//! Descriptions of a classic group, and the membership checks for offset requests.
 
 use super::{ClassicGroup, ClassicState, Member};
 use crate::consumer_groups::log::Turn;
@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 impl ClassicGroup {
-    /// Kafka's word for the state.
+    /// Returns the state as Kafka spells it.
     pub fn state_name(&self) -> &'static str {
         match self.state {
             ClassicState::Empty => "Empty",
@@ -19,12 +19,12 @@ impl ClassicGroup {
         }
     }
 
-    /// The type of its members; empty if it never had any.
+    /// Returns the members' protocol type, or an empty string if the group never had members.
     pub fn protocol_type(&self) -> &str {
         self.protocol_type.as_deref().unwrap_or_default()
     }
 
-    /// The group as it is now.
+    /// Builds the DescribeGroups response. Protocol, metadata and assignments are empty unless the group is stable.
     pub fn describe(&self) -> ClassicDescription {
         let stable = self.state == ClassicState::Stable;
         let protocol = if stable { self.protocol.clone().unwrap_or_default() } else { String::new() };
@@ -41,10 +41,10 @@ impl ClassicGroup {
         ClassicDescription { state: self.state_name().to_owned(), protocol_type, protocol, members }
     }
 
-    /// Whether this member may commit offsets now; a member that does, lives.
+    /// Checks that the sender may commit offsets now. A valid commit also counts as a heartbeat.
     ///
     /// # Errors
-    /// What it has to do instead.
+    /// Fails if the member is unknown or fenced, has another generation, or is waiting for its assignment.
     pub fn check_commit(&mut self, commit: &OffsetCommit, turn: &Turn<'_>) -> Result<(), GroupError> {
         if commit.generation < 0 && self.state == ClassicState::Empty {
             return Ok(());
@@ -66,10 +66,10 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether offsets of `topic` may be deleted.
+    /// Checks that the offsets of `topic` may be deleted.
     ///
     /// # Errors
-    /// A group of consumers protects the topics that they are subscribed to; another one all.
+    /// Fails if a consumer subscribes to the topic, or if the group has members that are not consumers.
     pub fn check_offset_delete(&self, topic: &str) -> Result<(), GroupError> {
         if self.state == ClassicState::Empty {
             return Ok(());
@@ -77,7 +77,7 @@ impl ClassicGroup {
         if self.protocol_type() != CONSUMER {
             return Err(GroupError::NonEmptyGroup);
         }
-        // Whoever cannot be understood may be subscribed to anything.
+        // A member whose subscription cannot be parsed might subscribe to any topic.
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let uses = |member: &Member| {
             topics_of(member.subscription(protocol)).is_none_or(|topics| topics.contains(topic))
@@ -85,7 +85,7 @@ impl ClassicGroup {
         if self.members.values().any(uses) { Err(GroupError::GroupSubscribedToTopic) } else { Ok(()) }
     }
 
-    /// Whether this is a member, and still the one with its instance id.
+    /// Checks that `id` is a member and, if an instance id is given, still holds it.
     pub(super) fn check_member(&self, id: &str, instance_id: Option<&String>) -> Result<(), GroupError> {
         if let Some(instance_id) = instance_id {
             match self.instances.get(instance_id) {
@@ -98,5 +98,5 @@ impl ClassicGroup {
     }
 }
 
-/// The protocol type of consumers.
+/// The protocol type that Kafka consumers send in JoinGroup.
 pub(super) const CONSUMER: &str = "consumer";

@@ -1,26 +1,27 @@
-//! Records as Raftline wrote them before it wrote Kafka's: read, and moved over by a leader that finds some.
+//! The legacy record format, which Raftline used before it adopted Kafka's. A leader that loads such records rewrites
+//! them in Kafka's format.
 //!
-//! A key is its kind (`u8`, never 0, with which each key of Kafka's begins) and the names in it. A value begins with its
-//! version (`u8`), 1 unless said otherwise. Integers are little-endian, a text has a `u16` size, bytes and lists a `u32`
-//! count, an optional text is a `u8` 0 or 1 and the text.
+//! A key is a `u8` kind followed by names. The kind is never 0, while every Kafka key starts with a zero byte. A value
+//! starts with a `u8` version, which is 1 unless noted. Integers are little-endian, strings have a `u16` size, and
+//! bytes and lists have a `u32` count. An optional string (`?`) is a `u8` 0, or a `u8` 1 and the string.
 //!
-//! | kind | key after the kind | value, version 1, after the version |
+//! | kind | key after the kind | value after the version |
 //! | --- | --- | --- |
 //! | 1 offset | group, topic, partition `i32` | offset `i64`, leader epoch `i32`, metadata, commit time `i64` ms |
 //! | 2 classic group | group | generation `i32`, protocol type, protocol?, leader?, state time `i64` ms, members: id, instance id?, client id, client host, session and rebalance timeout `u32` ms, subscription bytes, assignment bytes |
-//! | 3 consumer group | group | epoch `i32`, target epoch `i32`, topics' digest `u64`, epoch time `i64` ms |
-//! | 4 its member | group, member id | instance id?, rack id?, client id, client host, rebalance timeout `u32` ms, list of topics, assignor?; then in version 2, which only members with a regular expression have, its text; or in version 3, which only members have that speak the classic protocol, session timeout `u32` ms and protocols: name, bytes |
-//! | 5 a member's target | group, member id | list of topics, each with a list of partitions `i32` |
-//! | 6 where a member is | group, member id | member epoch `i32`, previous epoch `i32`, state `u8` (0 stable, 1 unrevoked, 2 unreleased), assigned and revoking, each as in 5; then in version 2, which only members have that have had partitions since an earlier epoch, these: list of topics, each with a list of partition `i32` and epoch `i32` |
+//! | 3 KIP-848 group | group | epoch `i32`, target epoch `i32`, topics' digest `u64`, epoch time `i64` ms |
+//! | 4 member | group, member id | instance id?, rack id?, client id, client host, rebalance timeout `u32` ms, list of topics, assignor?. Version 2 (members with a regex) adds the regex. Version 3 (classic members) instead adds session timeout `u32` ms and protocols: name, bytes |
+//! | 5 target assignment | group, member id | list of topics, each with a list of partitions `i32` |
+//! | 6 current assignment | group, member id | member epoch `i32`, previous epoch `i32`, state `u8` (0 stable, 1 unrevoked, 2 unreleased), assigned and revoking, each as in kind 5. Version 2 (members with partitions from an earlier epoch) adds a list of topics, each with a list of partition `i32` and epoch `i32` |
 //!
-//! A key in this layout is another one to compaction than the same thing's key in Kafka's. So a record may not just be
-//! written anew:
+//! Compaction treats a legacy key and the equivalent Kafka key as different keys. Simply writing the record again would
+//! therefore be unsafe:
 //!
-//! 1. An offset is in the log in this layout, then in Kafka's.
-//! 2. Its group is deleted: a tombstone in Kafka's layout. Compaction drops that in time.
-//! 3. The next leader finds the offset in this layout, and the group is back.
+//! 1. The log holds an offset in the legacy format, and then in Kafka's.
+//! 2. The group is deleted with a tombstone in Kafka's format, which compaction eventually removes.
+//! 3. The next leader loads the legacy record, and the group reappears.
 //!
-//! [`moved`] writes, in one batch, a tombstone of the old key and then the record anew.
+//! [`moved`] prevents this by writing a tombstone for the legacy key and the new record in one batch.
 
 mod read;
 #[cfg(test)]
@@ -38,17 +39,17 @@ use alloc::vec;
 use alloc::vec::Vec;
 use raftline_proto::cursor::{Reader, Writer};
 
-/// Whether a key is one of this layout.
+/// Returns whether `key` is in the legacy format.
 #[must_use]
 pub fn is_earlier(key: &[u8]) -> bool {
     key.first().is_some_and(|kind| *kind != 0)
 }
 
-/// Reads a record of this layout: one or two of today's, for a group of the new protocol was one record with the epoch of
-/// its targets. No value is a tombstone.
+/// Decodes a legacy record into current records. A KIP-848 group yields two, because its legacy record included the
+/// target epoch. A missing value is a tombstone.
 ///
 /// # Errors
-/// Why it is not a record of this layout.
+/// Fails if the record is malformed, or has an unknown kind or version.
 pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, RecordError> {
     let mut key = Reader::new(key);
     let records = match key.u8()? {
@@ -64,8 +65,8 @@ pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, Reco
     Ok(records)
 }
 
-/// What moves records over whose keys in this layout are `earlier`, out of all that is committed: batches of a size that
-/// every log takes, each of which leaves the state as it is.
+/// Builds the batches that rewrite in Kafka's format those committed `records` whose legacy keys are in `earlier`. Each
+/// batch is small enough for any log, and leaves the state unchanged.
 #[must_use]
 pub fn moved(
     records: impl Iterator<Item = GroupRecord>,
@@ -78,7 +79,8 @@ pub fn moved(
         if !earlier.contains(&old_key) {
             continue;
         }
-        // The target's epoch comes right after its group's: what their common old key stood for is one batch.
+        // The target epoch directly follows its group's record. They share a legacy key, so they must stay in one
+        // batch.
         if !matches!(record, GroupRecord::ConsumerTargetEpoch { .. }) {
             if bytes >= APPEND_BYTES {
                 batches.push(core::mem::take(&mut batch));
@@ -97,7 +99,7 @@ pub fn moved(
     batches
 }
 
-/// The key that a record had in this layout.
+/// Returns the record's key in the legacy format.
 fn key(record: &GroupRecord) -> Vec<u8> {
     let mut writer = Writer::new();
     let (kind, of) = match record {
@@ -127,11 +129,11 @@ fn key(record: &GroupRecord) -> Vec<u8> {
 }
 
 fn text(writer: &mut Writer, text: &String) {
-    writer.u16(u16::try_from(text.len()).expect("texts are bounded where they come in"));
+    writer.u16(u16::try_from(text.len()).expect("request validation limits string lengths"));
     writer.bytes(text.as_bytes());
 }
 
-/// The first byte of a key.
+/// The record kinds, stored in the first byte of a key.
 mod kind {
     pub const OFFSET: u8 = 1;
     pub const CLASSIC: u8 = 2;
@@ -141,14 +143,14 @@ mod kind {
     pub const CONSUMER_CURRENT: u8 = 6;
 }
 
-/// The first byte of every value but those that say otherwise.
+/// The default version, stored in the first byte of a value.
 const VALUE_VERSION: u8 = 1;
 
-/// The first byte of a member's value that has a regular expression.
+/// The value version of a member that has a regular expression.
 const MEMBER_VERSION_WITH_EXPRESSION: u8 = 2;
 
-/// The first byte of a member's value that speaks the classic protocol; it has no regular expression.
+/// The value version of a member that uses the classic protocol. Such a member has no regular expression.
 const MEMBER_VERSION_WITH_CLASSIC: u8 = 3;
 
-/// The first byte of where a member is, if it has had partitions since an earlier epoch.
+/// The value version of a current assignment that has partitions from an earlier epoch.
 const CURRENT_VERSION_WITH_EPOCHS: u8 = 2;

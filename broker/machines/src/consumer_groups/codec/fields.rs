@@ -1,4 +1,4 @@
-//! Kafka's types of fields, as its records of groups are made of them.
+//! Readers and writers for the Kafka field types that group records consist of.
 
 use super::RecordError;
 use alloc::borrow::ToOwned;
@@ -24,13 +24,13 @@ pub(super) fn uuid(reader: &mut Reader<'_>) -> Read<u128> {
     Ok(reader.array().map(u128::from_be_bytes)?)
 }
 
-/// A span that a client said, in ms.
+/// Reads a duration in milliseconds, which must not be negative.
 pub(super) fn millis(reader: &mut Reader<'_>) -> Read<u32> {
     let found = int32(reader)?;
     u32::try_from(found).map_err(|_| RecordError::Number { found })
 }
 
-/// An unsigned varint. Its bytes are those of the signed one whose zigzag form it is.
+/// Reads an unsigned varint, by reading a signed one and reapplying the zigzag encoding.
 fn unsigned(reader: &mut Reader<'_>) -> Read<u32> {
     let signed = reader.varint()?;
     Ok(((signed << 1) ^ (signed >> 31)).cast_unsigned())
@@ -94,12 +94,13 @@ pub(super) fn compact_list<T>(
     items(reader, count, max, item_bytes_min, read)
 }
 
-/// The tagged fields at the end of a structure. `known` reads one as a whole, or says `false` of one that it does not know.
+/// Reads the tagged fields at the end of a structure. `known` must read a field completely, or return `false` to skip
+/// it.
 pub(super) fn tagged_fields<'a>(
     reader: &mut Reader<'a>,
     mut known: impl FnMut(u32, &mut Reader<'a>) -> Read<bool>,
 ) -> Read<()> {
-    // Each is a number and a size at least, so that no count makes this long.
+    // Each field consumes at least two bytes, so the input size bounds this loop.
     for _ in 0..unsigned(reader)? {
         let (tag, size) = (unsigned(reader)?, unsigned(reader)?);
         let size = usize::try_from(size).unwrap_or(usize::MAX);
@@ -111,12 +112,12 @@ pub(super) fn tagged_fields<'a>(
     Ok(())
 }
 
-/// The end of a structure of which no tagged field is known.
+/// Skips the tagged fields of a structure that has no known tags.
 pub(super) fn no_tagged_fields(reader: &mut Reader<'_>) -> Read<()> {
     tagged_fields(reader, |_, _| Ok(false))
 }
 
-/// Compact sizes are one more than they say; -1 is "nothing there".
+/// Reads a compact size, which is stored plus one. Returns -1 for null.
 fn compact_size(reader: &mut Reader<'_>) -> Read<i32> {
     let raw = unsigned(reader)?;
     Ok(raw.wrapping_sub(1).cast_signed())
@@ -143,7 +144,7 @@ fn items<T>(
     Ok(items)
 }
 
-/// A count that is safe to allocate by: so many items can really be there.
+/// Checks a count against `max` and the remaining bytes, so that it is safe to allocate for.
 fn counted(reader: &Reader<'_>, found: i32, max: usize, item_bytes_min: usize) -> Read<usize> {
     let count = usize::try_from(found).map_err(|_| RecordError::Number { found })?;
     if count > max {
@@ -172,7 +173,7 @@ pub(super) fn put_uuid(writer: &mut Writer, value: u128) {
     writer.bytes(&value.to_be_bytes());
 }
 
-/// A span in ms; none that a client may say is longer than an `i32` can.
+/// Writes a duration in milliseconds. Clients send durations as `i32`, so it always fits.
 pub(super) fn put_millis(writer: &mut Writer, value: u32) {
     put_int32(writer, i32::try_from(value).unwrap_or(i32::MAX));
 }
@@ -182,7 +183,7 @@ fn put_unsigned(writer: &mut Writer, value: u32) {
 }
 
 pub(super) fn put_text(writer: &mut Writer, text: &str) {
-    put_int16(writer, i16::try_from(text.len()).expect("texts are bounded where they come in"));
+    put_int16(writer, i16::try_from(text.len()).expect("request validation limits string lengths"));
     writer.bytes(text.as_bytes());
 }
 
@@ -199,7 +200,7 @@ pub(super) fn put_bytes(writer: &mut Writer, bytes: &[u8]) {
 }
 
 pub(super) fn put_count(writer: &mut Writer, count: usize) {
-    put_int32(writer, i32::try_from(count).expect("lists are bounded where they come in"));
+    put_int32(writer, i32::try_from(count).expect("request validation limits list lengths"));
 }
 
 pub(super) fn put_compact_text(writer: &mut Writer, text: &str) {
@@ -219,18 +220,18 @@ pub(super) fn put_compact_bytes(writer: &mut Writer, bytes: &[u8]) {
 }
 
 pub(super) fn put_compact_count(writer: &mut Writer, count: usize) {
-    put_unsigned(writer, u32::try_from(count + 1).expect("lists are bounded where they come in"));
+    put_unsigned(writer, u32::try_from(count + 1).expect("request validation limits list lengths"));
 }
 
-/// The tagged fields of a structure, by their numbers.
+/// Writes a structure's tagged fields, which must be sorted by tag.
 pub(super) fn put_tagged_fields(writer: &mut Writer, fields: &[(u32, Writer)]) {
     put_unsigned(writer, u32::try_from(fields.len()).expect("a few"));
     for (tag, field) in fields {
         put_unsigned(writer, *tag);
-        put_unsigned(writer, u32::try_from(field.len()).expect("lists are bounded where they come in"));
+        put_unsigned(writer, u32::try_from(field.len()).expect("request validation limits list lengths"));
         writer.bytes(&field.clone().into_bytes());
     }
 }
 
-/// What a size of 16 bits can say.
+/// The longest string that an `i16` size can describe.
 const TEXT_BYTES_MAX: usize = i16::MAX as usize;

@@ -1,4 +1,4 @@
-//! The reading half: see [`super`] for the layout.
+//! Decodes group records in Kafka's format, which [`super`] describes.
 
 use super::fields::{
     Read, borrowed_text, byte_string, compact_bytes, compact_list, compact_text, int16, int32, int64, list,
@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use raftline_proto::cursor::Reader;
 use raftline_proto::time::Timestamp;
 
-/// A group, a topic and a partition.
+/// Reads the group, topic and partition from the key of an offset commit.
 pub(super) fn offset_key<'a>(key: &mut Reader<'a>) -> Read<(&'a str, &'a str, i32)> {
     Ok((borrowed_text(key)?, borrowed_text(key)?, int32(key)?))
 }
@@ -140,7 +140,7 @@ pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Re
     Ok(GroupRecord::ConsumerCurrent { group, member_id, value })
 }
 
-/// Reads a value of the only version as a whole, unless it is a tombstone.
+/// Decodes a complete value, which must have `version`. Returns `None` for a tombstone.
 fn value<T>(
     bytes: Option<&[u8]>,
     version: i16,
@@ -189,7 +189,7 @@ fn classic_support(reader: &mut Reader<'_>) -> Read<Option<ClassicSupport>> {
 struct TopicPartitions {
     name: String,
     partitions: Vec<i32>,
-    /// Since which epoch a member has each, in the same order; empty: since its present one.
+    /// The assignment epoch of each partition, in the same order. Empty if all equal the member's current epoch.
     epochs: Vec<i32>,
 }
 
@@ -215,7 +215,7 @@ fn topics(reader: &mut Reader<'_>) -> Read<Vec<TopicPartitions>> {
     })
 }
 
-/// What a member has, and into `earlier` what of it it has had since before `member_epoch`.
+/// Converts `topics` to an assignment, and adds to `earlier` the partitions assigned before `member_epoch`.
 fn owned(topics: Vec<TopicPartitions>, member_epoch: i32, earlier: &mut PartitionEpochs) -> Assignment {
     let mut assignment = Assignment::new();
     for topic in topics {
@@ -229,8 +229,8 @@ fn owned(topics: Vec<TopicPartitions>, member_epoch: i32, earlier: &mut Partitio
     assignment
 }
 
-/// Four texts, two integers, two byte strings.
+/// The smallest encoded member: four string sizes, two timeouts and two byte counts.
 const CLASSIC_MEMBER_BYTES_MIN: usize = 4 * 2 + 2 * 4 + 2 * 4;
 
-/// An id, a list of partitions, the tagged field with its name.
+/// The smallest encoded topic: an id, an empty partition list, and the tagged field with its name.
 const TOPIC_BYTES_MIN: usize = 16 + 1 + 1 + 4;

@@ -37,7 +37,7 @@ fn assignment(rng: &mut Random) -> Assignment {
     (0..rng.below(3)).map(|_| (text(rng), (0..rng.below(4)).map(|_| int32(rng)).collect())).collect()
 }
 
-/// Of some partitions that a member has, epochs before 99.
+/// Gives a random subset of the partitions an assignment epoch below 99.
 fn epochs(rng: &mut Random, own: [&Assignment; 2]) -> PartitionEpochs {
     let mut epochs = PartitionEpochs::new();
     for (topic, partitions) in own.into_iter().flatten() {
@@ -152,7 +152,7 @@ fn id_of(topic: &str) -> Option<u128> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn records_round_trip() {
     for seed in 0..3_000 {
         let record = record(&mut Random::new(seed));
         let (key, value) = record.encode(&id_of);
@@ -161,7 +161,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn the_key_says_nothing_of_the_value() {
+fn tombstone_has_the_same_key_as_its_record() {
     for seed in 0..500 {
         let record = record(&mut Random::new(seed));
         let (key, _) = record.encode(&id_of);
@@ -170,9 +170,9 @@ fn the_key_says_nothing_of_the_value() {
     }
 }
 
-/// Else compaction would keep one for the other.
+/// Otherwise compaction would replace one entity's record with another's.
 #[test]
-fn different_things_have_different_keys() {
+fn distinct_entities_have_distinct_keys() {
     let mut keys = BTreeSet::new();
     let mut things = BTreeSet::new();
     for seed in 0..3_000 {
@@ -186,7 +186,7 @@ fn different_things_have_different_keys() {
 }
 
 #[test]
-fn damaged_bytes_are_refused_or_read_and_never_panic() {
+fn corrupt_records_never_panic() {
     for seed in 0..3_000 {
         let rng = &mut Random::new(seed);
         let (mut key, value) = record(rng).encode(&id_of);
@@ -205,7 +205,7 @@ fn damaged_bytes_are_refused_or_read_and_never_panic() {
 }
 
 #[test]
-fn every_cut_is_refused() {
+fn truncated_records_are_rejected() {
     for seed in 0..300 {
         let (key, value) = record(&mut Random::new(seed)).encode(&id_of);
         let Some(value) = value else { continue };
@@ -218,9 +218,9 @@ fn every_cut_is_refused() {
     }
 }
 
-/// Sizes that are not there cost nothing.
+/// A count without the bytes to back it must not cause an allocation.
 #[test]
-fn huge_counts_are_refused() {
+fn huge_counts_are_rejected() {
     let key = [&[0, 2, 0, 1][..], b"g"].concat();
     let head = [&[0, 3, 0, 0, 0, 0, 0, 1, 255, 255, 255, 255][..], &[0; 8]].concat();
     for count in [[127, 255, 255, 255], [255, 255, 255, 255], [0, 0, 15, 0]] {
@@ -234,9 +234,9 @@ fn huge_counts_are_refused() {
     }
 }
 
-/// Kafka's layout, byte by byte. It is a promise to logs already written and to whoever reads them: this test may only grow.
+/// Existing logs and external readers depend on these bytes. Only add to this test; never change it.
 #[test]
-fn the_layout_stands() {
+fn offset_and_classic_byte_layout_is_stable() {
     let committed =
         OffsetValue { offset: 5, leader_epoch: -1, metadata: "m".into(), commit_timestamp: Timestamp(9) };
     let offset =
@@ -280,9 +280,9 @@ fn the_layout_stands() {
     assert_eq!(value, Some(expected.concat()));
 }
 
-/// The same of what belongs to groups of the new protocol.
+/// Existing logs and external readers depend on these bytes too.
 #[test]
-fn the_layout_of_the_new_protocol_stands() {
+fn kip_848_byte_layout_is_stable() {
     let encoded = |record: GroupRecord| {
         let (key, value) = record.encode(&|_| Some(0x11 << 120 | 5));
         assert_eq!(GroupRecord::decode(&key, value.as_deref()), Ok(record));
@@ -292,7 +292,7 @@ fn the_layout_of_the_new_protocol_stands() {
     let value = ConsumerValue { epoch: 5, topics_digest: 6, epoch_timestamp: Timestamp(9) };
     let (key, value) = encoded(GroupRecord::Consumer { group: "g".into(), value: Some(value) });
     assert_eq!(key, [0, 3, 0, 1, b'g']);
-    // Two tagged fields: the digest, and the time as number 10000, which is 16 + 78 * 128.
+    // Two tagged fields: the digest, and the timestamp with tag 10000, which is 16 + 78 * 128.
     let expected = [
         &[0, 0, 0, 0, 0, 5, 2][..],
         &[0, 8, 0, 0, 0, 0, 0, 0, 0, 6],
@@ -342,9 +342,8 @@ fn the_layout_of_the_new_protocol_stands() {
     assert_eq!(value, expected.concat());
 }
 
-/// What newer versions add to a structure is skipped; what they make anew is refused.
 #[test]
-fn newer_fields_are_skipped_and_newer_versions_refused() {
+fn unknown_tags_are_skipped_and_unknown_versions_rejected() {
     let key = [0, 6, 0, 1, b'g'];
     let newer = [0, 0, 0, 0, 0, 5, 1, 0, 8, 0, 0, 0, 0, 0, 0, 0, 9];
     let known = GroupRecord::ConsumerTargetEpoch { group: "g".into(), value: Some(5) };
@@ -355,9 +354,9 @@ fn newer_fields_are_skipped_and_newer_versions_refused() {
     assert!(format!("{kind}").contains("kind 16: run a newer Raftline"));
 }
 
-/// A record of a coordinator that is not Raftline's.
+/// Kafka's own coordinator writes such records.
 #[test]
-fn a_topic_without_a_name_is_refused() {
+fn topic_without_a_name_is_rejected() {
     let key = [0, 7, 0, 1, b'g', 0, 1, b'm'];
     let value = [&[0, 0, 2][..], &[0; 15], &[5, 2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0]].concat();
     assert_eq!(GroupRecord::decode(&key, Some(&value)), Err(RecordError::NoTopicName { id: 5 }));

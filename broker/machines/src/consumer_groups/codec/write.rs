@@ -1,4 +1,4 @@
-//! The writing half: see [`super`] for the layout.
+//! Encodes group records in Kafka's format, which [`super`] describes.
 
 use super::fields::{
     put_bytes, put_compact_bytes, put_compact_count, put_compact_text, put_count, put_int16, put_int32,
@@ -126,7 +126,7 @@ fn consumer_member(writer: &mut Writer, value: &ConsumerMemberValue) {
 
 fn classic_support(classic: &ClassicSupport) -> Writer {
     let mut writer = Writer::new();
-    // A structure that may be null begins with whether it is there.
+    // A nullable structure starts with a byte that marks it as present.
     writer.u8(1);
     put_millis(&mut writer, classic.session_timeout_ms);
     put_compact_count(&mut writer, classic.protocols.len());
@@ -159,7 +159,8 @@ fn consumer_current(writer: &mut Writer, value: &CurrentValue, topic_id: TopicId
     put_tagged_fields(writer, &[]);
 }
 
-/// Partitions by topic; of a topic of which the member has had some for longer than its epoch, with the epochs of all.
+/// Writes partitions by topic. If the member got any partition of a topic in an earlier epoch, the assignment epochs of
+/// all that topic's partitions are included.
 fn topics(
     writer: &mut Writer,
     assignment: &Assignment,

@@ -1,8 +1,9 @@
-//! Members that speak the classic protocol in a group of the new one (KIP-848, "online migration"): the coordinator assigns
-//! for them too, and they hear of it through JoinGroup, SyncGroup and Heartbeat. Their generation is their member epoch.
+//! Classic members of a KIP-848 group ("online migration"). The coordinator computes their assignments too, and
+//! delivers them through JoinGroup, SyncGroup and Heartbeat. A member's generation is its member epoch.
 //!
-//! A member whose next step is due is told `REBALANCE_IN_PROGRESS` by its heartbeat, and joins again: with what it owns, if
-//! it is cooperative. Nobody leads: each is told to be a follower and gets its part with SyncGroup.
+//! When a member can take its next reconciliation step, its heartbeat fails with `REBALANCE_IN_PROGRESS` and it
+//! rejoins. A cooperative member reports its partitions when it does. There is no group leader: every member is a
+//! follower.
 
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::expressions::Catalog;
@@ -25,7 +26,8 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::types::RequestId;
 
 impl ConsumerGroup {
-    /// A member joins, or joins again for its next step. The answer waits for what is planned.
+    /// Handles JoinGroup from a new or rejoining classic member. The response waits until the resulting records are
+    /// committed.
     pub fn join_classic(
         &mut self,
         join: JoinGroup,
@@ -77,7 +79,7 @@ impl ConsumerGroup {
         }
         let (before, after) = self.step(&id, Some(&subscription.owned), &mut plan);
         self.begin_session(&id, &before, &after, turn);
-        // It has to ask for its part.
+        // The member must send SyncGroup within its rebalance timeout.
         let sync_by = turn.now.monotonic + Duration::from_millis(u64::from(rebalance_timeout_ms));
         if let Some(session) = self.sessions.get_mut(&id) {
             session.rejoin_by = Some(sync_by);
@@ -95,7 +97,7 @@ impl ConsumerGroup {
         turn.respond_committed(request, &self.id, GroupResponse::Joined(joined));
     }
 
-    /// A member asks for its part.
+    /// Handles SyncGroup, which returns the member's current assignment.
     pub fn sync_classic(&mut self, sync: &SyncGroup, request: RequestId, turn: &mut Turn<'_>) {
         let synced = self.synced(sync, turn);
         match synced {
@@ -114,7 +116,7 @@ impl ConsumerGroup {
         if sync.generation != current.member_epoch {
             return Err(GroupError::IllegalGeneration);
         }
-        // One that has to give partitions up first learns here which it keeps.
+        // A member that must revoke partitions is not sent back to rejoin: this response tells it which ones to keep.
         let is_behind = current.member_epoch < self.group_value().epoch;
         if is_behind && current.state != MemberState::UnrevokedPartitions {
             self.call_to_rejoin(&sync.member_id, turn.now.monotonic);
@@ -134,10 +136,10 @@ impl ConsumerGroup {
         Ok(synced)
     }
 
-    /// A member lives, and hears whether its next step is due.
+    /// Handles Heartbeat, which restarts the member's session timeout.
     ///
     /// # Errors
-    /// What it has to do instead.
+    /// `REBALANCE_IN_PROGRESS` if the member must rejoin. Also fails if it is unknown, fenced or in another generation.
     pub fn heartbeat_classic(&mut self, heartbeat: &Heartbeat, turn: &Turn<'_>) -> Result<(), GroupError> {
         let (_, current) = self.classic_member(&heartbeat.member_id, heartbeat.instance_id.as_ref())?;
         if heartbeat.generation != current.member_epoch {
@@ -157,7 +159,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Members of the classic protocol go; others may be named by their instance id alone, as administrators do.
+    /// Handles LeaveGroup for classic members. An administrator can also remove a KIP-848 member by its instance id
+    /// alone.
     pub fn leave_classic(
         &mut self,
         leave: LeaveGroup,
@@ -194,14 +197,14 @@ impl ConsumerGroup {
         }
     }
 
-    /// What the member says, and the id that it has from now on.
+    /// Validates a JoinGroup, and returns the member's subscription and member id.
     fn admit_classic(&self, join: &JoinGroup, turn: &Turn<'_>) -> Result<(Subscription, String), GroupError> {
         let subscription = join.protocols.first().and_then(|protocol| Subscription::read(&protocol.metadata));
         let Some(subscription) = subscription.filter(|_| join.protocol_type == CONSUMER) else {
             return Err(GroupError::InconsistentGroupProtocol);
         };
         if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
-            return Err(GroupError::InvalidRequest("a member names more than 2000 topics".into()));
+            return Err(GroupError::InvalidRequest("a member subscribes to more than 2000 topics".into()));
         }
         let others = self.state.members.iter().filter(|(id, _)| **id != join.member_id);
         let others: Vec<&ClassicSupport> = others.filter_map(|(_, member)| member.classic.as_ref()).collect();
@@ -229,7 +232,7 @@ impl ConsumerGroup {
         Ok((subscription, id))
     }
 
-    /// The member of this id, which has to speak the classic protocol, and where it is.
+    /// Returns a classic member's settings and current assignment. Fails if `id` is not a classic member, or is fenced.
     fn classic_member(
         &self,
         id: &str,
@@ -247,7 +250,7 @@ impl ConsumerGroup {
         Ok((classic, self.state.currents.get(id).cloned().unwrap_or_default()))
     }
 
-    /// Whether something that the member waits for was given up by now.
+    /// Returns whether other members have released a partition that this member is waiting for.
     fn gets_more(&self, id: &str, current: &CurrentValue) -> bool {
         let others = self.state.currents.iter().filter(|(other, _)| **other != id);
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
@@ -276,7 +279,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The member was told to join again: it has its rebalance timeout for that.
+    /// Starts the rebalance timeout within which the member must rejoin, unless it is already running.
     fn call_to_rejoin(&mut self, id: &str, now: Monotonic) {
         let span = self.state.members.get(id).map_or(0, |member| member.rebalance_timeout_ms);
         let by = now + Duration::from_millis(u64::from(span));
@@ -286,5 +289,5 @@ impl ConsumerGroup {
     }
 }
 
-/// The protocol type of consumers.
+/// The protocol type that Kafka consumers send in JoinGroup.
 pub(super) const CONSUMER: &str = "consumer";

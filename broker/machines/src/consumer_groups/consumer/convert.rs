@@ -1,8 +1,8 @@
-//! From a classic group to one of the new protocol and back, while its members live (KIP-848, "online migration"): a rolling
-//! restart of consumers changes their protocol in either direction.
+//! Converts a group with live members between the classic protocol and KIP-848 ("online migration"). A rolling restart
+//! of the consumers can change the protocol in either direction.
 //!
-//! Either way each member keeps what it has, and the epoch goes on from the generation, or the reverse: so that no member
-//! mistakes one for the other. All of it is one batch of records.
+//! Each member keeps its partitions. The epoch continues from the generation, or the reverse, so that no member
+//! confuses the two. A conversion is written as one record batch.
 
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::classic::{ClassicGroup, Migrating};
@@ -22,7 +22,7 @@ use core::time::Duration;
 use raftline_proto::time::Monotonic;
 
 impl ConsumerGroup {
-    /// A classic group's members as members of a group of the new protocol, and the records that make it one.
+    /// Builds a KIP-848 group from the members of a classic group. Also returns the records that create it.
     pub fn from_classic(
         id: &str,
         migrating: Vec<Migrating>,
@@ -67,7 +67,7 @@ impl ConsumerGroup {
         (group, plan)
     }
 
-    /// The group as a classic one, if all its members speak the classic protocol, and it has any.
+    /// Converts the group to a classic one. Returns `None` unless it has members and all of them are classic.
     pub fn to_classic(&self, turn: &Turn<'_>) -> Option<ClassicGroup> {
         let members: Option<Vec<(&String, &ConsumerMemberValue, &ClassicSupport)>> = self
             .state
@@ -81,7 +81,7 @@ impl ConsumerGroup {
             .flat_map(|(_, _, classic)| &classic.protocols)
             .map(|protocol| protocol.name.len() + protocol.metadata.len())
             .sum();
-        // More than the record of a classic group holds.
+        // The members would not fit in a classic group's record.
         if said > GROUP_BYTES_MAX {
             return None;
         }
@@ -120,21 +120,21 @@ impl ConsumerGroup {
         Some(ClassicGroup::from_consumer(&self.id, &value, offers.collect(), turn.now.monotonic))
     }
 
-    /// The generation of the group as a classic one: the latest epoch that a member knows, so that these members hear
-    /// `REBALANCE_IN_PROGRESS` and keep what they have until they have joined again. The group's own epoch has moved with
-    /// whoever went, and no member was told: with that one all would be put out (`ILLEGAL_GENERATION`).
+    /// Returns the generation of the converted group: the newest epoch that any member knows. Those members then get
+    /// `REBALANCE_IN_PROGRESS` and keep their partitions until they rejoin. The group epoch would be wrong: it was
+    /// bumped when the last KIP-848 member left, so every member would get `ILLEGAL_GENERATION`.
     fn generation(&self) -> i32 {
         let known = self.state.currents.values().map(|current| current.member_epoch).max();
         known.filter(|epoch| *epoch > 0).unwrap_or_else(|| self.group_value().epoch)
     }
 
-    /// Whether every member speaks the classic protocol, and there is one.
+    /// Returns whether the group has members and all of them use the classic protocol.
     pub fn is_all_classic(&self) -> bool {
         !self.is_empty() && self.state.members.values().all(|member| member.classic.is_some())
     }
 }
 
-/// What a member has of topics that exist, and that no other member has.
+/// Returns the partitions in `assigned` that exist and are not yet `taken`, and marks them as taken.
 fn claim(assigned: &Assignment, catalog: &Catalog<'_>, taken: &mut BTreeSet<(String, i32)>) -> Assignment {
     let mut claimed = Assignment::new();
     for (topic, partitions) in assigned {
@@ -148,7 +148,7 @@ fn claim(assigned: &Assignment, catalog: &Catalog<'_>, taken: &mut BTreeSet<(Str
     claimed
 }
 
-/// When a member's session ends that begins now.
+/// Returns the end of a session that starts now. Classic members have their own timeout; others use `default`.
 pub(super) fn session_ends(
     member: Option<&ConsumerMemberValue>,
     default: Duration,

@@ -1,4 +1,4 @@
-//! What the group reads, as topics come and go: by name, and by the expressions of its members.
+//! Tracks the topics that a KIP-848 group subscribes to, by name or by regex, as topics are created and deleted.
 
 use super::ConsumerGroup;
 use crate::consumer_groups::expressions::{Catalog, Matches, TopicNames, matched_topics};
@@ -11,24 +11,24 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::time::Monotonic;
 
-/// What happened to topics.
+/// The kind of change to the cluster's topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::consumer_groups) enum TopicsChange {
-    /// Some were made, or grew.
+    /// Topics were created or gained partitions.
     Came,
-    /// Some are gone.
+    /// At least one topic was deleted.
     Went,
 }
 
-/// How a group follows what its members' expressions match.
+/// A group's in-memory state for regex subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct Following {
-    /// Expressions that count from the next heartbeat on: the topics named beside them come first, as in Kafka, whose
-    /// clients may count on that.
+    /// Expressions that take effect at the next heartbeat. Topics named together with them are assigned first, because
+    /// Kafka's clients may depend on that order.
     unresolved: BTreeSet<String>,
-    /// New topics do not move the epoch again before this.
+    /// The end of the cooldown, during which new topics do not bump the epoch.
     rests_until: Option<Monotonic>,
-    /// Topics came meanwhile.
+    /// Whether topics were created during the cooldown.
     is_behind: bool,
     /// The permissions of members with a regular expression, by member id. A member without an entry may see every topic.
     visibility: BTreeMap<String, Visibility>,
@@ -44,7 +44,7 @@ enum Visibility {
 }
 
 impl Following {
-    /// Starts following for members whose permissions have yet to arrive.
+    /// Creates the state for a loaded group, whose members have not sent their permissions yet.
     pub fn awaiting_filters(members: &BTreeMap<String, ConsumerMemberValue>) -> Self {
         let with_regex = members.iter().filter(|(_, member)| member.subscribed_regex.is_some());
         Self {
@@ -60,23 +60,23 @@ impl Following {
         }
     }
 
-    /// Looks at the topics at `at`, whatever has changed.
+    /// Schedules a check of the topics for `at`, even if none changed.
     pub fn look_again(&mut self, at: Monotonic) {
         self.rests_until = Some(at);
         self.is_behind = true;
     }
 
-    /// When the group looks at topics that came while it rested.
+    /// Returns the end of the cooldown, if a check of the topics is due then.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.rests_until.filter(|_| self.is_behind)
     }
 }
 
 impl ConsumerGroup {
-    /// If the group reads any topic that came, grew or went, it needs another target.
+    /// Bumps the epoch if a subscribed topic was created, gained partitions or was deleted.
     ///
-    /// A group with expressions then rests for two heartbeat intervals before it follows new topics again, as Kafka's do
-    /// for ten seconds: a burst of them costs two rebalances, and every member hears of the first one alone or of none.
+    /// A group with regex subscriptions then ignores new topics for two heartbeat intervals; Kafka waits ten seconds. A
+    /// burst of new topics thus causes two rebalances, and the first one includes only the first topic.
     pub fn topics_changed(&mut self, change: TopicsChange, catalog: &mut Catalog<'_>, turn: &mut Turn<'_>) {
         let rests = self.following.rests_until.is_some_and(|until| until > turn.now.monotonic);
         self.following.is_behind = rests && change == TopicsChange::Came && !self.is_empty();
@@ -96,12 +96,12 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether topics came that the group will look at later.
+    /// Returns whether new topics are waiting for the end of the cooldown.
     pub fn is_behind(&self) -> bool {
         self.following.is_behind
     }
 
-    /// The regular expressions of its members.
+    /// Returns the members' regular expressions, including duplicates.
     pub fn expressions(&self) -> impl Iterator<Item = &String> {
         self.state.members.values().filter_map(|member| member.subscribed_regex.as_ref())
     }
@@ -166,12 +166,12 @@ impl ConsumerGroup {
         before != self.visible(member_id, text, catalog)
     }
 
-    /// From now on all expressions count. Whether any did not before.
+    /// Puts all pending expressions into effect. Returns whether there were any.
     pub(super) fn resolve_expressions(&mut self) -> bool {
         !core::mem::take(&mut self.following.unresolved).is_empty()
     }
 
-    /// An expression that nobody in the group has yet counts later than the topics named beside it.
+    /// Delays an expression that is new to the group, if the member also subscribes to topics by name.
     pub(super) fn note_unresolved(&mut self, member: &ConsumerMemberValue) {
         if let Some(text) = &member.subscribed_regex
             && !member.subscribed_topics.is_empty()
@@ -181,12 +181,13 @@ impl ConsumerGroup {
         }
     }
 
-    /// A digest of the topics subscribed to, as they are, and of the expressions that count (FNV-1a, 64 bits).
+    /// Hashes the subscribed topics and the expressions in effect (64-bit FNV-1a).
     ///
-    /// The expressions are part of it for this case:
-    /// 1. `a` reads `t`, `b` reads `u`, and now `a` also brings the expression `t|u`, which does not count yet.
-    /// 2. The leader dies. The next one knows nothing of that, and gives `a` its part of `u` only if the digest moves;
-    ///    but the topics are `t` and `u` before and after.
+    /// The expressions are included because of this case:
+    /// 1. Member `a` reads `t` and member `b` reads `u`. Then `a` adds the expression `t|u`, which is not in effect
+    ///    yet.
+    /// 2. The leader crashes. The next leader does not know that the expression is pending, and gives `a` its share of
+    ///    `u` only if the digest changes. But the topics are `t` and `u` both before and after.
     pub(super) fn topics_digest(&self, catalog: &mut Catalog<'_>) -> u64 {
         let matches = self.matches(catalog);
         let mut subscribed: BTreeSet<&String> =

@@ -1,4 +1,4 @@
-//! One heartbeat: who is it, what changed, what is the target now, and what is the member's next step.
+//! ConsumerGroupHeartbeat: identifies the member, updates its subscription and the target, and reconciles the member.
 
 use super::convert::session_ends;
 use super::reconcile::reconcile;
@@ -18,18 +18,18 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_shard::types::RequestId;
 
-/// Who a heartbeat is from.
+/// The relation of a heartbeat's sender to the group.
 enum Who {
-    /// Somebody who is not in the group.
+    /// A consumer that is not a member yet.
     New,
-    /// A member.
+    /// An existing member.
     Known,
-    /// A static member under a new id; the old one left for a while.
+    /// A restarted static member, which replaces the given member id.
     InPlaceOf(String),
 }
 
 impl ConsumerGroup {
-    /// A member joins, lives or reports. The answer waits for what is planned.
+    /// Handles a joining or regular heartbeat. The response waits until the resulting records are committed.
     pub fn heartbeat(
         &mut self,
         mut beat: ConsumerHeartbeat,
@@ -63,7 +63,7 @@ impl ConsumerGroup {
         turn.append_each(plan);
         let subscribes = beat.subscribed_topics.is_some() || beat.subscribed_regex.is_some();
         let full = beat.rebalance_timeout_ms >= 0 && subscribes && beat.owned.is_some();
-        // An epoch of the past says that the answer which told the new one was lost.
+        // An old epoch means that the response with the current epoch was lost.
         let told = beat.member_epoch == before.member_epoch && before.assigned == after.assigned;
         let usual = turn.config.consumer_heartbeat_interval;
         let interval = if self.is_reconciled() { usual } else { usual.min(RECONCILING_HEARTBEAT_INTERVAL) };
@@ -77,7 +77,7 @@ impl ConsumerGroup {
         turn.respond_committed(request, &self.id, GroupResponse::ConsumerHeartbeat(answer));
     }
 
-    /// Whether the member of this id may speak, in this epoch. Changes nothing.
+    /// Validates the member id, instance id and epoch, without changing the group.
     fn identify(&self, beat: &ConsumerHeartbeat, turn: &Turn<'_>) -> Result<Who, GroupError> {
         let joins = beat.member_epoch == 0;
         if let Some(instance_id) = &beat.instance_id
@@ -85,7 +85,7 @@ impl ConsumerGroup {
             && *holder != beat.member_id
         {
             return match self.state.currents.get(holder) {
-                // One that spoke the classic protocol is restarted with the new one.
+                // The holder has left temporarily, or is a classic member that restarted with the KIP-848 protocol.
                 Some(current)
                     if joins && (current.member_epoch == LEFT_FOR_A_WHILE || self.is_classic(holder)) =>
                 {
@@ -110,8 +110,8 @@ impl ConsumerGroup {
         Ok(Who::New)
     }
 
-    /// The member's epoch is the current one; or the one before, if the answer with the current one was lost and the
-    /// member owns nothing that it should not.
+    /// Accepts the member's current epoch. Also accepts the previous one, in case a response was lost, if the member
+    /// owns only partitions that are still assigned to it.
     fn check_epoch(&self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         let current = self.state.currents.get(&beat.member_id).ok_or(GroupError::FencedMemberEpoch)?;
         let lost = beat.member_epoch < current.member_epoch
@@ -123,7 +123,7 @@ impl ConsumerGroup {
         Err(GroupError::FencedMemberEpoch)
     }
 
-    /// A static member comes back: it has what its predecessor had.
+    /// Transfers a static member's subscription, target and partitions to its new member id.
     pub(super) fn replace(&mut self, old_id: &str, id: &str, plan: &mut Vec<GroupRecord>) {
         let member = self.state.members.get(old_id).cloned();
         let target = self.state.targets.get(old_id).cloned();
@@ -144,7 +144,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes over what the heartbeat says of the member. Whether that matters to the target.
+    /// Applies the heartbeat's fields to the member. Returns whether the change affects the target assignment.
     fn update_member(&mut self, beat: &ConsumerHeartbeat, plan: &mut Vec<GroupRecord>) -> bool {
         let known = self.state.members.get(&beat.member_id).cloned();
         let before = known.clone().unwrap_or_default();
@@ -183,8 +183,8 @@ impl ConsumerGroup {
         matters
     }
 
-    /// The target for the group epoch. The record that says so comes last: a leader that finds only some of the
-    /// targets makes them anew.
+    /// Computes the target assignment for the group epoch. The target epoch record is written last, so that a new
+    /// leader which finds only some of the targets computes them again.
     pub(super) fn make_target(&mut self, catalog: &mut Catalog<'_>, plan: &mut Vec<GroupRecord>) {
         let assignor = preferred(&self.state.members);
         let matches = self.matches(catalog);
@@ -199,7 +199,7 @@ impl ConsumerGroup {
         self.plan(GroupRecord::ConsumerTargetEpoch { group, value: Some(epoch) }, plan);
     }
 
-    /// The member's next step towards its target: where it was and where it is.
+    /// Reconciles the member one step towards its target. Returns its state before and after.
     pub(super) fn step(
         &mut self,
         id: &str,
@@ -243,7 +243,7 @@ impl ConsumerGroup {
     }
 }
 
-/// The epoch of a static member that left for a while.
+/// The member epoch of a static member that has left temporarily.
 pub(super) const LEFT_FOR_A_WHILE: i32 = -2;
 
 fn is_subset(owned: &Assignment, assigned: &Assignment) -> bool {

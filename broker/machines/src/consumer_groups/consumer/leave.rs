@@ -1,4 +1,4 @@
-//! Members that go: by their own word, by silence, or because they kept what they had to give up.
+//! Removes members from a KIP-848 group when they leave, time out, or fail to revoke partitions in time.
 
 use super::heartbeat::LEFT_FOR_A_WHILE;
 use super::{ConsumerGroup, TopicsChange};
@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use raftline_shard::types::RequestId;
 
 impl ConsumerGroup {
-    /// A member says that it goes (epoch -1), or that it comes back soon (-2).
+    /// Handles a heartbeat that leaves the group permanently (epoch -1) or temporarily (epoch -2).
     pub fn leave(
         &mut self,
         beat: ConsumerHeartbeat,
@@ -40,7 +40,7 @@ impl ConsumerGroup {
         turn.respond_committed(request, &self.id, GroupResponse::ConsumerHeartbeat(answer));
     }
 
-    /// What is due by now.
+    /// Removes members whose deadlines have passed, and checks the topics when the cooldown ends.
     pub fn tick(&mut self, catalog: &mut Catalog<'_>, turn: &mut Turn<'_>) {
         let now = turn.now.monotonic;
         let due = self.sessions.iter().filter(|(_, session)| {
@@ -71,8 +71,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Takes members out. The group epoch moves first: whatever part of this a new leader finds, it makes another
-    /// target.
+    /// Removes members. The epoch bump is written first, so that a new leader computes a new target even if only some
+    /// of the records were committed.
     pub(super) fn fence(
         &mut self,
         ids: &[String],
@@ -89,7 +89,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// A static member keeps its partitions until its session ends; what it was giving up it has given up.
+    /// Marks a static member as temporarily absent. It keeps its partitions until its session expires, and any pending
+    /// revocation counts as complete.
     fn leave_for_a_while(&mut self, id: &str, plan: &mut Vec<GroupRecord>) {
         let current = self.state.currents.get(id).cloned().unwrap_or_default();
         let value = CurrentValue {

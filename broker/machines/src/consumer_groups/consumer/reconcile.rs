@@ -1,9 +1,9 @@
-//! One member's next step from what it may own to its target (KIP-848, "member reconciliation").
+//! Computes a member's next step from its current assignment to its target (KIP-848, "member reconciliation").
 
 use crate::consumer_groups::record::{Assignment, CurrentValue, MemberState};
 
-/// Where the member is after this heartbeat. `owned` is what it says it owns, if it says so; `others` are where the
-/// other members are.
+/// Returns the member's state after a heartbeat. `owned` holds the partitions that it reported, if any, and `others`
+/// holds the states of the other members.
 pub(super) fn reconcile(
     current: &CurrentValue,
     target_epoch: i32,
@@ -13,7 +13,7 @@ pub(super) fn reconcile(
 ) -> CurrentValue {
     match current.state {
         MemberState::Stable if current.member_epoch == target_epoch => current.clone(),
-        // It has not said yet that it gave up what it had to.
+        // The member has not confirmed the revocation yet.
         MemberState::UnrevokedPartitions if owned.is_none_or(|owned| overlap(owned, &current.revoking)) => {
             current.clone()
         }
@@ -32,7 +32,7 @@ fn advance(
 ) -> CurrentValue {
     let (kept, revoking) = split(&current.assigned, |topic, partition| contains(target, topic, partition));
     if !revoking.is_empty() && owned.is_none_or(|owned| overlap(owned, &revoking)) {
-        // The epoch stays until it has given these up.
+        // The member keeps its epoch until it has revoked these partitions.
         let state = MemberState::UnrevokedPartitions;
         return CurrentValue { state, assigned: kept, revoking, ..current.clone() };
     }
@@ -54,7 +54,7 @@ fn advance(
     }
 }
 
-/// Those that `chosen` says, and the rest.
+/// Splits an assignment into the partitions that satisfy `chosen` and the rest.
 fn split(assignment: &Assignment, chosen: impl Fn(&str, i32) -> bool) -> (Assignment, Assignment) {
     let (mut yes, mut no) = (Assignment::new(), Assignment::new());
     for (topic, partitions) in assignment {

@@ -1,4 +1,4 @@
-//! What a group shows of itself, and what others have to ask it before they act.
+//! Descriptions of a KIP-848 group, and the membership checks for offset requests.
 
 use super::ConsumerGroup;
 use crate::consumer_groups::assignor::preferred;
@@ -14,7 +14,7 @@ use alloc::string::String;
 use core::cell::LazyCell;
 
 impl ConsumerGroup {
-    /// Kafka's word for the state.
+    /// Returns the state as Kafka spells it.
     pub fn state_name(&self) -> &'static str {
         let group = self.group_value();
         if self.is_empty() {
@@ -28,14 +28,15 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether every member has reached its target.
+    /// Returns whether every member has reached its target.
     pub(super) fn is_reconciled(&self) -> bool {
         self.state.currents.values().all(|current| {
             current.state == MemberState::Stable && current.member_epoch == self.target_epoch()
         })
     }
 
-    /// Tells of a member and the epoch that it knows whether its next heartbeat would change anything for it.
+    /// Returns a predicate over a member id and the epoch that the member knows. It is true if the member's next
+    /// heartbeat would change its epoch or assignment.
     pub fn news(&self) -> impl Fn(&str, i32) -> bool {
         let owned =
             || self.state.currents.values().flat_map(|current| [&current.assigned, &current.revoking]);
@@ -44,7 +45,7 @@ impl ConsumerGroup {
         move |member_id, epoch| {
             let current = self.state.currents.get(member_id).filter(|current| current.member_epoch == epoch);
             current.is_none_or(|current| match current.state {
-                // The next step is the member's own.
+                // The coordinator is waiting for this member to revoke partitions.
                 MemberState::UnrevokedPartitions => false,
                 MemberState::Stable => epoch != group_epoch,
                 MemberState::UnreleasedPartitions => {
@@ -59,7 +60,7 @@ impl ConsumerGroup {
         self.state.members.len()
     }
 
-    /// The group as it will be once all that is appended is committed.
+    /// Builds the ConsumerGroupDescribe response, including changes that are not committed yet.
     pub fn describe(&self) -> ConsumerDescription {
         let group = self.group_value();
         let member = |(member_id, member): (&String, &ConsumerMemberValue)| {
@@ -87,12 +88,12 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether this member may commit these offsets in this epoch: in its own, or in an older one if it has had all of
-    /// these partitions ever since (KIP-1251). A commit may be on its way while a heartbeat's answer moves the epoch;
-    /// what others have had in between may not be set back by it.
+    /// Checks that the member may commit these offsets. It needs its current epoch, or an older one if it has owned all
+    /// the partitions since then (KIP-1251). A commit may be in flight while a heartbeat advances the epoch, but it
+    /// must not overwrite the offsets of a partition that another member owned in between.
     ///
     /// # Errors
-    /// What it has to do instead.
+    /// Fails if the member is unknown or its epoch is stale.
     pub fn check_commit(&self, commit: &OffsetCommit) -> Result<(), GroupError> {
         if commit.generation < 0 && self.is_empty() {
             return Ok(());
@@ -108,10 +109,10 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether this member may fetch offsets in this epoch; without a member, anybody may.
+    /// Checks that the member may fetch offsets. A request without a member id and epoch is always allowed.
     ///
     /// # Errors
-    /// What it has to do instead.
+    /// Fails if the member is unknown or its epoch is stale.
     pub fn check_fetch(&self, fetch: &OffsetFetch) -> Result<(), GroupError> {
         match &fetch.member_id {
             None if fetch.member_epoch < 0 => Ok(()),
@@ -121,20 +122,20 @@ impl ConsumerGroup {
         }
     }
 
-    /// The topics that any member is subscribed to, by name or by an expression.
+    /// Returns the topics that any member subscribes to, by name or by regex.
     pub fn subscribed_topics(&self, catalog: &mut Catalog<'_>) -> TopicNames {
         let mut names: TopicNames = matched_topics(&self.matches(catalog)).cloned().collect();
         names.extend(self.state.members.values().flat_map(|member| member.subscribed_topics.iter().cloned()));
         names
     }
 
-    /// The member with this instance id.
+    /// Returns the id of the member that has this instance id.
     pub(super) fn holder(&self, instance_id: &str) -> Option<&String> {
         let holds = |member: &ConsumerMemberValue| member.instance_id.as_deref() == Some(instance_id);
         self.state.members.iter().find(|(_, member)| holds(member)).map(|(id, _)| id)
     }
 
-    /// Whether the member speaks the classic protocol.
+    /// Returns whether the member uses the classic protocol.
     pub(super) fn is_classic(&self, id: &str) -> bool {
         self.state.members.get(id).is_some_and(|member| member.classic.is_some())
     }
@@ -152,7 +153,7 @@ impl ConsumerGroup {
 }
 
 impl CurrentValue {
-    /// Whether the commit is from an older epoch, and the member has had all its partitions since then or before.
+    /// Returns whether the commit has an older epoch, and the member has owned all its partitions since that epoch.
     fn has_had(&self, commit: &OffsetCommit) -> bool {
         let mut partitions = commit.offsets.iter().map(|offset| &offset.topic_partition);
         commit.generation < self.member_epoch

@@ -1,172 +1,172 @@
-//! Messages of the classic protocol: members choose a leader's assignment among themselves.
+//! Requests and responses of the classic protocol, in which one member, the group leader, computes the assignment.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// One way of assigning that a member can do, and what it says in it (opaque here).
+/// An assignment strategy that a member supports, with the member's opaque metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupProtocol {
-    /// Its name, such as `range`.
+    /// The strategy's name, such as `range`.
     pub name: String,
     /// The member's subscription in this protocol.
     pub metadata: Vec<u8>,
 }
 
-/// Whether a new dynamic member has to ask for its id first.
+/// Whether a new dynamic member must obtain its member id before it joins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberIdRule {
-    /// JoinGroup v4 and later (KIP-394): it gets an id with error 79 and joins again.
+    /// JoinGroup v4 and later (KIP-394): the member receives an id with `MEMBER_ID_REQUIRED` and joins again.
     Required,
-    /// Earlier versions: it is a member at once.
+    /// Earlier versions: the member joins immediately.
     NotRequired,
 }
 
-/// A member wants to be in the next generation.
+/// A request to become a member of the group's next generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinGroup {
     pub group: String,
     /// Empty for a new member.
     pub member_id: String,
-    /// Of a static member (KIP-345).
+    /// The `group.instance.id` of a static member (KIP-345).
     pub instance_id: Option<String>,
-    /// As the client's request header says.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// A member that is silent this long is removed.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
-    /// How long others wait for it in a rebalance; v0 has none: the session timeout.
+    /// The time that a rebalance waits for the member to rejoin. For v0, this is the session timeout.
     pub rebalance_timeout_ms: i32,
-    /// `consumer`, `connect`, …: all members have the same.
+    /// The kind of client, such as `consumer` or `connect`. It must be the same for all members.
     pub protocol_type: String,
-    /// What it can do, the best first.
+    /// The supported protocols, in order of preference.
     pub protocols: Vec<GroupProtocol>,
-    /// By the request's version.
+    /// Determined by the request's version.
     pub member_id_rule: MemberIdRule,
-    /// v9 and later: a static leader that comes back may be told to skip the assignment (KIP-814).
+    /// True from v9, in which a restarted static leader can be told to skip the assignment (KIP-814).
     pub can_skip_assignment: bool,
-    /// Drawn at the edge, never twice: a new member's id is made of it.
+    /// A unique random number from the API layer, used to build a new member's id.
     pub fresh_id: u128,
 }
 
-/// A generation has begun.
+/// The response to JoinGroup, which describes the new generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub generation: i32,
-    /// The group's type.
+    /// The group's protocol type.
     pub protocol_type: String,
-    /// What all can do.
+    /// The selected protocol, which all members support.
     pub protocol: String,
     pub leader: String,
-    /// The member's own id.
+    /// The id of the member that receives this response.
     pub member_id: String,
-    /// The leader is to keep the assignment there is.
+    /// Whether the leader must keep the existing assignment.
     pub skip_assignment: bool,
-    /// All members, for the leader; else empty.
+    /// All members if the receiver is the leader, and otherwise empty.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member as the leader sees it.
+/// An entry in the member list that the group leader receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// What it says in the protocol chosen.
+    /// The member's metadata for the selected protocol.
     pub metadata: Vec<u8>,
 }
 
-/// A member asks for its assignment; the leader brings all.
+/// A member's request for its assignment. The leader's request carries all assignments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncGroup {
     pub group: String,
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The generation it joined.
+    /// The generation that the member joined.
     pub generation: i32,
-    /// v5 and later: must be the group's.
+    /// Sent from v5. It must match the group's protocol type.
     pub protocol_type: Option<String>,
-    /// v5 and later: must be the one chosen.
+    /// Sent from v5. It must match the selected protocol.
     pub protocol: Option<String>,
-    /// By member id; empty but from the leader.
+    /// The assignments by member id. Empty unless the sender is the leader.
     pub assignments: Vec<(String, Vec<u8>)>,
 }
 
-/// A member's part, committed.
+/// The response to SyncGroup, with the member's committed assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// The group's type.
+    /// The group's protocol type.
     pub protocol_type: String,
-    /// The protocol chosen.
+    /// The protocol selected for this generation.
     pub protocol: String,
-    /// What the leader assigned; opaque here.
+    /// The opaque assignment that the leader computed.
     pub assignment: Vec<u8>,
 }
 
-/// A member lives.
+/// A request that keeps a classic member's session alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     pub group: String,
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
     pub generation: i32,
 }
 
-/// Members go.
+/// A request to remove members from a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveGroup {
     pub group: String,
-    /// Who; v0 to v2 name one.
+    /// The members to remove. Versions 0 to 2 name exactly one.
     pub members: Vec<LeavingMember>,
 }
 
-/// One that goes: named by member id, by instance id, or by both.
+/// A member to remove, identified by member id, instance id, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
     /// Empty if only the instance id is known.
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
 }
 
-/// What became of one that wanted to go.
+/// The result of LeaveGroup for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftMember {
-    /// As asked.
+    /// The member id from the request.
     pub member_id: String,
-    /// As asked.
+    /// The instance id from the request.
     pub instance_id: Option<String>,
-    /// Why it did not go.
+    /// The reason why the member was not removed.
     pub error: Option<super::GroupError>,
 }
 
-/// A classic group as it is now.
+/// The current state of a classic group, as DescribeGroups reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicDescription {
-    /// Kafka's word: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable`.
+    /// One of `Empty`, `PreparingRebalance`, `CompletingRebalance` and `Stable`.
     pub state: String,
-    /// Empty if it never had members.
+    /// The members' protocol type. Empty if the group never had members.
     pub protocol_type: String,
-    /// The protocol chosen; empty unless stable.
+    /// The selected protocol. Empty unless the group is stable.
     pub protocol: String,
-    /// By member id.
+    /// The members, sorted by member id.
     pub members: Vec<ClassicMemberDescription>,
 }
 
-/// A member of a classic group.
+/// One member's entry in a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicMemberDescription {
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// As its client says.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// What it says in the protocol chosen; empty unless stable.
+    /// The member's metadata for the selected protocol. Empty unless the group is stable.
     pub metadata: Vec<u8>,
-    /// Its part; empty unless stable.
+    /// The member's opaque assignment. Empty unless the group is stable.
     pub assignment: Vec<u8>,
 }

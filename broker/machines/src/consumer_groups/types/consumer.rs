@@ -1,90 +1,91 @@
-//! Messages of the new protocol (KIP-848): the coordinator assigns.
+//! Requests and responses of the KIP-848 consumer protocol, in which the coordinator computes the assignment.
 
 use super::TopicFilter;
 use crate::consumer_groups::record::Assignment;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// A member joins, lives, reports or leaves.
+/// The request with which a KIP-848 member joins, stays alive, reports its partitions, or leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
     pub group: String,
-    /// Made by the client from v1 on; empty in v0 for a new member.
+    /// The member's id, which the client generates from v1. Empty for a new v0 member.
     pub member_id: String,
-    /// 0 joins, -1 leaves, -2 leaves for a while (static members); else the epoch last told.
+    /// The last epoch received, or 0 to join, -1 to leave, and -2 for a static member to leave temporarily.
     pub member_epoch: i32,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Where it is; kept and shown.
+    /// The member's rack. It is stored and reported, but does not affect the assignment.
     pub rack_id: Option<String>,
-    /// How long it may take to give partitions up; -1: as before.
+    /// The time within which the member must revoke partitions, or -1 if unchanged.
     pub rebalance_timeout_ms: i32,
-    /// Topics by name; `None`: as before.
+    /// The topics subscribed to by name, or `None` if unchanged.
     pub subscribed_topics: Option<Vec<String>>,
-    /// Topics by a regular expression over their whole names, besides those named; `None`: as before, empty: none.
+    /// A regular expression that matches further topics by their whole name. `None` if unchanged; an empty string
+    /// removes it.
     pub subscribed_regex: Option<String>,
-    /// The topics that the regular expression may match; `None`: all.
+    /// The topics that the regular expression may match. `None` allows all topics.
     pub topic_filter: Option<TopicFilter>,
-    /// `uniform` or `range`; `None`: as before.
+    /// `uniform` or `range`, or `None` if unchanged.
     pub server_assignor: Option<String>,
-    /// What it owns; `None`: as before.
+    /// The partitions that the member owns, or `None` if unchanged.
     pub owned: Option<Assignment>,
-    /// As the client's request header says.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// Drawn at the edge, never twice: the id of a v0 client's new member.
+    /// A unique random number from the API layer, used as the id of a new v0 member.
     pub fresh_id: u128,
 }
 
-/// What a member is to know.
+/// The response to ConsumerGroupHeartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerHeartbeatAnswer {
     pub member_id: String,
-    /// Its epoch from now on.
+    /// The epoch that the member must send from now on.
     pub member_epoch: i32,
-    /// When it is to heartbeat again.
+    /// The time until the member should send its next heartbeat.
     pub heartbeat_interval_ms: i32,
-    /// If it is silent this long, it is removed.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
-    /// What it is to own from now on; `None`: as before.
+    /// The partitions that the member should own, or `None` if unchanged.
     pub assignment: Option<Assignment>,
 }
 
-/// A group of the new protocol as it is now.
+/// The current state of a KIP-848 group, as ConsumerGroupDescribe reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerDescription {
-    /// Kafka's word: `Empty`, `Assigning`, `Reconciling`, `Stable`.
+    /// One of `Empty`, `Assigning`, `Reconciling` and `Stable`.
     pub state: String,
-    /// Moves with every change of members or subscriptions.
+    /// A counter that increases with every change of members or subscriptions.
     pub group_epoch: i32,
-    /// The group epoch that the target assignment was made for.
+    /// The group epoch for which the target assignment was computed.
     pub assignment_epoch: i32,
     pub assignor: String,
-    /// By member id.
+    /// The members, sorted by member id.
     pub members: Vec<ConsumerMemberDescription>,
 }
 
-/// A member of a group of the new protocol.
+/// One member's entry in a ConsumerGroupDescribe response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerMemberDescription {
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
     pub member_epoch: i32,
-    /// As its client says.
+    /// The client id from the request header.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// Topics by name.
+    /// The topics subscribed to by name.
     pub subscribed_topics: Vec<String>,
-    /// Topics by a regular expression over their whole names.
+    /// The subscribed regular expression, which matches whole topic names.
     pub subscribed_regex: Option<String>,
-    /// What it may own now.
+    /// The partitions that the member may own now.
     pub assignment: Assignment,
-    /// What it is to own in the end.
+    /// The partitions that the member will own after reconciliation.
     pub target: Assignment,
-    /// Whether it speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
 }

@@ -1,72 +1,72 @@
-//! Why the coordinator refuses, with Kafka's numbers.
+//! The group coordinator's errors, with Kafka's error codes.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
 use core::fmt;
 
-/// A refusal. The names are Kafka's.
+/// The reason why a request failed. The variants have the names of Kafka's errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupError {
     /// -1: a group's assignment is too large to be stored.
     UnknownServerError,
-    /// 3: there is no such partition. The coordinator itself does not say so, brokers do before they ask it.
+    /// 3: the topic or partition does not exist.
     UnknownTopicOrPartition,
-    /// 12: a committed offset's text is too long.
+    /// 12: a committed offset's metadata is too long.
     OffsetMetadataTooLarge,
-    /// 14: too much is waiting; try again.
+    /// 14: the coordinator is loading, overloaded or unable to write. The client should retry.
     CoordinatorLoadInProgress,
-    /// 15: the commit took too long; the outcome is unknown.
+    /// 15: the commit timed out, and its outcome is unknown.
     CoordinatorNotAvailable,
-    /// 16: another node leads this group's partition.
+    /// 16: another broker leads this group's partition.
     NotCoordinator,
-    /// 22: the member's generation is not the group's.
+    /// 22: the member's generation is not the group's current one.
     IllegalGeneration,
-    /// 23: no protocol that all members share, or the group is of another type.
+    /// 23: the members have no protocol in common, or the protocol type differs.
     InconsistentGroupProtocol,
-    /// 24: an empty or too long group id.
+    /// 24: the group id is empty or too long.
     InvalidGroupId,
-    /// 25: no such member.
+    /// 25: the group has no such member.
     UnknownMemberId,
-    /// 26: the session timeout is out of the configured bounds.
+    /// 26: the session timeout is outside the configured range.
     InvalidSessionTimeout,
-    /// 27: members have to join again.
+    /// 27: the group is rebalancing, and the member must rejoin.
     RebalanceInProgress,
-    /// 28: too many offsets.
+    /// 28: the group or the coordinator has too many offsets.
     InvalidCommitOffsetSize,
-    /// 42: the request contradicts itself or is too large; says how.
+    /// 42: the request is inconsistent or too large, for the given reason.
     InvalidRequest(Cow<'static, str>),
-    /// 68: the group has members.
+    /// 68: the group still has members.
     NonEmptyGroup,
-    /// 69: no such group of this type.
+    /// 69: the group does not exist, or uses the other protocol.
     GroupIdNotFound,
-    /// 79: join again under this id.
+    /// 79: the member must join again with this id.
     MemberIdRequired { member_id: String },
-    /// 81: the group, or the coordinator, has no room.
+    /// 81: the group or the coordinator has reached a size limit.
     GroupMaxSizeReached,
-    /// 82: another member has this instance id now.
+    /// 82: another member has taken over this instance id.
     FencedInstanceId,
     /// 86: a member is subscribed to the topic.
     GroupSubscribedToTopic,
-    /// 110: the member's epoch is not the one known; it has to join again.
+    /// 110: the member's epoch is fenced, and the member must rejoin.
     FencedMemberEpoch,
     /// 111: the instance id belongs to a member that has not left.
     UnreleasedInstanceId,
-    /// 112: no such server-side assignor.
+    /// 112: the server-side assignor does not exist.
     UnsupportedAssignor,
-    /// 113: the member's epoch is old; heartbeat and try again.
+    /// 113: the member's epoch is stale. The member must retry after its next heartbeat.
     StaleMemberEpoch,
     /// 128: the regular expression does not compile, or is too large.
     InvalidRegularExpression {
-        /// What is wrong with it, for people.
+        /// The human-readable cause.
         reason: String,
     },
 }
 
-/// Each refusal with its number, in both directions.
+/// Generates the conversions between errors and their codes.
 macro_rules! codes {
     ($($plain:ident = $code:literal,)+) => {
         impl GroupError {
-            /// Kafka's number.
+            /// Returns the number that identifies the error in the Kafka protocol.
             #[must_use]
             pub const fn code(&self) -> i16 {
                 match self {
@@ -77,7 +77,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The refusal with this number, and with its [`detail`](Self::detail); `None` if there is none.
+            /// Rebuilds an error from its code and its [`detail`](Self::detail). Returns `None` for an unknown code.
             #[must_use]
             pub fn of_code(code: i16, detail: String) -> Option<Self> {
                 Some(match code {
@@ -118,7 +118,7 @@ codes! {
 }
 
 impl GroupError {
-    /// What it tells besides its number: the reason, or a member's id. Empty of most.
+    /// Returns the reason or member id that the error carries. Empty for most errors.
     #[must_use]
     pub fn detail(&self) -> &str {
         match self {
@@ -150,36 +150,44 @@ impl GroupError {
         }
     }
 
-    /// What it says, for a response's error message.
+    /// Returns the human-readable text for a response's error message.
     #[must_use]
     pub fn message(&self) -> &str {
         match self {
             Self::UnknownServerError => "the group's assignment is too large to be stored",
-            Self::UnknownTopicOrPartition => "there is no such partition",
+            Self::UnknownTopicOrPartition => "the topic or partition does not exist",
             Self::OffsetMetadataTooLarge => "the offset's metadata is longer than offset.metadata.max.bytes",
             Self::CoordinatorLoadInProgress => "the coordinator is temporarily unavailable; try again",
-            Self::CoordinatorNotAvailable => "the commit took too long and may or may not happen; try again",
-            Self::NotCoordinator => "another node coordinates this group; find it and try again",
-            Self::IllegalGeneration => "the generation is not the group's current one",
-            Self::InconsistentGroupProtocol => "the group shares no such protocol, or is of another type",
+            Self::CoordinatorNotAvailable => "the commit timed out and may or may not take effect; try again",
+            Self::NotCoordinator => {
+                "this broker is not the group's coordinator; find the coordinator and try again"
+            }
+            Self::IllegalGeneration => {
+                "the member's generation is not the group's current one; rejoin the group"
+            }
+            Self::InconsistentGroupProtocol => {
+                "the member's protocol type or protocols do not match those of the group"
+            }
             Self::InvalidGroupId => "the group id is empty or too long",
-            Self::UnknownMemberId => "the group has no such member; join again",
-            Self::InvalidSessionTimeout => "the session timeout is out of the configured bounds",
-            Self::RebalanceInProgress => "the group is rebalancing; join again",
-            Self::InvalidCommitOffsetSize => "the group, or the coordinator, has too many offsets",
+            Self::UnknownMemberId => "the group has no such member; rejoin the group",
+            Self::InvalidSessionTimeout => "the session timeout is outside the range that the broker allows",
+            Self::RebalanceInProgress => "the group is rebalancing; rejoin the group",
+            Self::InvalidCommitOffsetSize => "the group or its coordinator has too many committed offsets",
             Self::InvalidRequest(reason) => reason,
             Self::NonEmptyGroup => "the group has members",
-            Self::GroupIdNotFound => "there is no such group of this type",
-            Self::MemberIdRequired { .. } => "join again under the member id given here",
+            Self::GroupIdNotFound => "the group does not exist, or uses a different group protocol",
+            Self::MemberIdRequired { .. } => {
+                "a member id is required; join again with the id in this response"
+            }
             Self::GroupMaxSizeReached => "the group or its coordinator has reached a size limit",
             Self::FencedInstanceId => "another member has taken over this instance id",
             Self::GroupSubscribedToTopic => "a member of the group is subscribed to the topic",
             Self::FencedMemberEpoch => {
-                "the member's epoch is not the one known; give up partitions, join again"
+                "the member's epoch is fenced; give up all partitions and rejoin the group"
             }
             Self::UnreleasedInstanceId => "the instance id is still in use by another member",
-            Self::UnsupportedAssignor => "the assignors are 'uniform' and 'range'",
-            Self::StaleMemberEpoch => "the member's epoch is not current; heartbeat, then try again",
+            Self::UnsupportedAssignor => "the assignor is not supported; use 'uniform' or 'range'",
+            Self::StaleMemberEpoch => "the member's epoch is stale; try again after the next heartbeat",
             Self::InvalidRegularExpression { reason } => reason,
         }
     }
@@ -199,7 +207,7 @@ mod tests {
     use alloc::borrow::ToOwned;
 
     #[test]
-    fn a_number_and_its_detail_say_all() {
+    fn errors_round_trip_through_code_and_detail() {
         let known: alloc::vec::Vec<GroupError> =
             (i16::MIN..=i16::MAX).filter_map(|code| GroupError::of_code(code, "why".to_owned())).collect();
         assert!(known.len() > 20);

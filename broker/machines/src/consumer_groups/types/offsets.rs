@@ -1,116 +1,113 @@
-//! Messages about committed offsets, and about groups as a whole.
+//! Requests and responses for committed offsets and for listing groups.
 
 use super::GroupError;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// As clients name it: there may be no such partition.
+/// A partition as a client names it. It may not exist.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicPartition {
-    /// The topic's name.
+    /// The name of the topic, not its id.
     pub topic: String,
-    /// The partition's number.
     pub partition: i32,
 }
 
-/// How far a group has read, as a member says it, or somebody from outside.
+/// A request to store a group's offsets, from a member or from a client outside the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommit {
     pub group: String,
-    /// Empty of a commit without membership.
+    /// The sender's member id. Empty for a commit without membership.
     pub member_id: String,
-    /// Of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The member's generation, or its epoch in the new protocol; -1 of a commit without membership.
+    /// The member's generation or KIP-848 member epoch, or -1 for a commit without membership.
     pub generation: i32,
-    /// What to commit.
     pub offsets: Vec<CommitOffset>,
 }
 
-/// How far a group has read one partition.
+/// The position to store for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitOffset {
     pub topic_partition: TopicPartition,
     /// The next offset to read.
     pub offset: i64,
-    /// The leader epoch of the last record read; -1: unknown.
+    /// The leader epoch of the last record read, or -1 if unknown.
     pub leader_epoch: i32,
-    /// Whatever the client wants to find again.
+    /// An opaque string that is stored with the offset.
     pub metadata: String,
 }
 
-/// What became of one partition of a request.
+/// The result of an OffsetCommit or OffsetDelete for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionOutcome {
     pub topic_partition: TopicPartition,
-    /// Why nothing was done for it.
+    /// The error, or `None` on success.
     pub error: Option<GroupError>,
 }
 
-/// Offsets to read back.
+/// A request to read a group's committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetFetch {
     pub group: String,
-    /// v9 and later, of the new protocol.
+    /// The id of a KIP-848 member. Sent from v9.
     pub member_id: Option<String>,
-    /// v9 and later, of the new protocol; -1: not checked.
+    /// The epoch of a KIP-848 member, or -1 to skip the check. Sent from v9.
     pub member_epoch: i32,
-    /// Of which partitions; `None`: of all.
+    /// The partitions to read, or `None` for all.
     pub partitions: Option<Vec<TopicPartition>>,
 }
 
-/// One offset as committed.
+/// One partition's entry in an OffsetFetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedOffset {
     pub topic_partition: TopicPartition,
-    /// -1: none is committed.
+    /// The committed offset, or -1 if there is none.
     pub offset: i64,
-    /// -1: unknown.
+    /// The committed leader epoch, or -1 if unknown.
     pub leader_epoch: i32,
-    /// As committed.
+    /// The string that was stored with the offset.
     pub metadata: String,
 }
 
-/// Offsets to forget.
+/// A request to remove some of a group's committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetDelete {
     pub group: String,
     pub partitions: Vec<TopicPartition>,
 }
 
-/// Which groups to list.
+/// The filters of a ListGroups request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListGroups {
-    /// Kafka's words, in any case; empty: all.
+    /// The state names to include, ignoring case. Empty includes all.
     pub states: Vec<String>,
-    /// `classic`, `consumer`, in any case; empty: all.
+    /// The group types to include (`classic`, `consumer`), ignoring case. Empty includes all.
     pub types: Vec<String>,
 }
 
-/// A group as Kafka's ListGroups tells of it.
+/// One group's entry in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     pub group: String,
-    /// `consumer` for all groups of the new protocol; empty of a group that never had members.
+    /// Always `consumer` for KIP-848 groups. Empty for a group that never had members.
     pub protocol_type: String,
-    /// Kafka's word.
+    /// The state as Kafka spells it.
     pub state: String,
-    /// Of which protocol.
     pub group_type: GroupType,
     pub members: u32,
 }
 
-/// Which protocol a group speaks.
+/// The rebalance protocol that a group uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupType {
-    /// JoinGroup and SyncGroup; also a group that only has offsets.
+    /// JoinGroup and SyncGroup. A group that has only offsets also counts as classic.
     Classic,
     /// ConsumerGroupHeartbeat (KIP-848).
     Consumer,
 }
 
 impl GroupType {
-    /// Kafka's word.
+    /// Returns the type as Kafka spells it.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -4,10 +4,11 @@ use alloc::sync::Arc;
 use core::fmt;
 use core::net::IpAddr;
 
-/// A snapshot of which topics a client may describe. It is never written to the log: every heartbeat brings a current one.
+/// A snapshot of the topics that a client may describe. It is never written to the log, because every heartbeat carries
+/// a current one.
 #[derive(Clone)]
 pub struct TopicFilter {
-    /// The client, so that another broker can build the filter for a forwarded heartbeat.
+    /// The client's identity, so that another broker can build the filter for a forwarded heartbeat.
     pub principal: Arc<str>,
     pub address: Option<IpAddr>,
     /// Filters that exist at the same time and have the same version allow the same topics.

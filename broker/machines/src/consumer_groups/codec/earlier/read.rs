@@ -1,4 +1,4 @@
-//! Reads the layout of [`super`].
+//! Decodes the legacy record format that [`super`] describes.
 
 use super::{
     CURRENT_VERSION_WITH_EPOCHS, MEMBER_VERSION_WITH_CLASSIC, MEMBER_VERSION_WITH_EXPRESSION, RecordError,
@@ -123,7 +123,7 @@ pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Ea
     Ok(GroupRecord::ConsumerCurrent { group, member_id, value })
 }
 
-/// Reads a value of the only version as a whole, unless it is a tombstone.
+/// Decodes a complete value of the default version. Returns `None` for a tombstone.
 fn value<T>(
     bytes: Option<&[u8]>,
     read: impl FnOnce(&mut Reader<'_>) -> EarlierRead<T>,
@@ -131,7 +131,7 @@ fn value<T>(
     versioned(bytes, VALUE_VERSION, |_, reader| read(reader))
 }
 
-/// Reads a value of any version up to `newest` as a whole, unless it is a tombstone.
+/// Decodes a complete value of any version up to `newest`. Returns `None` for a tombstone.
 fn versioned<T>(
     bytes: Option<&[u8]>,
     newest: u8,
@@ -218,5 +218,5 @@ fn i64(reader: &mut Reader<'_>) -> EarlierRead<i64> {
     Ok(reader.u64()?.cast_signed())
 }
 
-/// Four texts or tags, two integers, two counts.
+/// The smallest encoded member: three string sizes, an option marker, two timeouts and two byte counts.
 const CLASSIC_MEMBER_BYTES_MIN: usize = 2 + 1 + 2 + 2 + 4 + 4 + 4 + 4;

@@ -9,12 +9,12 @@ use crate::consumer_groups::types::GroupProtocol;
 use alloc::collections::BTreeMap;
 use raftline_proto::time::Timestamp;
 
-/// A record as it was written; of a group's targets, their epoch is 9.
+/// Encodes a record in the legacy format. A KIP-848 group gets target epoch 9.
 fn encode(record: &GroupRecord) -> KeyValue {
     (key(record), write::value(record, 9))
 }
 
-/// Some record that was one in this layout.
+/// Generates a random record that the legacy format can represent.
 fn earlier_record(rng: &mut Random) -> GroupRecord {
     loop {
         let record = record(rng);
@@ -29,7 +29,7 @@ fn earlier_record(rng: &mut Random) -> GroupRecord {
     }
 }
 
-/// What is read of it.
+/// Returns the records that decoding the legacy encoding of `record` must yield.
 fn meant(record: GroupRecord) -> Vec<GroupRecord> {
     if let GroupRecord::Consumer { group, value } = record {
         let target_epoch =
@@ -40,7 +40,7 @@ fn meant(record: GroupRecord) -> Vec<GroupRecord> {
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn legacy_records_round_trip() {
     for seed in 0..3_000 {
         let record = earlier_record(&mut Random::new(seed));
         let (key, value) = encode(&record);
@@ -50,7 +50,7 @@ fn what_was_written_is_read() {
 }
 
 #[test]
-fn keys_of_both_layouts_are_told_apart() {
+fn kafka_keys_are_not_mistaken_for_legacy_keys() {
     for seed in 0..500 {
         let (key, _) = record(&mut Random::new(seed)).encode(&|_| None);
         assert!(!is_earlier(&key), "seed {seed}");
@@ -58,7 +58,7 @@ fn keys_of_both_layouts_are_told_apart() {
 }
 
 #[test]
-fn damaged_bytes_are_refused_or_read_and_never_panic() {
+fn corrupt_legacy_records_never_panic() {
     for seed in 0..3_000 {
         let rng = &mut Random::new(seed);
         let (mut key, value) = encode(&earlier_record(rng));
@@ -77,7 +77,7 @@ fn damaged_bytes_are_refused_or_read_and_never_panic() {
 }
 
 #[test]
-fn every_cut_is_refused() {
+fn truncated_legacy_records_are_rejected() {
     for seed in 0..300 {
         let (key, value) = encode(&earlier_record(&mut Random::new(seed)));
         let Some(value) = value else { continue };
@@ -90,7 +90,7 @@ fn every_cut_is_refused() {
     }
 }
 
-/// A log as compaction leaves it: of each key its last record, and no tombstones.
+/// Compacts a log: keeps the last record of each key, and drops tombstones.
 fn compacted(log: &[KeyValue]) -> Vec<KeyValue> {
     let last: BTreeMap<&Vec<u8>, usize> = log.iter().enumerate().map(|(at, (key, _))| (key, at)).collect();
     let kept = log.iter().enumerate().filter(|(at, (key, value))| last[key] == *at && value.is_some());
@@ -113,9 +113,9 @@ fn replay(log: &[KeyValue]) -> Store {
     store
 }
 
-/// A log of the earlier layout is moved over: it says the same, compacted or not, and what goes afterwards stays gone.
+/// The state must be the same with and without compaction, and deleted records must not reappear.
 #[test]
-fn what_is_moved_over_is_the_same_and_can_be_deleted() {
+fn rewritten_records_keep_the_state_and_stay_deleted() {
     for seed in 0..300 {
         let rng = &mut Random::new(seed);
         let mut log: Vec<KeyValue> = (0..20).map(|_| encode(&earlier_record(rng))).collect();
@@ -129,7 +129,7 @@ fn what_is_moved_over_is_the_same_and_can_be_deleted() {
             }
         }
         let batches = moved(before.records(), &earlier, &|_| None);
-        // A leader may die between two batches.
+        // A leader may crash between two batches.
         for cut in 0..=batches.len() {
             let some: Vec<KeyValue> = log.iter().chain(batches[..cut].iter().flatten()).cloned().collect();
             assert!(replay(&some) == before, "seed {seed}, {cut} batches");
@@ -140,20 +140,19 @@ fn what_is_moved_over_is_the_same_and_can_be_deleted() {
         let tombstones: Vec<KeyValue> =
             before.records().map(|record| (record.encode(&|_| None).0, None)).collect();
         log.extend(tombstones);
-        assert!(replay(&compacted(&log)) == Store::default(), "seed {seed}: something came back");
+        assert!(replay(&compacted(&log)) == Store::default(), "seed {seed}: a deleted record reappeared");
     }
 }
 
-/// What need not be moved is not.
 #[test]
-fn what_is_in_todays_layout_stays() {
+fn records_in_kafka_format_are_not_rewritten() {
     let record = GroupRecord::ConsumerTargetEpoch { group: "g".into(), value: Some(1) };
     assert!(moved([record].into_iter(), &BTreeSet::new(), &|_| None).is_empty());
 }
 
-/// Of many records, batches are of a size that a log takes, and a group stays with the epoch of its targets.
+/// Each batch must be small enough for the log, and keep a group together with its target epoch.
 #[test]
-fn many_records_are_moved_in_several_batches() {
+fn large_rewrite_is_split_into_batches() {
     let value = |epoch| ConsumerValue { epoch, topics_digest: 1, epoch_timestamp: Timestamp(1) };
     let group = |number: u32| alloc::format!("{number:0>1000}");
     let mut store = Store::default();
@@ -173,9 +172,9 @@ fn many_records_are_moved_in_several_batches() {
     }
 }
 
-/// The layout is a promise to logs already written: this test may only grow.
+/// Existing logs depend on these bytes. Only add to this test; never change it.
 #[test]
-fn the_layout_stands() {
+fn legacy_byte_layout_is_stable() {
     let value =
         OffsetValue { offset: 5, leader_epoch: -1, metadata: "m".into(), commit_timestamp: Timestamp(9) };
     let record =
@@ -189,9 +188,9 @@ fn the_layout_stands() {
     assert_eq!(decode(&key, Some(&[2])), Err(RecordError::Version { found: 2 }));
 }
 
-/// A member's value has a version of its own if it has a regular expression, and no other layout if it has none.
+/// A member without a regular expression must keep version 1.
 #[test]
-fn a_member_with_an_expression_has_the_second_version() {
+fn member_with_a_regex_uses_version_2() {
     let member = |subscribed_regex: Option<&str>| {
         let value = ConsumerMemberValue {
             rebalance_timeout_ms: 7,
@@ -213,9 +212,8 @@ fn a_member_with_an_expression_has_the_second_version() {
     assert_eq!(decode(&key, Some(&next)), Err(RecordError::Version { found: 4 }));
 }
 
-/// A member that speaks the classic protocol has the third version.
 #[test]
-fn a_member_of_the_classic_protocol_has_the_third_version() {
+fn classic_member_uses_version_3() {
     let protocols = vec![GroupProtocol { name: "r".into(), metadata: vec![8, 9] }];
     let value = ConsumerMemberValue {
         rebalance_timeout_ms: 7,
@@ -230,9 +228,9 @@ fn a_member_of_the_classic_protocol_has_the_third_version() {
     assert_eq!(decode(&key, value.as_deref()), Ok(vec![record]));
 }
 
-/// Where a member is has a version of its own if it has had partitions since an earlier epoch, and no other layout if not.
+/// A current assignment without earlier epochs must keep version 1.
 #[test]
-fn a_member_with_earlier_epochs_has_the_second_version() {
+fn assignment_with_earlier_epochs_uses_version_2() {
     let current = |earlier_epochs: PartitionEpochs| {
         let value = CurrentValue {
             member_epoch: 5,

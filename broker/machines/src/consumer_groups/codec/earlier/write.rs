@@ -1,5 +1,4 @@
-//! Writes the layout of [`super`] as it was written: for tests of what reads it. The epoch of a group's targets is given
-//! beside its record.
+//! Encodes the legacy format of [`super`], to test its decoder. The caller supplies a group's target epoch separately.
 
 use super::{
     CURRENT_VERSION_WITH_EPOCHS, MEMBER_VERSION_WITH_CLASSIC, MEMBER_VERSION_WITH_EXPRESSION, VALUE_VERSION,
@@ -20,7 +19,9 @@ pub(super) fn value(record: &GroupRecord, target_epoch: i32) -> Option<Vec<u8>> 
         GroupRecord::Offset { value, .. } => offset(&mut writer, value.as_ref()?),
         GroupRecord::Classic { value, .. } => classic(&mut writer, value.as_ref()?),
         GroupRecord::Consumer { value, .. } => consumer(&mut writer, value.as_ref()?, target_epoch),
-        GroupRecord::ConsumerTargetEpoch { .. } => panic!("it is a part of its group's"),
+        GroupRecord::ConsumerTargetEpoch { .. } => {
+            panic!("the legacy format stores the target epoch in the group's record")
+        }
         GroupRecord::ConsumerMember { value, .. } => consumer_member(&mut writer, value.as_ref()?),
         GroupRecord::ConsumerTarget { value, .. } => assignment(&mut writer, value.as_ref()?),
         GroupRecord::ConsumerCurrent { value, .. } => current(&mut writer, value.as_ref()?),
@@ -159,5 +160,5 @@ fn bytes(writer: &mut Writer, bytes: &[u8]) {
 }
 
 fn count(writer: &mut Writer, count: usize) {
-    writer.u32(u32::try_from(count).expect("lists are bounded where they come in"));
+    writer.u32(u32::try_from(count).expect("request validation limits list lengths"));
 }
