@@ -1,8 +1,8 @@
-//! Avro's schemas, by its specification 1.12. The library that there is for them is not used here: it expands the defaults of fields and
-//! the aliases of records, which lets a schema of a few kilobytes take all memory.
+//! Avro schemas, following specification 1.12. The existing Avro crate is not used, because it expands field defaults
+//! and record aliases, so that a schema of a few kilobytes can exhaust memory.
 //!
-//! In reading order: [`graph`] (a schema, its names followed), `reading` (how a text becomes one), `resolution` (whether one reads what
-//! another wrote), `normal_form` (when two texts are one schema), `written_out` (when they are but for their references).
+//! Suggested reading order: [`graph`] (the resolved types), `reading` (the parser), `resolution` (compatibility),
+//! `normal_form` (the stored identity of a schema), `written_out` (equality with references inlined).
 
 mod canonical;
 pub mod graph;
@@ -17,15 +17,15 @@ pub use written_out::written_out;
 use crate::{Reference, SchemaError, Validation, json_text};
 use graph::AvroGraph;
 
-/// A schema that is sound.
+/// A parsed and validated schema, with its names resolved.
 #[derive(Clone, Debug)]
 pub struct AvroSchema {
-    /// The same for all texts that mean the same schema.
+    /// A text that is equal for all spellings of the same schema.
     pub normal_form: String,
     pub graph: AvroGraph,
 }
 
-/// Reads a schema, with those that define types which it names.
+/// Parses a schema. `references` define the named types that it uses.
 pub(crate) fn parse(
     text: &str,
     references: &[Reference<'_>],
@@ -40,10 +40,10 @@ pub(crate) fn parse(
     Ok(AvroSchema { normal_form: normal_form::normal_form(&value), graph: reader.finish(root)? })
 }
 
-/// Types that have no names.
+/// The names of Avro's built-in types.
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
-/// A name with its namespace, of a type or of one that is named: within a namespace it is that, if the name does not say another.
+/// Qualifies `name` with the namespace `within`, unless it contains a dot. A leading dot selects the null namespace.
 fn full_name(name: &str, within: &str) -> String {
     match name.strip_prefix('.') {
         Some(name) => name.to_owned(),
@@ -52,7 +52,7 @@ fn full_name(name: &str, within: &str) -> String {
     }
 }
 
-/// What stands before the last dot.
+/// Returns the part of a full name before its last dot.
 fn namespace_of(full: &str) -> &str {
     full.rsplit_once('.').map_or("", |(namespace, _)| namespace)
 }

@@ -1,56 +1,56 @@
-//! Comparing two schemas whose types may lead back to themselves: what all languages have in common.
+//! The language-independent algorithm for comparing two schemas whose types may be recursive.
 //!
-//! Each pair of types is compared once. While it is, it is taken to fit: a type that leads to itself fits if all else does. Where
-//! that was wrong, others that were judged by it may be wrong too; so all is compared again with what is known by then not to fit,
-//! until nothing more is found.
+//! Each pair of types is compared once per round. A pair that is still being compared is assumed to be compatible, so a
+//! recursive type is compatible if everything else is. If that assumption proves wrong, results that relied on it may
+//! be wrong too. The comparison then repeats with the known incompatibilities, until it finds no new ones.
 
 use crate::limits::{DEPTH_MAX, MISFITS_MAX, STACK_BYTES, WORK_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Something that a reader cannot read of what was written by another schema.
+/// One reason why a reader's schema cannot read data written with another schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Misfit {
-    /// As Confluent's registry calls it: `MISSING_UNION_BRANCH`.
+    /// The code that Confluent's registry uses, such as `MISSING_UNION_BRANCH`.
     pub code: &'static str,
-    /// Where in the schema: of Avro's and JSON's a JSON pointer into the reader's, of Protobuf's the numbers of fields.
+    /// The location: a JSON pointer into the reader's schema for Avro and JSON Schema, or field numbers for Protobuf.
     pub path: String,
-    /// What is missing there, or too much.
+    /// The details, such as the name of the missing field.
     pub about: String,
 }
 
-/// The schemas ask for more than is done for one answer.
+/// The error for a comparison that exceeds its work or depth limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the schemas are too complex or too deep to be compared")]
 pub struct TooComplex;
 
 pub(crate) type Found = Result<Vec<Misfit>, TooComplex>;
 
-/// What a language's types are compared by.
+/// The compatibility checks of one schema language.
 pub(crate) trait Rules {
-    /// Two types.
+    /// One type from each schema.
     type Pair: Copy + Ord;
 
-    /// Compares two types; those within them by [`Comparison::judge`].
+    /// Compares two types, and calls [`Comparison::judge`] for their nested types.
     fn compare(&self, pair: Self::Pair, comparison: &mut Comparison<'_, Self>) -> Found
     where
         Self: Sized;
 }
 
-/// One round of comparing.
+/// The memoised results and the current path of one round.
 pub(crate) struct Comparison<'r, R: Rules> {
     rules: &'r R,
     judged: BTreeMap<R::Pair, Rc<[Misfit]>>,
     open: BTreeSet<R::Pair>,
-    /// What did not fit in the round before.
+    /// The pairs that the previous round found incompatible.
     refuted: &'r BTreeMap<R::Pair, Rc<[Misfit]>>,
-    /// Whether anything was taken to fit without being known to.
+    /// Whether this round assumed that any pair is compatible.
     has_assumed: bool,
     work: &'r mut usize,
     path: Vec<String>,
 }
 
-/// All that does not fit, the first [`MISFITS_MAX`] of it.
+/// Returns the incompatibilities of the `root` pair, at most [`MISFITS_MAX`].
 pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> Found {
     let (mut refuted, mut work) = (BTreeMap::new(), 0);
     loop {
@@ -66,7 +66,7 @@ pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> Found {
         let found = stacker::grow(STACK_BYTES, || round.judge(root))?;
         let Comparison { mut judged, has_assumed, .. } = round;
         judged.retain(|_, found| !found.is_empty());
-        // What does not fit though more was taken to fit than does, does not.
+        // Assumptions are optimistic, so an incompatibility found despite them is real.
         if !found.is_empty() || !has_assumed || judged.len() == refuted.len() {
             return Ok(found);
         }
@@ -75,7 +75,7 @@ pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> Found {
 }
 
 impl<R: Rules> Comparison<'_, R> {
-    /// What does not fit of a pair.
+    /// Returns the incompatibilities of a pair, comparing it only once per round.
     pub(crate) fn judge(&mut self, pair: R::Pair) -> Found {
         if let Some(judged) = self.judged.get(&pair) {
             return Ok(judged.to_vec());
@@ -97,18 +97,18 @@ impl<R: Rules> Comparison<'_, R> {
         Ok(found)
     }
 
-    /// Whether a pair fits.
+    /// Returns whether a pair has no incompatibilities.
     pub(crate) fn fits(&mut self, pair: R::Pair) -> Result<bool, TooComplex> {
         Ok(self.judge(pair)?.is_empty())
     }
 
-    /// Counts work beside the comparing of pairs.
+    /// Charges `count` steps against `WORK_MAX`.
     pub(crate) fn work(&mut self, count: usize) -> Result<(), TooComplex> {
         *self.work += count;
         if *self.work > WORK_MAX { Err(TooComplex) } else { Ok(()) }
     }
 
-    /// The same for what lies below a part.
+    /// Runs `judge` with `part` appended to the current path.
     pub(crate) fn below<T>(&mut self, part: impl Into<String>, judge: impl FnOnce(&mut Self) -> T) -> T {
         self.path.push(part.into());
         let found = judge(self);
@@ -116,12 +116,12 @@ impl<R: Rules> Comparison<'_, R> {
         found
     }
 
-    /// Something that does not fit, at the place that is looked at.
+    /// Builds an incompatibility at the current path.
     pub(crate) fn misfit(&self, code: &'static str, about: impl Into<String>) -> Misfit {
         Misfit { code, path: format!("/{}", self.path.join("/")), about: about.into() }
     }
 
-    /// The same in a part of it.
+    /// Builds an incompatibility at `part` below the current path.
     pub(crate) fn misfit_at(&mut self, part: &str, code: &'static str, about: impl Into<String>) -> Misfit {
         self.below(part, |comparison| comparison.misfit(code, about))
     }

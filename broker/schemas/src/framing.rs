@@ -1,11 +1,11 @@
-//! What serialisers write in front of a record's key or value: which schema it was written by (Confluent's wire format).
+//! Confluent's wire format: the header before a record's key or value that identifies its schema.
 
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
-/// The first byte, of the only format that there is.
+/// The first byte of the header, which identifies the format.
 const MAGIC: u8 = 0;
 
-/// The schema's id, and what follows it; `None` if the data does not begin with one.
+/// Returns the schema id and the payload, or `None` if the data has no valid header.
 #[must_use]
 pub fn split(data: &[u8]) -> Option<(u32, &[u8])> {
     let (head, rest) = data.split_first_chunk::<5>()?;
@@ -13,20 +13,20 @@ pub fn split(data: &[u8]) -> Option<(u32, &[u8])> {
     Some((u32::from_be_bytes(*id), rest))
 }
 
-/// What stands in front of what is written by this schema.
+/// Builds the five bytes that precede data written with this schema id.
 #[must_use]
 pub const fn head(id: u32) -> [u8; 5] {
     let [a, b, c, d] = id.to_be_bytes();
     [MAGIC, a, b, c, d]
 }
 
-/// Of Protobuf there follows which message it is: its place in the file, then in that message, and so on. Also what follows that; `None`
-/// if the data is something else.
+/// Parses the Protobuf message indexes that follow the schema id: the message's index in the file, then within that
+/// message, and so on. Returns them and the payload, or `None` if they are malformed.
 #[must_use]
 pub fn message(data: &[u8]) -> Option<(Vec<usize>, &[u8])> {
     let (count, mut rest) = number(data)?;
     if count == 0 {
-        // The first one, which most files have alone.
+        // A single zero is short for the first message, which is the most common case.
         return Some((vec![0], rest));
     }
     let mut places = Vec::new();
@@ -38,7 +38,7 @@ pub fn message(data: &[u8]) -> Option<(Vec<usize>, &[u8])> {
     Some((places, rest))
 }
 
-/// What stands in front of a message at this place.
+/// Encodes the Protobuf message indexes that follow the schema id.
 #[must_use]
 pub fn message_head(place: &[usize]) -> Vec<u8> {
     if place == [0] {
@@ -60,17 +60,17 @@ pub fn message_head(place: &[usize]) -> Vec<u8> {
     bytes
 }
 
-/// The message of a file at this place.
+/// Returns the message that these indexes select in `file`.
 #[must_use]
 pub fn message_at(file: &FileDescriptor, place: &[usize]) -> Option<MessageDescriptor> {
     let (first, within) = place.split_first().unwrap_or((&0, &[]));
     within.iter().fold(file.messages().nth(*first), |outer, place| outer?.child_messages().nth(*place))
 }
 
-/// Messages are nested less deeply.
+/// The most message indexes in a header.
 const MESSAGE_DEPTH_MAX: usize = 100;
 
-/// A number that is not negative, as a zigzag variable-length integer.
+/// Reads a zigzag varint that must not be negative, and returns it with the remaining bytes.
 fn number(data: &[u8]) -> Option<(usize, &[u8])> {
     let mut value = 0_u64;
     for (at, byte) in data.iter().enumerate().take(5) {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_front_is_read() {
+    fn header_and_message_indexes_are_parsed() {
         assert_eq!(split(&[0, 0, 0, 1, 2, 9]), Some((258, &[9][..])));
         assert_eq!(split(&head(258)), Some((258, &[][..])));
         for none in [&[][..], &[0, 0, 0, 1], &[1, 0, 0, 0, 1], b"{\"a\": 1}"] {

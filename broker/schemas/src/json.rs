@@ -1,7 +1,7 @@
-//! JSON Schema, from draft 4 to 2020-12. A text that does not say which it is of is of draft 7, as in Confluent's registry.
+//! JSON Schema, from draft 4 to 2020-12. A schema that names no draft uses draft 7, as in Confluent's registry.
 //!
-//! In reading order: [`graph`] (a schema, its references followed), `reading` (how a text becomes one), `difference` (what one takes
-//! that another did not), `objects` and `arrays` (the same of those).
+//! Suggested reading order: [`graph`] (the resolved schema), `reading` (the parser), `difference` (compatibility), and
+//! `objects` and `arrays` (compatibility of those types).
 
 mod arrays;
 mod difference;
@@ -19,10 +19,10 @@ pub use jsonschema::Validator;
 use referencing::{Draft, Registry, Retrieve, Uri, uri};
 use serde_json::Value;
 
-/// A schema that is sound.
+/// A parsed and validated schema, with its references resolved.
 #[derive(Clone, Debug)]
 pub struct JsonSchema {
-    /// The same for all texts that differ only in the order of members and in white space.
+    /// A text that is equal for all schemas that differ only in member order and white space.
     pub normal_form: String,
     pub graph: JsonGraph,
 }
@@ -37,13 +37,13 @@ pub(crate) fn parse(
     let (draft, normal_form) = (draft_of(&written), json_text::sorted(&written));
     if base_uri_bytes(&written) > BASE_URI_BYTES_MAX {
         return Err(SchemaError::Invalid(format!(
-            "an `$id` has more than {BASE_URI_BYTES_MAX} bytes, with those around it"
+            "an `$id`, together with the ids that enclose it, has more than {BASE_URI_BYTES_MAX} bytes"
         )));
     }
     let mut schema = written.clone();
     let is_faulty = repair::repair(&mut schema, draft);
     if is_faulty && (validation == Validation::Strict || !written.is_object()) {
-        // The meta-schema names the place and the cause.
+        // Validating against the meta-schema yields an error with the location and the cause.
         check(&written, draft)?;
     }
     match graph_of(&schema, references, draft) {
@@ -69,11 +69,11 @@ fn graph_of(schema: &Value, references: &[Reference<'_>], draft: Draft) -> Resul
         let registry = registry.add(base.as_str(), draft.create_resource_ref(schema))?.prepare()?;
         reading::read(schema, registry.resolver(base.clone()), draft)
     };
-    // A missing resource matters only if the schema leads to it.
+    // A missing resource matters only if the schema refers to it.
     Ok(read(false).or_else(|error| read(true).map_err(|_| error))?)
 }
 
-/// Stands in for every missing resource with a schema that fails when it is followed.
+/// A retriever that replaces every missing resource with a schema that fails when it is followed.
 struct MissingResources;
 
 impl Retrieve for MissingResources {
@@ -112,7 +112,7 @@ impl From<referencing::Error> for SchemaError {
     }
 }
 
-/// The most that ids within each other add up to: a relative one lengthens the one around it.
+/// Returns the largest total length of nested ids, because a relative id extends the one around it.
 fn base_uri_bytes(value: &Value) -> usize {
     match value {
         Value::Array(items) => items.iter().map(base_uri_bytes).max().unwrap_or(0),
@@ -125,10 +125,10 @@ fn base_uri_bytes(value: &Value) -> usize {
     }
 }
 
-/// What compares values with a schema. Nothing is fetched.
+/// Builds a validator for JSON values. References are never fetched over the network.
 ///
 /// # Errors
-/// Says what of it is no schema.
+/// Fails if the schema or a reference is invalid or missing.
 pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, SchemaError> {
     let mut schema = json_text::read(text)?;
     let draft = draft_of(&schema);
@@ -144,13 +144,13 @@ pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, 
 
 fn draft_of(schema: &Value) -> Draft {
     match Draft::Draft7.detect(schema) {
-        // Somebody's own extension of some draft.
+        // A custom meta-schema.
         Draft::Unknown => Draft::Draft7,
         known => known,
     }
 }
 
-/// Compares a schema with the schema of its draft.
+/// Validates a schema against the meta-schema of its draft.
 fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
     if matches!(schema["type"].as_str(), Some("record" | "enum" | "fixed")) && schema["name"].is_string() {
         let cause = "this looks like Avro, not JSON Schema: set the schema type to AVRO (--type avro)";
@@ -170,5 +170,5 @@ fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
     })
 }
 
-/// The library quotes what it has found, however long that is.
+/// The limit on the library's error text, which quotes the invalid value in full.
 const ERROR_CHARACTERS_MAX: usize = 300;

@@ -1,10 +1,10 @@
-//! JSON as schemas are written in it.
+//! Parses, compacts and sorts the JSON text of Avro and JSON schemas.
 
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{SchemaError, without_byte_order_mark};
 use serde_json::Value;
 
-/// Reads a text; at most 128 levels deep, which the library sees to.
+/// Parses JSON that may contain comments. `serde_json` limits the nesting to 128 levels.
 pub(crate) fn read(text: &str) -> Result<Value, SchemaError> {
     if text.len() > SCHEMA_BYTES_MAX {
         return Err(SchemaError::TooLong { bytes: text.len() });
@@ -45,7 +45,7 @@ fn string_bytes(text: &str) -> usize {
     text.bytes().skip(1).position(ends).map_or(text.len(), |end| end + 2)
 }
 
-/// The same text without comments and without white space between its tokens: members stay in their order, and numbers as they were written.
+/// Removes comments and the white space between tokens. Member order and the spelling of numbers are kept.
 pub(crate) fn compact(text: &str) -> String {
     let (mut is_text, mut is_escaped) = (false, false);
     let stays = |one: &char| {
@@ -61,7 +61,7 @@ pub(crate) fn compact(text: &str) -> String {
     without_comments(text).chars().filter(stays).collect()
 }
 
-/// Without white space, and the members of each object in the order of their names, whatever order the library keeps them in.
+/// Serialises a value without white space, with the members of each object sorted by name.
 pub(crate) fn sorted(value: &Value) -> String {
     let mut text = String::new();
     write(value, &mut text);

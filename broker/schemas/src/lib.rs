@@ -1,8 +1,8 @@
-//! The schemas of records: what is a sound one, and whether what was written by one can be read by another. Functions over text;
-//! nothing here opens a file or a connection, whatever a schema asks for.
+//! Parses and validates Avro, JSON Schema and Protobuf schemas, and checks their compatibility. All functions work on
+//! text, and never open a file or a connection, whatever a schema refers to.
 //!
-//! In reading order: this file (a schema of any language), [`avro`], [`json`], [`protobuf`], `comparison` (what comparing has in common),
-//! [`framing`] (what stands in front of a record), [`record_name`], [`limits`].
+//! Suggested reading order: this file (the API for all languages), [`avro`], [`json`], [`protobuf`], `comparison` (the
+//! shared algorithm), [`framing`] (the header of a record), [`record_name`], [`limits`].
 #![forbid(unsafe_code)]
 
 pub mod avro;
@@ -22,7 +22,7 @@ use json::JsonSchema;
 use limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use protobuf::ProtobufSchema;
 
-/// What schemas are written in.
+/// The format of a schema, which Confluent's registry calls its schema type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Language {
     Avro,
@@ -33,7 +33,7 @@ pub enum Language {
 impl Language {
     pub const ALL: [Self; 3] = [Self::Avro, Self::Json, Self::Protobuf];
 
-    /// As Confluent's registry calls it.
+    /// Returns the schema type as Confluent's registry spells it.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -43,22 +43,23 @@ impl Language {
         }
     }
 
-    /// The language of this name, in capitals or not.
+    /// Returns the language with this name, ignoring case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|language| language.name().eq_ignore_ascii_case(name))
     }
 }
 
-/// A schema that another one names.
+/// A schema that another schema depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Reference<'a> {
-    /// As the other calls it: of Protobuf's the name of the file, of JSON's the URI. Of Avro's it is not looked at: types have names.
+    /// The file name for Protobuf, or the URI for JSON Schema. Avro ignores it, because it resolves types by their
+    /// names.
     pub name: &'a str,
     pub text: &'a str,
 }
 
-/// Why a text is no schema.
+/// The reason why a text is not a valid schema.
 #[derive(Debug, thiserror::Error)]
 pub enum SchemaError {
     #[error("the schema has {bytes} bytes; the limit is {SCHEMA_BYTES_MAX}")]
@@ -67,14 +68,14 @@ pub enum SchemaError {
     TooManyReferences { count: usize },
     #[error("the schema is not valid JSON: {0}")]
     NotJson(#[source] serde_json::Error),
-    /// What is wrong, and where.
+    /// Any other problem, with its cause and location.
     #[error("{0}")]
     Invalid(String),
-    #[error("the schema names `{0}`, which neither it nor a schema that it refers to defines")]
+    #[error("the schema uses `{0}`, which is not defined in the schema or its references")]
     Unknown(String),
 }
 
-/// How much of a schema is checked.
+/// The strictness with which a schema is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validation {
     /// The checks for a new schema.
@@ -96,10 +97,11 @@ pub enum ParsedSchema {
     },
 }
 
-/// Reads a schema, with all that it refers to, and what those refer to: each before those that name it.
+/// Parses and strictly validates a schema. `references` must include indirect references, each before the schemas that
+/// use it.
 ///
 /// # Errors
-/// Says what of it is no schema.
+/// Fails if the schema is invalid, too large, or uses an undefined name.
 pub fn parse(
     language: Language,
     text: &str,
@@ -151,7 +153,8 @@ fn without_byte_order_mark(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
-/// The text of a sound schema as it is kept and told: the writer's own, without what says nothing.
+/// Returns the text of a valid schema as it is stored and served: the author's text, with JSON compacted and a Protobuf
+/// descriptor printed as source.
 #[must_use]
 pub fn kept_text(language: Language, text: &str) -> String {
     match language {
@@ -180,7 +183,7 @@ impl ParsedSchema {
         }
     }
 
-    /// The same for all texts that say the same.
+    /// Returns a text that is equal for schemas that differ only in formatting.
     #[must_use]
     pub fn normal_form(&self) -> &str {
         match self {
@@ -191,10 +194,10 @@ impl ParsedSchema {
         }
     }
 
-    /// What a reader with this schema cannot read of what was written by another one. Nothing: it reads everything.
+    /// Returns the reasons why this schema cannot read data written with `writer`. An empty list means that it can.
     ///
     /// # Errors
-    /// [`TooComplex`].
+    /// [`TooComplex`] if the comparison exceeds its limits.
     pub fn misfits(&self, writer: &Self) -> Result<Vec<Misfit>, TooComplex> {
         match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => avro::misfits(reader, writer),
@@ -205,8 +208,11 @@ impl ParsedSchema {
                 Ok(vec![Misfit { code: "UNRESOLVED_SCHEMA", path: "/".to_owned(), about: about.to_owned() }])
             }
             _ => {
-                let about =
-                    format!("{} is written, {} is read", writer.language().name(), self.language().name());
+                let about = format!(
+                    "the writer's schema type is {}, but the reader's is {}",
+                    writer.language().name(),
+                    self.language().name()
+                );
                 Ok(vec![Misfit { code: "SCHEMA_TYPE_CHANGED", path: "/".to_owned(), about }])
             }
         }

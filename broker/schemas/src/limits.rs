@@ -1,31 +1,33 @@
-//! Bounds on what somebody sends as a schema.
+//! Limits on the size of schemas and on the work of comparing them.
 
-/// The longest text of a schema, in bytes. Those that it refers to have as much each.
+/// The longest text of a schema. The limit applies to each reference separately.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 
-/// The longest full name of a type or a field, in bytes: whatever is named within it repeats it. Protoc takes packages of 511.
+/// The longest full name of a type or field, which every nested name repeats. Protoc accepts packages of up to 511
+/// bytes.
 pub const NAME_BYTES_MAX: usize = 512;
 
-/// How many parts a full name of Protobuf may have, or an option's: each is a scope to search, or a level of the stack.
+/// The most parts in a Protobuf full name or option name. Each part is a scope to search or a level of recursion.
 pub const NAME_PARTS_MAX: usize = 64;
 
-/// The `$id` of a JSON schema together with those around it, in bytes: each reference within it is resolved against that.
+/// The longest `$id` of a JSON Schema, including the enclosing ids. Every reference inside it is resolved against that
+/// URI.
 pub const BASE_URI_BYTES_MAX: usize = 2048;
 
-/// How many schemas one may refer to, with those that they refer to.
+/// The most references of one schema, including indirect ones.
 pub const REFERENCES_MAX: usize = 256;
 
-/// How far types may lead into each other, by their names, too: each step takes some of the stack. A text in JSON ends at 127 levels.
+/// The deepest nesting of types in a comparison, including nesting through names. JSON text alone ends at 127 levels.
 pub const DEPTH_MAX: usize = 1000;
 
-/// What comparing has for a stack: a thread's own is too small for so many levels. They take 2 KiB each, 8 without optimisation; pages
-/// that nobody touches cost nothing.
+/// The size of the separate stack for deep recursion, which a thread's own stack is too small for. A level uses 2 KiB,
+/// or 8 KiB in debug builds. Untouched pages cost no memory.
 pub const STACK_BYTES: usize = 32 << 20;
 
-/// How many things that do not fit are told of one type, with all that is in it. Types that are used twice, by types that are used
-/// twice, would double them with each step.
+/// The most incompatibilities reported for one type, including its nested types. Without a limit, a chain of types that
+/// each use the next one twice would double the count at every level.
 pub const MISFITS_MAX: usize = 100;
 
-/// How many pairs of types, fields and symbols are compared for one answer, and misfits noted. Real schemas have a few thousand; two
-/// unions of many records could ask for millions.
+/// The most type pairs, fields, symbols and incompatibilities that one comparison processes. Real schemas need a few
+/// thousand, while two large unions of records could need millions.
 pub const WORK_MAX: usize = 1 << 18;

@@ -39,10 +39,11 @@ use source::{SourceFile, described};
 /// A valid Protobuf schema.
 #[derive(Clone, Debug)]
 pub struct ProtobufSchema {
-    /// The same for all texts that differ only in white space, comments, and the order of imports, options and fields.
+    /// A text that is equal for all files that differ only in white space, comments, and the order of imports, options
+    /// and fields.
     pub normal_form: String,
     pub graph: ProtobufGraph,
-    /// As protoc describes it: an encoded `google.protobuf.FileDescriptorProto`.
+    /// The encoded `google.protobuf.FileDescriptorProto`, as protoc would produce it.
     pub descriptor: Vec<u8>,
     /// The file's text, if it was sent as a descriptor.
     pub(crate) printed: Option<String>,
@@ -56,7 +57,7 @@ impl ProtobufSchema {
     }
 }
 
-/// Parses a text, or a file descriptor in base64, which some clients send in its place.
+/// Parses a `.proto` text, or a file descriptor in base64, which some clients send instead.
 pub(crate) fn parse(
     text: &str,
     references: &[Reference<'_>],
@@ -75,7 +76,8 @@ pub(crate) fn parse(
             Err(error) => return Err(error),
         };
         let Description { encoded, printable } = Description::new(&source, &file)?;
-        // The blank line tells this text from one that was printed without custom options: see `is_printed_without_options`.
+        // The blank line distinguishes this text from one printed without custom options; see
+        // `is_printed_without_options`.
         let printed =
             is_descriptor.then(|| printing::text(&printable, source.edition()).replacen('\n', "\n\n", 1));
         let normal_form = order::ordered(printed.as_deref().unwrap_or(without_byte_order_mark(text)));
@@ -120,7 +122,8 @@ pub fn text(schema: &str) -> String {
     printed_without_options(schema).unwrap_or_else(|| without_byte_order_mark(schema).to_owned())
 }
 
-/// Returns a test for the texts that release 0.1 stored for the descriptor `sent`, or `None` if `sent` is no descriptor.
+/// Returns a predicate that recognises the texts which release 0.1 stored for the descriptor `sent`, or `None` if
+/// `sent` is not a descriptor.
 ///
 /// That release dropped custom options. The serialiser that registered such a schema must still find it.
 pub fn is_printed_without_options(sent: &str) -> Option<impl Fn(&str) -> bool + use<>> {

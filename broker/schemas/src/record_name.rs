@@ -1,14 +1,13 @@
-//! What a record's type is called by its schema: some name their subjects by it.
+//! Derives a record's type name from its schema, for the subject name strategies that use it.
 
 use crate::{Language, Reference, SchemaError, json_text, protobuf};
 use serde_json::Value;
 
-/// The full name of the type that records of this schema have: Avro's with its namespace, JSON Schema's `title`, of Protobuf that of a message
-/// with its package. A file of Protobuf may have many: `message` says which, by its place in the file, and within that message, and so on.
-/// `None` if it has no name.
+/// Returns the full name of the record type: the Avro name with its namespace, the JSON Schema `title`, or the Protobuf
+/// message with its package. For Protobuf, `message` holds the message indexes. Returns `None` if the type has no name.
 ///
 /// # Errors
-/// It is no schema.
+/// Fails if the schema cannot be parsed.
 pub fn record_name(
     language: Language,
     text: &str,
@@ -22,7 +21,8 @@ pub fn record_name(
     })
 }
 
-/// A name with a dot in it is a full one (Avro's specification, "Names"); types without names are called what they are.
+/// Returns the Avro full name, or the keyword of an unnamed type. A name with a dot is already full (specification,
+/// "Names").
 fn of_avro(schema: &Value) -> Option<String> {
     let Some(name) = schema["name"].as_str() else {
         let text = schema.as_str().or_else(|| schema["type"].as_str());
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn types_have_their_full_names() {
+    fn record_name_is_the_full_type_name_in_every_language() {
         let avro = |text| name(Language::Avro, text, &[]);
         assert_eq!(
             avro(r#"{"type":"record","name":"R","namespace":"a.b","fields":[]}"#).as_deref(),

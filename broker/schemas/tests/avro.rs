@@ -1,4 +1,4 @@
-//! What Avro's readers can read of what others wrote: cases from its specification, and as its Java library decides them.
+//! Tests Avro parsing and compatibility, with cases from the specification and the behaviour of its Java library.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use proptest::prelude::*;
@@ -18,7 +18,7 @@ fn misfits(reader: &ParsedSchema, writer: &ParsedSchema) -> Vec<Misfit> {
     reader.misfits(writer).unwrap()
 }
 
-/// A record `R`; each field is its name, its type, and what else is said of it.
+/// Builds a record `R`. Each field is given as its name, its type and any further attributes.
 fn record(fields: &[(&str, &str, &str)]) -> String {
     let fields: Vec<String> =
         fields.iter().map(|(name, of, more)| format!(r#"{{"name":"{name}","type":{of}{more}}}"#)).collect();
@@ -38,9 +38,9 @@ const LIST_OF_INTS: &str = r#"{"type":"record","name":"List","fields":[{"name":"
 const LIST_OF_LONGS: &str = r#"{"type":"record","name":"List","fields":[{"name":"head","type":"long"},{"name":"tail","type":["null","List"]}]}"#;
 
 #[test]
-fn primitives_are_read_as_themselves_or_as_wider_ones() {
+fn primitives_are_compatible_with_themselves_and_their_promotions() {
     const KINDS: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
-    // By reader: what it reads besides its own.
+    // The other types that each reader type accepts.
     let wider = |reader: &str| match reader {
         "long" => &["int"][..],
         "float" => &["int", "long"],
@@ -60,11 +60,11 @@ fn primitives_are_read_as_themselves_or_as_wider_ones() {
     }
 }
 
-/// Reader, writer, and what does not fit, each with its place.
+/// The reader, the writer, and the expected code and path of each incompatibility.
 type Case<'a> = (&'a str, &'a str, &'a [(&'static str, &'a str)]);
 
 #[test]
-fn what_a_reader_lacks_is_named_with_its_place() {
+fn incompatibilities_are_reported_with_code_and_path() {
     let a_int = record(&[("a", INT, "")]);
     let a_long = record(&[("a", LONG, "")]);
     let a_and_b = record(&[("a", INT, ""), ("b", INT, "")]);
@@ -121,7 +121,7 @@ fn what_a_reader_lacks_is_named_with_its_place() {
         (&once_r, &a_int, &[]),
         (LIST_OF_LONGS, LIST_OF_INTS, &[]),
         (LIST_OF_INTS, LIST_OF_LONGS, &[("TYPE_MISMATCH", "/fields/0/type")]),
-        // Logical types are read as what they are written as.
+        // Logical types are compared by their underlying types.
         (r#"{"type":"int","logicalType":"date"}"#, INT, &[]),
         (r#"{"type":"long","logicalType":"timestamp-millis"}"#, INT, &[]),
         (r#"{"type":"string","logicalType":"uuid"}"#, STRING, &[]),
@@ -134,7 +134,7 @@ fn what_a_reader_lacks_is_named_with_its_place() {
 }
 
 #[test]
-fn types_of_other_schemas_are_followed_by_name() {
+fn referenced_types_are_resolved_by_name() {
     let user = r#"{"type":"record","name":"User","namespace":"app","fields":[{"name":"id","type":"long"}]}"#;
     let order = r#"{"type":"record","name":"Order","fields":[{"name":"by","type":"app.User"}]}"#;
     let before = user.replace("long", "int");
@@ -146,7 +146,7 @@ fn types_of_other_schemas_are_followed_by_name() {
 }
 
 #[test]
-fn hostile_schemas_are_refused() {
+fn invalid_and_oversized_avro_schemas_are_rejected() {
     let twice = r#"[{"type":"fixed","name":"F","size":4},{"type":"record","name":"R","fields":[{"name":"f","type":{"type":"fixed","name":"F","size":8}}]}]"#;
     for text in [
         r#"{"type":"record"}"#,
@@ -174,17 +174,17 @@ fn hostile_schemas_are_refused() {
         |levels| format!("{}\"int\"{}", r#"{"type":"array","items":"#.repeat(levels), "}".repeat(levels));
     assert!(matches!(parse(&deep(1000), &[]), Err(SchemaError::NotJson(_))));
     assert!(parse(&deep(100), &[]).is_ok());
-    // Each names the next one: no text is deep, and the types are.
+    // Each record refers to the next by name, so the types are deeply nested although the text is not.
     let longest = chain(DEPTH_MAX / 2 - 1);
     assert_eq!(misfits(&longest, &longest), []);
     let longer = chain(DEPTH_MAX * 2);
     assert!(longer.misfits(&longer).is_err());
 }
 
-/// What took all memory, or all time, of others who read it.
+/// These schemas exhaust the memory or time of other parsers.
 #[test]
-fn small_texts_do_not_become_large() {
-    // Of each type two of the one before, and what that is taken for if it is not there.
+fn defaults_and_aliases_are_not_expanded() {
+    // Each record has two fields of the previous type, both with defaults.
     let doubling: Vec<String> = (0..40)
         .map(|nth| {
             let of = if nth == 0 { "int".to_owned() } else { format!("T{}", nth - 1) };
@@ -203,17 +203,17 @@ fn small_texts_do_not_become_large() {
 }
 
 #[test]
-fn types_outside_of_a_namespace_are_told_from_those_in_it() {
+fn null_namespace_survives_normalisation() {
     let text = r#"[{"type":"record","name":"X","fields":[]},{"type":"record","name":"n.R","fields":[{"name":"a","type":".X"},{"name":"b","type":{"type":"fixed","name":"X","size":1}},{"name":"c","type":{"type":"enum","name":"E","namespace":"","symbols":["A"]}}]}]"#;
     let form = schema(text).normal_form().to_owned();
     assert_eq!(schema(&form).normal_form(), form);
     assert_eq!(misfits(&schema(&form), &schema(text)), []);
 }
 
-/// Whether B fits depends on whether A does, and is found out while A is looked at: by then that is taken for granted. A does not, and
-/// Z is read in its place; of B there is no other.
+/// B refers to A, and is first compared while A is assumed to be compatible. A turns out incompatible, and the union
+/// falls back to Z. B has no such fallback, so it must be compared again.
 #[test]
-fn what_was_taken_for_granted_is_looked_at_again() {
+fn wrong_assumption_about_a_recursive_type_is_rechecked() {
     let a = |of: &str| {
         format!(
             r#"{{"type":"record","name":"A","fields":[{{"name":"b","type":{{"type":"record","name":"B","fields":[{{"name":"a","type":["null","A"]}}]}}}},{{"name":"x","type":"{of}"}}]}}"#
@@ -234,7 +234,7 @@ fn what_was_taken_for_granted_is_looked_at_again() {
     );
 }
 
-/// So many records, each the type of the one before's only field.
+/// Builds `count` records, in which each one's only field has the next record as its type.
 fn chain(count: usize) -> ParsedSchema {
     let one = |nth: usize| {
         let of = if nth + 1 == count { "int".to_owned() } else { format!("T{}", nth + 1) };
@@ -245,8 +245,8 @@ fn chain(count: usize) -> ParsedSchema {
 }
 
 #[test]
-fn types_that_lead_to_themselves_in_other_steps_are_compared_within_bounds() {
-    // A ring of so many records. Two rings whose lengths share no factor have as many pairs as their product.
+fn comparison_of_recursive_types_is_bounded() {
+    // A cycle of `count` records. Comparing two cycles of coprime lengths visits the product of the lengths.
     let ring = |count: usize| {
         let mut inner = r#""T0""#.to_owned();
         for nth in (0..count).rev() {
@@ -261,8 +261,8 @@ fn types_that_lead_to_themselves_in_other_steps_are_compared_within_bounds() {
 }
 
 #[test]
-fn what_does_not_fit_is_told_a_bounded_number_of_times() {
-    // Each record has the next one twice: at the end there are 2^30 ways to the field that does not fit.
+fn reported_incompatibilities_are_limited() {
+    // Each record contains the next one twice, so 2^30 paths lead to the incompatible field.
     let doubling = |last: &str| {
         let mut inner = format!("\"{last}\"");
         for nth in (0..30).rev() {
@@ -278,7 +278,7 @@ fn what_does_not_fit_is_told_a_bounded_number_of_times() {
 }
 
 #[test]
-fn texts_of_one_schema_have_one_form() {
+fn equivalent_texts_have_the_same_normal_form() {
     let alike: &[&[&str]] = &[
         &[r#""int""#, r#" { "type" : "int" } "#],
         &[
@@ -292,7 +292,7 @@ fn texts_of_one_schema_have_one_form() {
         let forms: Vec<String> =
             texts.iter().map(|text| parse(text, &[]).unwrap().normal_form().to_owned()).collect();
         assert!(forms.windows(2).all(|two| two[0] == two[1]), "{forms:#?}");
-        // It is a schema itself, and its own form.
+        // The normal form is a valid schema, and normalising it again changes nothing.
         assert_eq!(parse(&forms[0], &[]).unwrap().normal_form().to_owned(), forms[0]);
     }
     let documented = record(&[("a", INT, r#","doc":"x""#)]);
@@ -301,7 +301,7 @@ fn texts_of_one_schema_have_one_form() {
     assert!(forms[0] != forms[1] && forms[1] != forms[2] && forms[0] != forms[2]);
 }
 
-/// The text of a schema; names are taken from where it stands, so that there are no two alike.
+/// A generated schema. Records are named after their position, so that all names are unique.
 #[derive(Clone, Debug)]
 enum Shape {
     Plain(&'static str),
@@ -350,13 +350,13 @@ fn shapes() -> impl Strategy<Value = Shape> {
 
 proptest! {
     #[test]
-    fn every_schema_reads_itself_and_less(shape in shapes(), more in shapes()) {
+    fn random_schemas_are_compatible_with_themselves_and_relaxed_readers(shape in shapes(), more in shapes()) {
         let (text, own) = (shape.text(""), schema(&shape.text("")));
         let form = parse(&text, &[]).unwrap().normal_form().to_owned();
         prop_assert_eq!(&parse(&form, &[]).unwrap().normal_form().to_owned(), &form);
         prop_assert_eq!(misfits(&schema(&form), &own), []);
         prop_assert_eq!(misfits(&own, &own), []);
-        // A reader that wants fewer fields, or takes null as well.
+        // A reader may have fewer fields, or also accept null.
         let fields = |count: usize| Shape::Record([&shape, &more][..count].iter().copied().cloned().collect());
         let (one, two) = (schema(&fields(1).text("")), schema(&fields(2).text("")));
         prop_assert_eq!(misfits(&one, &two), []);

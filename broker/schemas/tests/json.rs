@@ -1,5 +1,5 @@
-//! What a JSON schema takes of what another one took. The decisions, and their codes, are those that Confluent's registry publishes
-//! with its examples; the schemas are others.
+//! Tests JSON Schema parsing and compatibility. The verdicts and codes follow the examples that Confluent's registry
+//! publishes, but the schemas are different.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use proptest::prelude::*;
@@ -14,14 +14,14 @@ fn misfits(old: &str, new: &str) -> Vec<Misfit> {
     schema(new).misfits(&schema(old)).unwrap()
 }
 
-/// Before, now, and the codes of what is not taken any more.
+/// The old schema, the new schema, and the expected incompatibility codes.
 type Case = (&'static str, &'static str, &'static [&'static str]);
 
 fn check(cases: &[Case]) {
     for (old, new, expected) in cases {
         let found = misfits(old, new);
         let codes: Vec<&str> = found.iter().map(|found| found.code).collect();
-        assert_eq!(codes, *expected, "{old} was taken, {new} is: {found:?}");
+        assert_eq!(codes, *expected, "old {old}, new {new}: {found:?}");
     }
 }
 
@@ -86,7 +86,7 @@ fn values_are_compared_by_type_and_bounds() {
         (r#"{"const":1}"#, r#"{"const":2}"#, &["ENUM_ARRAY_CHANGED"]),
         (r#"{"not":{"type":"string","maxLength":5}}"#, r#"{"not":{"type":"string","maxLength":4}}"#, &[]),
         (r#"{"not":{"type":"string"}}"#, r#"{"not":{}}"#, &["NOT_TYPE_EXTENDED"]),
-        // Draft 4 says of a bound whether it is out itself.
+        // In draft 4, a boolean makes a bound exclusive.
         (
             r#"{"$schema":"http://json-schema.org/draft-04/schema#","type":"number","minimum":0}"#,
             r#"{"$schema":"http://json-schema.org/draft-04/schema#","type":"number","minimum":0,"exclusiveMinimum":true}"#,
@@ -96,7 +96,7 @@ fn values_are_compared_by_type_and_bounds() {
 }
 
 #[test]
-fn members_come_and_go_by_what_else_may_be_there() {
+fn property_changes_depend_on_the_content_model() {
     const OPEN: &str = r#"{"type":"object","properties":{"a":{"type":"string"}}}"#;
     const OPEN_AND_B: &str =
         r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}}}"#;
@@ -166,7 +166,7 @@ fn members_come_and_go_by_what_else_may_be_there() {
 }
 
 #[test]
-fn items_and_combinations_are_compared_one_by_one() {
+fn array_items_and_combinators_are_compared() {
     const PAIR: &str =
         r#"{"type":"array","items":[{"type":"string"},{"type":"number"}],"additionalItems":false}"#;
     const ONE: &str = r#"{"type":"array","items":[{"type":"string"}],"additionalItems":false}"#;
@@ -221,7 +221,7 @@ fn items_and_combinations_are_compared_one_by_one() {
             r#"{"anyOf":[{"type":"boolean"},{"type":"number"}]}"#,
             &["COMBINED_TYPE_SUBSCHEMAS_CHANGED"],
         ),
-        // Each needs another one: the first has to make room.
+        // Each old subschema needs its own new one, so the first match must be reassigned.
         (
             r#"{"anyOf":[{"type":"integer"},{"type":"number","maximum":5}]}"#,
             r#"{"anyOf":[{"type":"number"},{"type":"integer"}]}"#,
@@ -231,7 +231,7 @@ fn items_and_combinations_are_compared_one_by_one() {
 }
 
 #[test]
-fn references_are_followed_wherever_they_lead() {
+fn recursive_and_circular_references_are_followed() {
     let list = |of: &str| {
         format!(
             r##"{{"definitions":{{"list":{{"type":"object","properties":{{"head":{{"type":"{of}"}},"tail":{{"anyOf":[{{"type":"null"}},{{"$ref":"#/definitions/list"}}]}}}},"additionalProperties":false}}}},"$ref":"#/definitions/list"}}"##
@@ -241,13 +241,13 @@ fn references_are_followed_wherever_they_lead() {
     let found = misfits(&list("string"), &list("number"));
     assert_eq!(found[0].code, "TYPE_CHANGED", "{found:?}");
     assert_eq!(found[0].path, "/properties/head");
-    // It leads nowhere.
+    // The references form a cycle with no actual schema in it.
     let circle = r##"{"definitions":{"a":{"$ref":"#/definitions/b"},"b":{"$ref":"#/definitions/a"}},"$ref":"#/definitions/a"}"##;
     assert_eq!(misfits(circle, circle), []);
 }
 
 #[test]
-fn other_schemas_are_given_and_never_fetched() {
+fn references_are_supplied_and_never_fetched() {
     let user = |of: &str| format!(r#"{{"type":"object","properties":{{"id":{{"type":"{of}"}}}}}}"#);
     for order in [
         r#"{"type":"object","properties":{"by":{"$ref":"user.json"}}}"#,
@@ -269,7 +269,7 @@ fn other_schemas_are_given_and_never_fetched() {
 }
 
 #[test]
-fn hostile_schemas_are_refused() {
+fn invalid_and_oversized_json_schemas_are_rejected() {
     for text in ["", "{", "1", r#"{"type":"nosuch"}"#, r#"{"properties":1}"#, r##"{"$ref":"#/nowhere"}"##] {
         assert!(parse(Language::Json, text, &[]).is_err(), "{text}");
     }
@@ -277,13 +277,13 @@ fn hostile_schemas_are_refused() {
     assert!(matches!(parse(Language::Json, &deep, &[]), Err(SchemaError::NotJson(_))));
     let long = format!(r#"{{"title":"{}"}}"#, "x".repeat(1 << 20));
     assert!(matches!(parse(Language::Json, &long, &[]), Err(SchemaError::TooLong { .. })));
-    // Every one of a thousand against every other.
+    // A thousand subschemas would each be compared with a thousand others.
     let each = |from: usize| {
         let parts: Vec<Value> = (from..from + 1000).map(|nth| json!({ "const": nth })).collect();
         schema(&json!({ "anyOf": parts }).to_string())
     };
     assert!(each(0).misfits(&each(1000)).is_err());
-    // A chain of names that is longer than any stack.
+    // A chain of references that is too long for any stack.
     let names: serde_json::Map<String, Value> = (0..20_000)
         .map(|nth| (format!("d{nth}"), json!({ "items": { "$ref": format!("#/definitions/d{}", nth + 1) } })))
         .chain([("d20000".to_owned(), json!(true))])
@@ -293,13 +293,13 @@ fn hostile_schemas_are_refused() {
 }
 
 #[test]
-fn texts_are_kept_in_their_own_order() {
+fn stored_text_keeps_the_member_order() {
     let text = r#" { "b" : "a  \" : {", "a" : [ 1.0 , true ] } "#;
     assert_eq!(raftline_schemas::kept_text(Language::Json, text), r#"{"b":"a  \" : {","a":[1.0,true]}"#);
 }
 
 #[test]
-fn the_order_of_members_does_not_matter() {
+fn normal_form_ignores_the_member_order() {
     let (one, other) =
         (schema(r#"{"type":"string","title":"a"}"#), schema(r#" { "title" : "a", "type" : "string" } "#));
     assert_eq!(one.normal_form(), other.normal_form());
@@ -352,15 +352,15 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_schema_takes_what_it_took(value in schemas()) {
+    fn random_schemas_are_compatible_with_themselves(value in schemas()) {
         let schema = schema(&value.to_string());
         prop_assert_eq!(schema.misfits(&schema).unwrap(), []);
     }
 
-    /// What is found to fit does: no value is taken by the old schema alone. Of `oneOf` that cannot be said: a value may fit another
-    /// one of its parts as well, and then none.
+    /// If the schemas are compatible, no value may be valid only under the old one. `oneOf` is excluded, because a
+    /// value that also matches a second subschema becomes invalid.
     #[test]
-    fn what_fits_takes_every_value_that_was_taken(
+    fn compatible_schema_accepts_every_previously_valid_value(
         old in schemas(),
         new in schemas(),
         values in prop::collection::vec(values(), 20),
@@ -369,7 +369,7 @@ proptest! {
         if schema(&new.to_string()).misfits(&schema(&old.to_string())).unwrap().is_empty() {
             let (old_check, new_check) = (jsonschema::validator_for(&old).unwrap(), jsonschema::validator_for(&new).unwrap());
             for value in values {
-                prop_assert!(!old_check.is_valid(&value) || new_check.is_valid(&value), "{} fits {}, but for {}", new, old, value);
+                prop_assert!(!old_check.is_valid(&value) || new_check.is_valid(&value), "{} is compatible with {}, but rejects {}", new, old, value);
             }
         }
     }

@@ -73,7 +73,7 @@ fn proto3_form(body: &str) -> String {
 }
 
 #[test]
-fn spellings_of_javas_protobuf_serialiser_mean_the_same() {
+fn java_serialiser_spellings_have_the_same_canonical_form() {
     for (written, sent) in [
         ("message O { I i = 1; } message I {}", "message O { .shop.I i = 1; } message I {}"),
         (
@@ -99,7 +99,7 @@ fn spellings_of_javas_protobuf_serialiser_mean_the_same() {
 }
 
 #[test]
-fn files_that_mean_something_else_have_another_form() {
+fn different_files_have_different_canonical_forms() {
     let bodies = [
         "message A { int32 n = 1; } message B {}",
         "message B {} message A { int32 n = 1; }",

@@ -1,5 +1,5 @@
-//! What a reader of one `.proto` file cannot read of what another wrote. The decisions, and their codes, are those that Confluent's
-//! registry publishes with its examples; the files are others.
+//! Tests Protobuf parsing and compatibility. The verdicts and codes follow the examples that Confluent's registry
+//! publishes, but the files are different.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use base64::Engine;
@@ -14,7 +14,7 @@ fn misfits(old: &str, new: &str) -> Vec<Misfit> {
     schema(new).misfits(&schema(old)).unwrap()
 }
 
-/// The fields of a message `M`, before and now, and the codes of what does not fit.
+/// The old and the new fields of a message `M`, and the expected incompatibility codes.
 type Case = (&'static str, &'static str, &'static [&'static str]);
 
 fn check(syntax: &str, cases: &[Case]) {
@@ -75,7 +75,7 @@ fn fields_are_compared_by_their_numbers() {
 }
 
 #[test]
-fn fields_that_exclude_each_other_stay_so_or_get_free() {
+fn oneof_and_required_changes_are_checked() {
     check(
         "proto3",
         &[
@@ -119,7 +119,7 @@ fn fields_that_exclude_each_other_stay_so_or_get_free() {
 }
 
 #[test]
-fn files_are_compared_with_what_they_import() {
+fn packages_and_imported_messages_are_compared() {
     let packed = |package: &str| format!("syntax = \"proto3\"; package {package}; message M {{ M m = 1; }}");
     assert_eq!(misfits(&packed("a"), &packed("a")), []);
     assert_eq!(misfits(&packed("a"), &packed("b"))[0].code, "PACKAGE_CHANGED");
@@ -134,7 +134,7 @@ fn files_are_compared_with_what_they_import() {
     assert!(
         matches!(parse(Language::Protobuf, order, &[]), Err(SchemaError::Unknown(name)) if name == "user.proto")
     );
-    // What comes with protoc is there.
+    // Protoc's well-known types need no reference.
     schema(
         "syntax = \"proto3\"; import \"google/protobuf/timestamp.proto\"; message M { google.protobuf.Timestamp at = 1; }",
     );
@@ -190,7 +190,7 @@ message Own { string b = 1; }
     assert_eq!(schema(other).normal_form(), form);
     assert_eq!(schema(&form).normal_form(), form);
     assert_eq!(schema(&form).misfits(&schema(&one)).unwrap(), []);
-    // Records name messages by their place, and an enum's first value is its default.
+    // Records identify messages by index, and an enum's first value is its default.
     let swapped = [
         one.replace("message Own { string b = 1; }", "")
             .replace("message Order {", "message Own { string b = 1; }\nmessage Order {"),
@@ -201,9 +201,9 @@ message Own { string b = 1; }
     }
 }
 
-/// Some clients send what protoc has made of a file instead of the file.
+/// Some clients send protoc's descriptor instead of the source file.
 #[test]
-fn descriptors_are_taken_for_files_and_written_as_such() {
+fn descriptors_are_accepted_and_printed_as_source() {
     let text = r#"syntax = "proto3";
 package shop;
 import "google/protobuf/timestamp.proto";
@@ -246,7 +246,7 @@ service Shop {
 }
 
 #[test]
-fn hostile_schemas_are_refused() {
+fn invalid_and_oversized_protobuf_schemas_are_rejected() {
     for text in [
         "",
         "message",
@@ -254,7 +254,7 @@ fn hostile_schemas_are_refused() {
         "AAAA",
         "syntax = \"proto3\"; import \"schema.proto\";",
     ] {
-        // An empty file is one, and describes nothing that could be read.
+        // An empty file is valid, although it defines no messages.
         assert!(parse(Language::Protobuf, text, &[]).is_err() || text.is_empty(), "{text}");
     }
     let deep = format!("syntax = \"proto3\"; {}{}", "message M {".repeat(10_000), "}".repeat(10_000));
@@ -271,9 +271,9 @@ fn hostile_schemas_are_refused() {
     assert!(matches!(parse(Language::Protobuf, text, &each_other), Err(SchemaError::Invalid(_))));
 }
 
-/// The first two overflowed the stack, which ends the process.
+/// Without the limits, the first two inputs overflow the stack and abort the process.
 #[test]
-fn depth_is_bounded_however_it_is_written() {
+fn nesting_is_limited_in_every_syntax() {
     let head = "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message A { A a = 1; } \
                 extend google.protobuf.FileOptions { A o = 50000; } extend google.protobuf.FieldOptions { A f = 50000; }";
     let nested =
@@ -298,7 +298,7 @@ fn depth_is_bounded_however_it_is_written() {
 }
 
 #[test]
-fn names_that_all_others_would_repeat_are_bounded_in_every_language() {
+fn namespace_length_is_limited_in_every_language() {
     let long = "a".repeat(100_000);
     for (language, text) in [
         (Language::Protobuf, format!("package {long}; message A {{}}")),

@@ -1,12 +1,13 @@
-//! Cases that other registries publish with their sources: a schema that reads, one that was written by, and whether the first reads
-//! all of it. Of JSON Schema and Protobuf they are those of Confluent's registry (`diff-*-examples*.json` of its providers), of Avro those of
-//! Karapace (`test_avro_compatibility.py`), as Avro's library for Python decides them.
+//! Runs the compatibility cases that other registries publish with their source: a reader, a writer, and the verdict.
+//! The JSON Schema and Protobuf cases come from Confluent's registry (`diff-*-examples*.json` of its providers). The
+//! Avro cases come from Karapace (`test_avro_compatibility.py`), with the verdicts of Avro's Python library.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use raftline_schemas::{Language, Reference, parse};
 use serde_json::Value;
 
-/// Each case has the reader, the writer, whether it fits, and, if they refer to others, the names and texts of the reader's and of the writer's.
+/// Runs a file of cases. Each has the reader, the writer, the verdict, and optionally the references of the reader and
+/// of the writer.
 fn check(language: Language, cases: &str, at_least: usize) {
     let cases: Vec<Value> = serde_json::from_str(cases).unwrap();
     assert!(cases.len() >= at_least, "{}", cases.len());
@@ -38,7 +39,7 @@ fn check(language: Language, cases: &str, at_least: usize) {
     }
     assert!(
         wrong.is_empty(),
-        "{} of {} are decided otherwise:\n{}",
+        "{} of {} cases have the wrong verdict:\n{}",
         wrong.len(),
         cases.len(),
         wrong.join("\n")
@@ -46,16 +47,16 @@ fn check(language: Language, cases: &str, at_least: usize) {
 }
 
 #[test]
-fn avro() {
+fn published_avro_cases_pass() {
     check(Language::Avro, include_str!("published/avro.json"), 100);
 }
 
 #[test]
-fn json_schema() {
+fn published_json_schema_cases_pass() {
     check(Language::Json, include_str!("published/json.json"), 50);
 }
 
 #[test]
-fn protobuf() {
+fn published_protobuf_cases_pass() {
     check(Language::Protobuf, include_str!("published/protobuf.json"), 50);
 }

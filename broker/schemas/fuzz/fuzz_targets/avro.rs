@@ -1,4 +1,4 @@
-//! Two versions of a schema of Avro, a zero byte between them, and before them what they refer to.
+//! Fuzzes Avro parsing and comparison. The input is references and then two versions, separated by zero bytes.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,11 +1,11 @@
-//! What is done with schemas that a fuzzer makes up: all that a broker does with those of its clients.
+//! The shared body of the fuzz targets, which runs every operation that a broker applies to a client's schema.
 
 use raftline_schemas::{Language, Reference, framing, kept_text, parse, record_name};
 
-/// Reads the last two parts of a text as versions of a schema, with the parts before them as what they refer to, and compares them.
+/// Splits `text` at zero bytes, and compares the last two parts as versions of a schema. Earlier parts are references.
 ///
 /// # Panics
-/// If a schema does not read what was written by it, or a text changes its meaning when it is kept.
+/// If a schema is incompatible with itself, or its stored text has a different meaning.
 pub fn compare(language: Language, text: &str) {
     let parts: Vec<&str> = text.split('\0').collect();
     let (versions, others) = match parts.as_slice() {
@@ -18,13 +18,13 @@ pub fn compare(language: Language, text: &str) {
     let mut parsed = Vec::new();
     for version in versions {
         let Ok(schema) = parse(language, version, &others) else { continue };
-        // Too complex a schema is refused, and says so.
+        // The comparison may fail with `TooComplex`, which is not a bug.
         if let Ok(misfits) = schema.misfits(&schema) {
-            assert!(misfits.is_empty(), "it does not read itself: {misfits:?}");
+            assert!(misfits.is_empty(), "the schema is incompatible with itself: {misfits:?}");
         }
         let kept = kept_text(language, version);
-        let again = parse(language, &kept, &others).expect("what is kept is a schema");
-        assert_eq!(again.normal_form(), schema.normal_form(), "it is kept as another one: {kept}");
+        let again = parse(language, &kept, &others).expect("the stored text is a valid schema");
+        assert_eq!(again.normal_form(), schema.normal_form(), "the stored text has a different meaning: {kept}");
         let _ = record_name(language, version, &others, &[0]);
         parsed.push(schema);
     }

@@ -1,17 +1,17 @@
-//! An Avro schema as types that point to each other: names are followed, and logical types are what they are written as.
+//! An Avro schema as a graph of types. Names are resolved, and logical types are reduced to their underlying types.
 
-/// A type's place in its graph.
+/// The index of a type in its graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TypeId(pub(super) usize);
 
-/// A schema, and all types that it leads to.
+/// A schema's root type and all types that it can reach.
 #[derive(Clone, Debug)]
 pub struct AvroGraph {
     pub(super) types: Vec<Type>,
     pub(super) root: TypeId,
 }
 
-/// What a value looks like when it is written.
+/// An Avro type, with the details that affect its encoding and compatibility.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {
     Null,
@@ -22,9 +22,9 @@ pub enum Type {
     Double,
     Bytes,
     String,
-    /// Of items.
+    /// An array with this item type.
     Array(TypeId),
-    /// Of values by strings.
+    /// A map from strings to this value type.
     Map(TypeId),
     Union(Vec<TypeId>),
     Record {
@@ -34,38 +34,38 @@ pub enum Type {
     Enum {
         name: TypeName,
         symbols: Vec<String>,
-        /// Whether a reader takes one of them for a symbol that it does not know.
+        /// Whether a reader substitutes a default for unknown symbols.
         has_default: bool,
     },
     Fixed {
         name: TypeName,
-        /// In bytes.
+        /// The length in bytes.
         size: u64,
     },
 }
 
-/// What a type is called.
+/// The full name and the aliases of a record, enum or fixed type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypeName {
-    /// With its namespace, if it has one.
+    /// The name, including any namespace.
     pub full: String,
-    /// What it was called before, in full.
+    /// The type's former full names.
     pub aliases: Vec<String>,
 }
 
-/// What a record holds under one name.
+/// The name, type and resolution attributes of one field of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordField {
     pub name: String,
-    /// What it was called before.
+    /// The field's former names.
     pub aliases: Vec<String>,
-    /// Whether a reader has a value for it where the writer wrote none.
+    /// Whether a reader can supply a value if the writer's schema lacks the field.
     pub has_default: bool,
     pub of: TypeId,
 }
 
 impl TypeName {
-    /// Without the namespace.
+    /// Returns the name without its namespace.
     #[must_use]
     pub fn short(&self) -> &str {
         self.full.rsplit('.').next().unwrap_or_default()
@@ -73,16 +73,16 @@ impl TypeName {
 }
 
 impl AvroGraph {
-    /// Where reading begins.
+    /// Returns the schema's top-level type.
     #[must_use]
     pub const fn root(&self) -> TypeId {
         self.root
     }
 
-    /// The type at a place that this graph has given out.
+    /// Returns the type with this id.
     ///
     /// # Panics
-    /// The place is another graph's.
+    /// May panic if the id belongs to another graph.
     #[must_use]
     pub fn get(&self, at: TypeId) -> &Type {
         &self.types[at.0]

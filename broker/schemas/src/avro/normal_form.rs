@@ -1,14 +1,13 @@
-//! One text for all texts of a schema: registered twice, in another layout, it is the same one and keeps its id.
+//! Normalises an Avro schema, so that it keeps its id when it is registered again with different formatting.
 //!
-//! Everything that people or programs may look for stays: documentation, defaults, aliases, attributes of their own. The order of
-//! attributes goes, white space, a namespace that is said by the name, and what says the default (`"order": "ascending"`, an
-//! object that has nothing but a type).
+//! Documentation, defaults, aliases and custom attributes are kept. Attribute order, white space, namespaces already
+//! contained in a full name, and redundant syntax (`"order": "ascending"`, an object with only a type) are removed.
 
 use super::{PRIMITIVES, full_name, namespace_of};
 use crate::json_text;
 use serde_json::{Map, Value};
 
-/// Of a schema that was found to be sound.
+/// Returns the normalised text of a schema that has passed validation.
 pub(super) fn normal_form(schema: &Value) -> String {
     json_text::sorted(&normal(schema, ""))
 }
@@ -37,7 +36,7 @@ fn object(attributes: &Map<String, Value>, within: &str) -> Value {
         let full = full_name(&name, &namespace);
         inner = namespace_of(&full).to_owned();
         if inner.is_empty() && !within.is_empty() {
-            // It would be taken for one of the namespace around it.
+            // Without this, the type would inherit the enclosing namespace.
             attributes.insert("namespace".to_owned(), Value::from(""));
         }
         attributes.insert("name".to_owned(), Value::String(full));
@@ -78,7 +77,7 @@ fn object(attributes: &Map<String, Value>, within: &str) -> Value {
     }
 }
 
-/// Types that are defined where they stand.
+/// The `type` values that start a definition instead of naming a type.
 const KINDS: [&str; 6] = ["record", "error", "enum", "fixed", "array", "map"];
 
 fn normal_name(name: &str, within: &str) -> String {

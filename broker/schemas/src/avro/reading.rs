@@ -1,4 +1,4 @@
-//! From JSON to types.
+//! Parses the JSON of an Avro schema into a graph of types, and validates it.
 
 use super::graph::{AvroGraph, RecordField, Type, TypeId, TypeName};
 use super::{PRIMITIVES, full_name, namespace_of};
@@ -7,15 +7,15 @@ use crate::{SchemaError, Validation};
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet};
 
-/// Reads schemas that may name each other's types.
+/// A parser for a set of schemas that may use each other's named types.
 pub(super) struct AvroReader {
-    /// Applies to the schema that is being read.
+    /// The checks for the schema that is being parsed.
     validation: Validation,
-    /// `None`: named, and not defined so far.
+    /// The types by id. `None` marks a type that was referenced but is not defined yet.
     types: Vec<Option<Type>>,
-    /// By full name.
+    /// The type ids, by full name.
     named: HashMap<String, TypeId>,
-    /// Of fields, with what the field is called: their types may be defined later.
+    /// Field defaults with a label and type for each. They are checked last, because their types may be defined later.
     defaults: Vec<(String, TypeId, Value)>,
 }
 
@@ -37,7 +37,7 @@ impl AvroReader {
         self.schema(schema, "")
     }
 
-    /// All that was read, if every type that is named is defined.
+    /// Returns the graph, after checking that all referenced types are defined and all defaults match their types.
     pub(super) fn finish(self, root: TypeId) -> Result<AvroGraph, SchemaError> {
         if let Some((name, _)) = self.named.iter().find(|(_, id)| self.types[id.0].is_none()) {
             return Err(SchemaError::Unknown(name.clone()));
@@ -57,7 +57,7 @@ impl AvroReader {
             Value::String(name) => self.of_name(name, within),
             Value::Array(variants) => self.union(variants, within),
             Value::Object(attributes) => self.object(attributes, within),
-            other => Err(invalid(format!("a schema is a name, a list or an object, not {other}"))),
+            other => Err(invalid(format!("a schema must be a name, a list or an object, not {other}"))),
         }
     }
 
@@ -111,7 +111,7 @@ impl AvroReader {
                 return Err(invalid("a union directly contains another union"));
             }
             let id = self.schema(variant, within)?;
-            // Types with names may be several, others not.
+            // A union may contain several named types of one kind, but only one unnamed type of each kind.
             let kind = self.types[id.0].as_ref().map(super::resolution::kind_name);
             let key = match kind {
                 Some(kind @ ("record" | "enum" | "fixed")) => (kind, Some(id)),
@@ -150,7 +150,7 @@ impl AvroReader {
                 Type::Fixed { name, size }
             }
             _ => {
-                // Its fields may be of it.
+                // The record is registered first, because its fields may refer to it.
                 self.types[id.0] = Some(Type::Record { name: name.clone(), fields: Vec::new() });
                 let fields = self.fields(&name.full, attributes, &inner)?;
                 Type::Record { name, fields }
@@ -176,7 +176,7 @@ impl AvroReader {
         }
     }
 
-    /// Named and primitive types have one id each; only arrays, maps and unions need a closer look.
+    /// Compares two types. Named and primitive types have one id each, so only arrays, maps and unions need recursion.
     fn is_same_type(&self, one: TypeId, other: TypeId) -> bool {
         match (&self.types[one.0], &self.types[other.0]) {
             (Some(Type::Array(one)), Some(Type::Array(other)))
@@ -237,12 +237,12 @@ impl AvroReader {
         Ok(read)
     }
 
-    /// Where the type of this name is, or will be.
+    /// Returns the id for a type name, and reserves one if the name is new.
     fn place_of(&mut self, full: &str) -> Result<TypeId, SchemaError> {
         if let Some(id) = self.named.get(full) {
             return Ok(*id);
         }
-        // The definition checks the characters of the name.
+        // The characters of the name are checked where the type is defined.
         check_name(full, Validation::Lenient)?;
         let id = TypeId(self.types.len());
         self.types.push(None);
@@ -256,11 +256,12 @@ impl AvroReader {
     }
 }
 
-/// A default may fit many variants of many unions: so many steps are taken for all of a schema, and what is left is believed.
+/// The work limit for checking all defaults of a schema, since nested unions multiply the cases. Defaults beyond the
+/// limit are accepted unchecked.
 const DEFAULT_STEPS_MAX: u32 = 100_000;
 
-/// Whether a default is written as a value of this type is (Avro's specification, "Complex Types", the table of defaults). Of a union it may
-/// be of any variant, as since version 1.12.
+/// Returns whether a default is a valid value of the type (Avro specification, "Complex Types"). Since version 1.12, a
+/// union's default may match any variant.
 fn is_of(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u32) -> bool {
     let Some(left) = steps.checked_sub(1) else { return true };
     *steps = left;
@@ -269,7 +270,7 @@ fn is_of(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u32) -> bool 
         Type::Boolean => value.is_boolean(),
         Type::Int => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
         Type::Long => value.is_i64(),
-        // JSON has no NaN or Infinity, so Java's parser takes a number in a string, too.
+        // JSON has no NaN or Infinity, so Java's parser also accepts a number in a string.
         Type::Float | Type::Double => {
             value.is_number() || value.as_str().is_some_and(|text| text.parse::<f64>().is_ok())
         }
@@ -316,7 +317,7 @@ fn text<'a>(attributes: &'a Attributes, name: &str) -> Option<&'a str> {
     attributes.get(name).and_then(Value::as_str)
 }
 
-/// A list of texts; none if it is not there.
+/// Reads an attribute that must be a list of strings. A missing attribute yields an empty list.
 fn texts<'a>(attributes: &'a Attributes, name: &str, of: &str) -> Result<Vec<&'a str>, SchemaError> {
     let list = match attributes.get(name) {
         None | Some(Value::Null) => return Ok(Vec::new()),
@@ -326,7 +327,8 @@ fn texts<'a>(attributes: &'a Attributes, name: &str, of: &str) -> Result<Vec<&'a
     list.ok_or_else(|| invalid(format!("the `{name}` of `{of}` must be a list of strings")))
 }
 
-/// "A portion of a name": letters, digits and underscores, no digit first.
+/// Checks a name's length and, if strict, that each part has only letters, digits and underscores, with no leading
+/// digit.
 fn check_name(full: &str, validation: Validation) -> Result<(), SchemaError> {
     if full.len() > NAME_BYTES_MAX {
         return Err(invalid(format!(

@@ -1,6 +1,6 @@
-//! Whether a reader that has one schema understands what was written by another: "Schema Resolution" in Avro's specification. What
-//! is not in it (an alias of an enum or a fixed, a default symbol) is as in Avro's Java library, whose answers Confluent's
-//! registry gives.
+//! Checks whether a reader's Avro schema can decode data written with another ("Schema Resolution" in the
+//! specification). Where the specification is silent (aliases of enum and fixed types, default symbols), this follows
+//! Avro's Java library, which Confluent's registry uses.
 
 use super::AvroSchema;
 use super::graph::{AvroGraph, RecordField, Type, TypeId, TypeName};
@@ -20,7 +20,7 @@ struct Resolution<'g> {
 type Resolving<'c, 'g> = Comparison<'c, Resolution<'g>>;
 
 impl Rules for Resolution<'_> {
-    /// The reader's, and the writer's.
+    /// The reader's type and the writer's type.
     type Pair = (TypeId, TypeId);
 
     fn compare(&self, (reader, writer): Self::Pair, comparison: &mut Comparison<'_, Self>) -> Found {
@@ -35,7 +35,7 @@ impl Rules for Resolution<'_> {
                 }
                 Ok(missing)
             }
-            // It may write any of them.
+            // The writer may use any variant, so the reader must accept all of them.
             (_, Type::Union(variants)) => {
                 let mut all = Vec::new();
                 for variant in variants {
@@ -60,7 +60,7 @@ impl Rules for Resolution<'_> {
             (Type::Fixed { name, size }, Type::Fixed { name: before, size: written }) => {
                 let mut found = names(name, before, comparison);
                 if size != written {
-                    let about = format!("{written} bytes are written, {size} are read");
+                    let about = format!("the writer's size is {written} bytes, but the reader's is {size}");
                     found.push(comparison.misfit_at("size", "FIXED_SIZE_MISMATCH", about));
                 }
                 Ok(found)
@@ -92,7 +92,11 @@ impl Rules for Resolution<'_> {
             }
             (read, written) if read == written || is_promoted(read, written) => Ok(Vec::new()),
             (read, written) => {
-                let about = format!("{} is written, {} is read", kind_name(written), kind_name(read));
+                let about = format!(
+                    "the writer's type is {}, but the reader's is {}",
+                    kind_name(written),
+                    kind_name(read)
+                );
                 Ok(vec![comparison.misfit("TYPE_MISMATCH", about)])
             }
         }
@@ -113,7 +117,7 @@ fn read_field(
     }
 }
 
-/// Namespaces do not matter: what was written does not say them.
+/// Checks that the names match, directly or by alias. Namespaces are ignored, because they are not encoded.
 fn names(read: &TypeName, written: &TypeName, comparison: &mut Resolving<'_, '_>) -> Vec<Misfit> {
     if read.short() == written.short() || read.aliases.contains(&written.full) {
         return Vec::new();
@@ -121,7 +125,7 @@ fn names(read: &TypeName, written: &TypeName, comparison: &mut Resolving<'_, '_>
     vec![comparison.misfit_at("name", "NAME_MISMATCH", written.full.as_str())]
 }
 
-/// Whether a value that was written as one type is read as a wider one.
+/// Returns whether Avro promotes the written type to the reader's type.
 fn is_promoted(read: &Type, written: &Type) -> bool {
     match read {
         Type::Long => matches!(written, Type::Int),
@@ -141,7 +145,7 @@ fn is_promoted(read: &Type, written: &Type) -> bool {
     }
 }
 
-/// As Avro writes it.
+/// Returns the keyword that Avro uses for this kind of type.
 pub(super) const fn kind_name(of: &Type) -> &'static str {
     match of {
         Type::Null => "null",

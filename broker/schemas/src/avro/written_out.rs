@@ -1,4 +1,4 @@
-//! A schema with the definitions in it of all that it names of others: so programs send it that know nothing of references.
+//! Inlines an Avro schema's references, to match the self-contained text that clients without reference support send.
 
 use super::PRIMITIVES;
 use super::canonical::canonicalize;
@@ -8,11 +8,11 @@ use crate::{Reference, SchemaError, json_text};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// A text that is the same for a schema that names others and for one with their definitions where they are named first. Both have to be
-/// sound.
+/// Returns a canonical text in which each referenced type is defined at its first use. It is equal for a schema with
+/// references and for its self-contained equivalent. The schema and its references must be valid.
 ///
 /// # Errors
-/// One of them is no JSON.
+/// Fails if the schema or a reference is not valid JSON.
 pub fn written_out(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
     let (mut known, mut names) = (BTreeMap::new(), HashSet::new());
     let mut read = |text: &str| {
@@ -30,10 +30,10 @@ pub fn written_out(text: &str, references: &[Reference<'_>]) -> Result<String, S
     Ok(stacker::grow(STACK_BYTES, || json_text::sorted(&writer.write(schema, 0))))
 }
 
-/// References that name references go this deep; further ones stay names.
+/// The deepest level at which a reference is inlined. Deeper references remain names.
 const DEPTH_MAX: usize = 300;
 
-/// Finds what is defined in a schema.
+/// Adds every named type that `schema` defines to `known`.
 fn collect(schema: &Value, known: &mut BTreeMap<String, Value>) {
     match schema {
         Value::Array(variants) => variants.iter().for_each(|variant| collect(variant, known)),
@@ -47,14 +47,14 @@ fn collect(schema: &Value, known: &mut BTreeMap<String, Value>) {
     }
 }
 
-/// The name that a schema gives to what it defines.
+/// Returns the name of the type that these attributes define, if any.
 fn defined(attributes: &Map<String, Value>) -> Option<&str> {
     let name = attributes.get("name")?.as_str()?;
     let kind = attributes.get("type")?.as_str()?;
     ["record", "error", "enum", "fixed"].contains(&kind).then(|| plain(name))
 }
 
-/// The schemas that one is made of.
+/// Returns the schemas that are nested directly in these attributes.
 fn parts(attributes: &Map<String, Value>) -> impl Iterator<Item = &Value> {
     let fields = attributes.get("fields").and_then(Value::as_array).into_iter().flatten();
     let fields = fields.filter_map(|field| field.get("type"));
@@ -67,7 +67,7 @@ fn plain(name: &str) -> &str {
 
 struct Writer {
     known: BTreeMap<String, Value>,
-    /// What stands in the text already.
+    /// The types whose definitions are already in the output.
     defined: BTreeSet<String>,
 }
 
@@ -94,7 +94,7 @@ impl Writer {
 
     fn object(&mut self, mut attributes: Map<String, Value>, depth: usize) -> Value {
         if let Some(name) = defined(&attributes).map(str::to_owned) {
-            // Which namespace it stands in is said by its full name.
+            // The full name already contains the namespace.
             attributes.remove("namespace");
             attributes.insert("name".to_owned(), Value::from(name.as_str()));
             if let Some(repeated) = self.defined.replace(name) {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_is_the_same_as_what_is_written_out_where_it_comes_first() {
+    fn references_are_inlined_at_their_first_use() {
         let person = |home: &str, work: &str| {
             format!(
                 r#"{{"type":"record","name":"Person","namespace":"a.b","fields":[{{"name":"home","type":{home}}},{{"name":"work","type":["null",{work}]}}]}}"#
@@ -144,7 +144,7 @@ mod tests {
         assert!(same(&named, &[ADDRESS], &whole));
         assert!(!same(&named, &[&ADDRESS.replace("street", "road")], &whole));
         assert!(!same(&named, &[], &whole));
-        // By others that it does not name itself.
+        // Indirect references are inlined too.
         let city = r#"{"type":"record","name":"City","fields":[{"name":"main","type":"Address"}]}"#;
         let map = r#"{"type":"map","values":"City"}"#;
         let whole = format!(r#"{{"type":"map","values":{}}}"#, city.replace("\"Address\"", ADDRESS));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_chain_ends() {
+    fn long_reference_chain_does_not_overflow_the_stack() {
         let link = |nth: u32| {
             let next = if nth == 0 { "\"int\"".to_owned() } else { format!("\"L{}\"", nth - 1) };
             format!(r#"{{"type":"record","name":"L{nth}","fields":[{{"name":"next","type":{next}}}]}}"#)

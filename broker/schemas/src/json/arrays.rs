@@ -1,11 +1,11 @@
-//! Arrays: whether one schema takes all that another one took.
+//! Checks whether a new array schema accepts every array that the old one accepted.
 
 use super::difference::{Bound, BoundCodes, Comparing, JsonDifference, Place, bound};
 use super::graph::{ArrayRules, Rest};
 use super::objects::{additional, covered, unevaluated};
 use crate::comparison::Found;
 
-/// A schema of arrays, and where it is.
+/// An array schema's node and its constraints.
 type Arrays<'a> = (Place, &'a ArrayRules);
 
 pub(super) fn compare(
@@ -63,7 +63,7 @@ const CONTAINED_MAX: BoundCodes =
 const CONTAINED_MIN: BoundCodes =
     BoundCodes { keyword: "minContains", added: "MIN_CONTAINS_ADDED", tightened: "MIN_CONTAINS_INCREASED" };
 
-/// An item that has a schema of its own in one or both.
+/// Compares the tuple item at position `nth`, which has its own schema in at least one version.
 fn item(
     difference: &JsonDifference<'_>,
     nth: usize,
@@ -98,11 +98,11 @@ fn item(
     }
 }
 
-/// Which items may be there that have no schema of their own.
+/// The constraint on items that have no schema of their own.
 enum Covering {
-    /// Any, whatever they are.
+    /// Any item is allowed.
     All,
-    /// Those that it takes.
+    /// Items must match this schema.
     Some(Place),
     None,
 }

@@ -1,6 +1,6 @@
-//! Whether a schema takes all that another one took. The rules are those of Confluent's registry (`SchemaDiff` and what it calls, with
-//! its strict set of compatible changes), and so are the codes; what they do not look at (formats, conditions, names of properties) is
-//! not looked at here.
+//! Checks whether a new JSON Schema accepts every value that the old one accepted. The rules and codes are those of
+//! Confluent's registry (`SchemaDiff`, with its strict set of compatible changes). Like that registry, this ignores
+//! formats, conditionals and `propertyNames`.
 
 use super::graph::{Criterion, JsonGraph, Node, NodeId, NumberRules, Shape, StringRules};
 use super::{JsonSchema, arrays, objects};
@@ -14,18 +14,18 @@ pub(crate) fn misfits(reader: &JsonSchema, writer: &JsonSchema) -> Result<Vec<Mi
 }
 
 pub(super) struct JsonDifference<'g> {
-    /// The writer's and the reader's.
+    /// The writer's graph and the reader's graph, indexed by `Side`.
     graphs: [&'g JsonGraph; 2],
 }
 
-/// Whose schema: what is excluded by one (`not`) is compared the other way round.
+/// The schema that a node belongs to. It must be tracked, because `not` reverses the direction of the comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
     Writer = 0,
     Reader = 1,
 }
 
-/// A node of either schema.
+/// A node in the writer's or the reader's schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) side: Side,
@@ -33,7 +33,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Another node of the same schema.
+    /// Returns another node of the same schema.
     pub(super) const fn to(self, at: NodeId) -> Self {
         Self { side: self.side, at }
     }
@@ -42,25 +42,25 @@ impl Place {
 pub(super) type Comparing<'c, 'g> = Comparison<'c, JsonDifference<'g>>;
 
 impl JsonDifference<'_> {
-    /// What a place says, its references followed.
+    /// Returns the node after following its references.
     pub(super) fn node(&self, place: Place) -> &Node {
         let graph = self.graphs[place.side as usize];
         graph.get(graph.followed(place.at))
     }
 
-    /// Whether it takes everything.
+    /// Returns whether the schema accepts every value.
     pub(super) fn is_anything(&self, place: Place) -> bool {
         matches!(self.node(place).shape, Shape::Anything)
     }
 
-    /// Whether it takes nothing.
+    /// Returns whether the schema rejects every value.
     pub(super) fn is_nothing(&self, place: Place) -> bool {
         matches!(self.node(place).shape, Shape::Nothing)
     }
 }
 
 impl Rules for JsonDifference<'_> {
-    /// What was taken, and what is to take that.
+    /// The old schema, and the new schema that must accept all its values.
     type Pair = (Place, Place);
 
     fn compare(&self, (before, now): Self::Pair, comparison: &mut Comparison<'_, Self>) -> Found {
@@ -85,7 +85,7 @@ impl Rules for JsonDifference<'_> {
                 if comparison.fits((now.to(*new), before.to(*old)))? {
                     return Ok(Vec::new());
                 }
-                Ok(vec![comparison.misfit_at("not", "NOT_TYPE_EXTENDED", "more is excluded")])
+                Ok(vec![comparison.misfit_at("not", "NOT_TYPE_EXTENDED", "more values are now excluded")])
             }
             (Shape::Object(old), Shape::Object(new)) => {
                 objects::compare(self, (before, old), (now, new), comparison)
@@ -107,7 +107,7 @@ impl Rules for JsonDifference<'_> {
     }
 }
 
-/// Where one side is a combination and the other is not: the pairs of which one that fits is enough.
+/// Returns the pairs to try when only one side is a combinator. One compatible pair is enough.
 fn alternatives((before, old): (Place, &Shape), (now, new): (Place, &Shape)) -> Vec<(Place, Place)> {
     match (old, new) {
         (Shape::Combined(..), Shape::Combined(..)) => Vec::new(),
@@ -121,21 +121,21 @@ fn alternatives((before, old): (Place, &Shape), (now, new): (Place, &Shape)) -> 
     }
 }
 
-/// The codes of a bound that is new, or was moved.
+/// The keyword of a numeric bound, and the codes for adding and for tightening it.
 pub(super) struct BoundCodes {
     pub(super) keyword: &'static str,
     pub(super) added: &'static str,
     pub(super) tightened: &'static str,
 }
 
-/// Which way a bound is tighter.
+/// Whether a keyword sets a maximum or a minimum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bound {
     Upper,
     Lower,
 }
 
-/// What a bound takes away.
+/// Returns an incompatibility if a bound was added or tightened.
 pub(super) fn bound(
     codes: &BoundCodes,
     which: Bound,
@@ -144,7 +144,7 @@ pub(super) fn bound(
 ) -> Option<Misfit> {
     let new = new?;
     let Some(old) = old else {
-        return Some(comparison.misfit_at(codes.keyword, codes.added, format!("it is {new}")));
+        return Some(comparison.misfit_at(codes.keyword, codes.added, format!("the new limit is {new}")));
     };
     let is_tighter = if which == Bound::Upper { new < old } else { new > old };
     is_tighter
@@ -197,7 +197,11 @@ fn numbers(old: &NumberRules, new: &NumberRules, comparison: &mut Comparing<'_, 
         (_, None) => None,
     };
     if let (Some(code), Some(new)) = (code, new.multiple_of) {
-        found.push(comparison.misfit_at("multipleOf", code, format!("it is {new}")));
+        found.push(comparison.misfit_at(
+            "multipleOf",
+            code,
+            format!("values must now be multiples of {new}"),
+        ));
     }
     if new.is_integer && !old.is_integer {
         found.push(comparison.misfit("TYPE_NARROWED", "only integers are now allowed"));
@@ -205,7 +209,7 @@ fn numbers(old: &NumberRules, new: &NumberRules, comparison: &mut Comparing<'_, 
     found
 }
 
-/// Whether one is some times the other. Tenths and the like are not exact.
+/// Returns whether `number` is a multiple of `of`, with a tolerance because decimal fractions are inexact.
 fn is_multiple(number: f64, of: f64) -> bool {
     let times = number / of;
     (times - times.round()).abs() <= times.abs() * 1e-12
@@ -262,7 +266,8 @@ fn combined(
     Ok(found)
 }
 
-/// How many pairs there can be at once, each of parts that fit each other: the augmenting paths of a bipartite graph.
+/// Returns the size of a maximum bipartite matching between old and new subschemas, using augmenting paths. `fits`
+/// lists the compatible new subschemas of each old one.
 fn matched(
     fits: &[Vec<usize>],
     count: usize,
@@ -271,7 +276,7 @@ fn matched(
     let mut taken_by: Vec<Option<usize>> = vec![None; count];
     let mut pairs = 0;
     for first in 0..fits.len() {
-        // By which part each was come to.
+        // The old subschema from which the search reached each new one.
         let mut come_from: Vec<Option<usize>> = vec![None; count];
         let (mut looking, mut free) = (vec![first], None);
         while let Some(part) = looking.pop() {
@@ -290,7 +295,7 @@ fn matched(
             }
         }
         pairs += usize::from(free.is_some());
-        // Each on the way gives its place to the one before, and takes the next.
+        // Walks the augmenting path backwards, and reassigns each old subschema on it.
         while let Some(to) = free {
             let part = come_from[to];
             free = part
@@ -322,9 +327,9 @@ const fn kind_name(shape: &Shape) -> &'static str {
         Shape::Object(_) => "an object",
         Shape::Array(_) => "an array",
         Shape::Const(_) => "one value",
-        Shape::Enum(_) => "a value of a list",
-        Shape::Not(_) => "what is not excluded",
+        Shape::Enum(_) => "an enum",
+        Shape::Not(_) => "a negation (`not`)",
         Shape::Combined(criterion, _) => criterion_name(*criterion),
-        Shape::Conditional => "what a condition says",
+        Shape::Conditional => "a conditional (`if`)",
     }
 }

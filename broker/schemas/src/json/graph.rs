@@ -1,34 +1,34 @@
-//! A JSON schema as nodes that point to each other.
+//! A JSON Schema as a graph of subschemas, with references resolved.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A node's place in its graph.
+/// The index of a node in its graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeId(pub(super) usize);
 
-/// A schema, and all schemas within it or that it names. The first node is the schema itself.
+/// A schema with all its subschemas and referenced schemas. The first node is the root.
 #[derive(Clone, Debug)]
 pub struct JsonGraph {
     pub(super) nodes: Vec<Node>,
 }
 
-/// One schema.
+/// A subschema, with the annotations that affect compatibility.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub shape: Shape,
-    /// Whether it says what a value is taken for that is not there.
+    /// Whether the schema has a `default`.
     pub has_default: bool,
-    /// Whether Kafka Connect takes it for bytes (`connect.type`).
+    /// Whether Kafka Connect treats the value as bytes (`connect.type`).
     pub is_bytes: bool,
 }
 
-/// Which values a schema takes.
+/// The set of values that a schema accepts.
 #[derive(Clone, Debug)]
 pub enum Shape {
     Anything,
     Nothing,
-    /// What another one does.
+    /// A reference to another schema.
     Same(NodeId),
     Null,
     Boolean,
@@ -40,11 +40,11 @@ pub enum Shape {
     Enum(Vec<Value>),
     Not(NodeId),
     Combined(Criterion, Vec<NodeId>),
-    /// `if`, `then` and `else`: not looked into, as in Confluent's registry.
+    /// `if`, `then` and `else`. Their contents are not compared, as in Confluent's registry.
     Conditional,
 }
 
-/// How many of its parts a value has to fit.
+/// The number of subschemas that a value must match: `allOf`, `anyOf` or `oneOf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Criterion {
     All,
@@ -52,7 +52,7 @@ pub enum Criterion {
     One,
 }
 
-/// Which texts are taken; lengths are in characters.
+/// The constraints on strings. Lengths are in characters.
 #[derive(Clone, Debug, Default)]
 pub struct StringRules {
     pub length_max: Option<f64>,
@@ -60,7 +60,7 @@ pub struct StringRules {
     pub pattern: Option<String>,
 }
 
-/// Which numbers are taken: up to and from bounds, or below and above them.
+/// The constraints on numbers. `max` and `min` are inclusive, and `below` and `above` are exclusive.
 #[derive(Clone, Debug, Default)]
 pub struct NumberRules {
     pub max: Option<f64>,
@@ -71,44 +71,44 @@ pub struct NumberRules {
     pub is_integer: bool,
 }
 
-/// What holds for members or items that nothing else is said of.
+/// The constraint on additional properties or items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rest {
-    /// Any may be there.
+    /// Any value is allowed.
     Open,
-    /// There may be none.
+    /// No additional values are allowed.
     Closed,
     Of(NodeId),
 }
 
-/// Which objects are taken.
+/// The constraints on an object's properties.
 #[derive(Clone, Debug)]
 pub struct ObjectRules {
     pub properties: BTreeMap<String, NodeId>,
     pub required: BTreeSet<String>,
-    /// By regular expressions for names.
+    /// `patternProperties`: schemas by regular expression.
     pub patterns: Vec<(String, NodeId)>,
     pub additional: Rest,
-    /// Of drafts from 2019-09 on.
+    /// `unevaluatedProperties`, from draft 2019-09.
     pub unevaluated: Option<NodeId>,
-    /// Which others have to be there with one,
+    /// The properties that are required when a given property is present.
     pub dependent_names: BTreeMap<String, BTreeSet<String>>,
-    /// and what has to hold with one.
+    /// The schema that applies when a given property is present.
     pub dependent_schemas: BTreeMap<String, NodeId>,
     pub count_max: Option<f64>,
     pub count_min: Option<f64>,
 }
 
-/// Which arrays are taken.
+/// The constraints on an array's items.
 #[derive(Clone, Debug)]
 pub struct ArrayRules {
-    /// Of all items.
+    /// The schema of all items, if the array is not a tuple.
     pub items: Option<NodeId>,
-    /// Of the first items, each its own.
+    /// The schemas of a tuple's leading items.
     pub first: Vec<NodeId>,
-    /// Of those after them.
+    /// The constraint on the items after `first`.
     pub additional: Rest,
-    /// Of drafts from 2019-09 on.
+    /// `unevaluatedItems`, from draft 2019-09.
     pub unevaluated: Option<NodeId>,
     pub count_max: Option<f64>,
     pub count_min: Option<f64>,
@@ -118,22 +118,22 @@ pub struct ArrayRules {
 }
 
 impl JsonGraph {
-    /// Where reading begins.
+    /// Returns the top-level schema.
     #[must_use]
     pub const fn root(&self) -> NodeId {
         NodeId(0)
     }
 
-    /// The node at a place that this graph has given out.
+    /// Returns the node with this id.
     ///
     /// # Panics
-    /// The place is another graph's.
+    /// May panic if the id belongs to another graph.
     #[must_use]
     pub fn get(&self, at: NodeId) -> &Node {
         &self.nodes[at.0]
     }
 
-    /// Where the references of a node end; itself, if they lead around in a circle.
+    /// Follows references from `at` to a node that is not a reference. Returns `at` if they form a cycle.
     #[must_use]
     pub fn followed(&self, at: NodeId) -> NodeId {
         let mut found = at;

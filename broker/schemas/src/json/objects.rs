@@ -1,4 +1,4 @@
-//! Objects: whether one schema takes all that another one took.
+//! Checks whether a new object schema accepts every object that the old one accepted.
 
 use super::difference::{Bound, BoundCodes, Comparing, JsonDifference, Place, bound};
 use super::graph::{ObjectRules, Rest};
@@ -6,7 +6,7 @@ use crate::comparison::{Found, Misfit};
 use regex::RegexBuilder;
 use std::collections::BTreeSet;
 
-/// A schema of objects, and where it is.
+/// An object schema's node and its constraints.
 type Objects<'o> = (Place, &'o ObjectRules);
 
 pub(super) fn compare(
@@ -108,7 +108,7 @@ fn property(
     }
 }
 
-/// What does not fit of a pair of which one side is said for all such names, and that as well.
+/// Compares a pair in which one side is a catch-all schema. If they are incompatible, also reports `code`.
 pub(super) fn covered(
     pair: (Place, Place),
     code: &'static str,
@@ -122,14 +122,14 @@ pub(super) fn covered(
     Ok(found)
 }
 
-/// Whether members of any name may be there, whatever they are.
+/// Returns whether the schema accepts any additional property with any value.
 fn is_open(difference: &JsonDifference<'_>, (place, rules): Objects<'_>) -> bool {
     rules.additional == Rest::Open
         && rules.patterns.is_empty()
         && rules.unevaluated.is_none_or(|node| difference.is_anything(place.to(node)))
 }
 
-/// What holds for a member that is not named itself, if it may be there and something holds.
+/// Returns the catch-all schema that applies to an undeclared property, if there is one.
 fn covering(
     difference: &JsonDifference<'_>,
     (place, rules): Objects<'_>,
@@ -137,12 +137,12 @@ fn covering(
     comparison: &mut Comparing<'_, '_>,
 ) -> Option<Place> {
     let matches = |pattern: &str| {
-        // One that this library does not take, or that is too large, matches nothing.
+        // A pattern that is invalid for this library, or too large, matches nothing.
         let pattern = RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
         pattern.is_ok_and(|pattern| pattern.is_match(name))
     };
     for (pattern, node) in &rules.patterns {
-        // It costs as much as some comparisons.
+        // Compiling a pattern costs as much as many comparisons.
         comparison.work(PATTERN_WORK).ok()?;
         if matches(pattern) {
             return Some(place.to(*node));
@@ -158,7 +158,7 @@ fn covering(
     }
 }
 
-/// What a pattern may take of memory once it is compiled.
+/// The memory limit of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 18;
 const PATTERN_WORK: usize = 64;
 
@@ -189,7 +189,8 @@ fn rest((was, old): Objects<'_>, (is, new): Objects<'_>, comparison: &mut Compar
     additional("additionalProperties", (was, old.additional), (is, new.additional), codes, comparison)
 }
 
-/// What is taken away of members or items that nothing else is said of. The codes: none may be there; something has to hold.
+/// Compares `additionalProperties` or `additionalItems`. `removed` is the code for forbidding them, and `narrowed` for
+/// constraining them.
 pub(super) fn additional(
     keyword: &str,
     (was, old): (Place, Rest),
@@ -205,7 +206,7 @@ pub(super) fn additional(
     })
 }
 
-/// The same of what drafts from 2019-09 on say of those that no part of a schema has looked at.
+/// Compares `unevaluatedProperties` or `unevaluatedItems` (from draft 2019-09), with codes as in `additional`.
 pub(super) fn unevaluated(
     difference: &JsonDifference<'_>,
     keyword: &str,
@@ -228,7 +229,7 @@ pub(super) fn unevaluated(
     }
 }
 
-/// A name as a part of a JSON pointer.
+/// Escapes a name for use as a segment of a JSON pointer.
 fn pointed(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
 }

@@ -1,5 +1,5 @@
-//! From JSON to nodes. What a schema says may be several things at once (a type, a list of values, others to be combined): then it is
-//! all of those, as Everit's library reads it, by which Confluent's registry compares.
+//! Parses a JSON Schema into a graph. A schema with several constraints (a type, an enum, combinators) becomes an
+//! `allOf` of them, as in the Everit library that Confluent's registry uses for comparing.
 
 use super::graph::{
     ArrayRules, Criterion, JsonGraph, Node, NodeId, NumberRules, ObjectRules, Rest, Shape, StringRules,
@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 type Members = Map<String, Value>;
 
-/// A schema that has a place and is not read yet.
+/// A subschema that has a node id but is not parsed yet.
 struct Waiting<'r> {
     at: NodeId,
     schema: &'r Value,
@@ -20,12 +20,12 @@ struct Waiting<'r> {
 
 struct JsonReader<'r> {
     nodes: Vec<Option<Node>>,
-    /// By where they stand in memory: each is read once, whoever names it.
+    /// Node ids by the address of the JSON value, so that each subschema is parsed once.
     places: HashMap<*const Value, NodeId>,
     waiting: VecDeque<Waiting<'r>>,
 }
 
-/// Where the parts of a schema are looked up.
+/// The resolver and the draft that apply to a subschema.
 #[derive(Clone, Copy)]
 struct Scope<'s, 'r> {
     resolver: &'s Resolver<'r>,
@@ -33,17 +33,17 @@ struct Scope<'s, 'r> {
 }
 
 impl Scope<'_, '_> {
-    /// From 2019-09 on much has other names, and `$ref` stands beside others.
+    /// Returns whether the draft is 2019-09 or later, which renames keywords and allows siblings of `$ref`.
     fn is_modern(self) -> bool {
         matches!(self.draft, Draft::Draft201909 | Draft::Draft202012)
     }
 }
 
-/// Reads a schema. Whatever it names is known to the resolver.
+/// Builds the graph of a schema. The resolver must know every referenced document.
 pub(super) fn read<'r>(schema: &'r Value, resolver: Resolver<'r>, draft: Draft) -> Result<JsonGraph, Error> {
     let mut reader = JsonReader { nodes: Vec::new(), places: HashMap::new(), waiting: VecDeque::new() };
     reader.place_of(schema, resolver, draft);
-    // No recursion: schemas lead to schemas as far as somebody likes.
+    // A work queue avoids recursion, because reference chains can be arbitrarily long.
     while let Some(Waiting { at, schema, resolver, draft }) = reader.waiting.pop_front() {
         let node = reader.node(schema, Scope { resolver: &resolver, draft })?;
         reader.nodes[at.0] = Some(node);
@@ -62,7 +62,7 @@ impl<'r> JsonReader<'r> {
         at
     }
 
-    /// A schema within the one that is read.
+    /// Queues a nested schema for parsing, and returns its id.
     fn child(&mut self, schema: &'r Value, scope: Scope<'_, 'r>) -> Result<NodeId, Error> {
         let draft = scope.draft;
         let resolver = scope.resolver.in_subresource(draft.create_resource_ref(schema))?;
@@ -87,7 +87,7 @@ impl<'r> JsonReader<'r> {
         Ok(Node { shape, has_default: members.contains_key("default"), is_bytes })
     }
 
-    /// All that a schema says at once.
+    /// Returns each independent constraint of a schema.
     fn parts(&mut self, members: &'r Members, scope: Scope<'_, 'r>) -> Result<Vec<Shape>, Error> {
         let mut parts = Vec::new();
         for name in ["$ref", "$dynamicRef", "$recursiveRef"] {
@@ -106,7 +106,7 @@ impl<'r> JsonReader<'r> {
             [("allOf", Criterion::All), ("anyOf", Criterion::Any), ("oneOf", Criterion::One)]
         {
             if let Some(Value::Array(schemas)) = members.get(name) {
-                // The same one twice says no more than once.
+                // Duplicate subschemas are dropped.
                 let mut seen = HashSet::new();
                 let schemas = schemas.iter().filter(|schema| seen.insert(*schema));
                 let schemas = schemas.map(|schema| self.child(schema, scope)).collect::<Result<_, _>>()?;
@@ -136,7 +136,7 @@ impl<'r> JsonReader<'r> {
             }
             _ => {}
         }
-        // What is said of a type that is not asked for holds where a value is of it.
+        // Keywords of a type that `type` does not list still constrain values of that type.
         for (name, keywords) in [("array", ARRAY), ("object", OBJECT), ("number", NUMBER), ("string", STRING)]
         {
             let is_said = types.contains(&name) || (name == "number" && types.contains(&"integer"));
@@ -191,7 +191,7 @@ impl<'r> JsonReader<'r> {
     }
 
     fn array(&mut self, members: &'r Members, scope: Scope<'_, 'r>) -> Result<ArrayRules, Error> {
-        // 2020-12 calls the first items `prefixItems`, and the others `items`.
+        // Draft 2020-12 uses `prefixItems` for a tuple's leading items, and `items` for the rest.
         let (first, others) = match (members.get("prefixItems"), members.get("items")) {
             (Some(first), others) if scope.draft == Draft::Draft202012 => (Some(first), others),
             (_, Some(first @ Value::Array(_))) => (Some(first), members.get("additionalItems")),
@@ -222,7 +222,7 @@ impl<'r> JsonReader<'r> {
         schemas.map(|(name, schema)| Ok((name.clone(), self.child(schema, scope)?))).collect()
     }
 
-    /// Of keywords that came with 2019-09.
+    /// Queues the subschema of a keyword that exists only from draft 2019-09.
     fn maybe(
         &mut self,
         members: &'r Members,
@@ -249,7 +249,7 @@ impl<'r> JsonReader<'r> {
 
 fn numbers(members: &Members, is_integer: bool) -> NumberRules {
     let (max, min) = (number(members, "maximum"), number(members, "minimum"));
-    // In draft 4 they say whether the bound itself is out.
+    // In draft 4, the exclusive keywords are booleans that modify `maximum` and `minimum`.
     let strict = |keyword: &str, bound: Option<f64>| match members.get(keyword) {
         Some(Value::Bool(true)) => bound,
         _ => number(members, keyword),

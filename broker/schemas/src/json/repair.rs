@@ -46,11 +46,11 @@ struct Repairer {
     definition: Option<String>,
     /// Every segment of every reference.
     targets: BTreeSet<String>,
-    /// For each keyword of the wrong type, the definition that contains it.
+    /// For each keyword of the wrong type, the definition that contains it, if any.
     faults: Vec<Option<String>>,
 }
 
-/// The result of looking at one keyword.
+/// The action to take on one keyword.
 enum Verdict {
     Keep,
     /// Confluent's registry tolerates the value, and the meta-schema does not.
@@ -69,7 +69,7 @@ impl Verdict {
 }
 
 impl Repairer {
-    /// Replaces a value that is no schema with the schema that accepts everything.
+    /// Repairs a subschema. A value that is not a schema becomes the schema that accepts everything.
     fn schema(&mut self, schema: &mut Value) {
         match schema {
             Value::Object(members) => self.keywords(members),
@@ -146,7 +146,7 @@ impl Repairer {
         }
     }
 
-    /// Looks at a keyword whose value may hold schemas.
+    /// Repairs a keyword whose value may contain schemas.
     fn applicator(&mut self, keyword: &str, value: &mut Value) -> Verdict {
         match (keyword, value) {
             ("items", Value::Array(_)) if self.draft == Draft::Draft202012 => return Verdict::Fault,

@@ -1,5 +1,5 @@
-//! What is refused before the compiler resolves names and reads options: it takes stack for each level of an option, and memory for each
-//! full name.
+//! Limits that are checked before the compiler resolves names and interprets options. The compiler recurses for each
+//! level of an option, and allocates each full name.
 
 use super::tokens::Tokens;
 use crate::SchemaError;
@@ -8,15 +8,16 @@ use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
 };
 
-/// How a file was sent.
+/// The form in which a client submitted a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SentAs {
     Text,
-    /// A compiler made it, and has read all its options.
+    /// A compiler produced the descriptor, and has already interpreted all options.
     Descriptor,
 }
 
-/// The options of a part of a file that are still text. Each kind of part has a type of its own for them.
+/// Returns the uninterpreted options of a list of elements. This is a macro because each element has its own options
+/// type.
 macro_rules! unread {
     ($parts:expr) => {
         $parts.iter().flat_map(|part| &part.options).flat_map(|options| &options.uninterpreted_option)
@@ -47,7 +48,7 @@ pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<
     Ok(())
 }
 
-/// Checks the names of messages, enums and extensions, and gathers the options of all that is in them.
+/// Checks the names of messages and enums, and collects the options of all elements in the scope.
 fn check_scope<'f>(
     scope: NameSize,
     (messages, enums, extensions): (
@@ -71,7 +72,7 @@ fn check_scope<'f>(
     Ok(())
 }
 
-/// Counts the brackets that are open at once. Those in texts and comments are none.
+/// Checks the nesting depth of brackets, ignoring those in strings and comments.
 pub(super) fn check_nesting(source: &str) -> Result<(), SchemaError> {
     let mut awaited = Vec::new();
     for token in Tokens(source) {
@@ -90,7 +91,7 @@ pub(super) fn check_nesting(source: &str) -> Result<(), SchemaError> {
     Ok(())
 }
 
-/// What a full name takes.
+/// The length of a full name, in bytes and in parts.
 #[derive(Clone, Copy, Default)]
 struct NameSize {
     bytes: usize,

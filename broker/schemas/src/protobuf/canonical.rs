@@ -1,7 +1,7 @@
-//! One text for every spelling of a resolved file.
+//! Prints a resolved file in a canonical form that is equal for all its spellings.
 //!
-//! The order of messages stays, because records name their message by its index. An enum's first value stays first, because it is
-//! the default.
+//! The order of messages is kept, because records identify their message by index. An enum's first value stays first,
+//! because it is the default.
 
 use super::{order, printing};
 use prost_reflect::prost_types::field_descriptor_proto::Type;
@@ -63,7 +63,7 @@ fn merge_ranges<T>(
     });
 }
 
-/// Writes a floating-point default in one way: `1e3`, `1000` and `1000.0` are the same.
+/// Normalises a floating-point default, so that `1e3`, `1000` and `1000.0` are equal.
 fn default_value(field: &mut FieldDescriptorProto) {
     let number = match field.r#type() {
         Type::Float => field.default_value().parse::<f32>().ok().map(f64::from),

@@ -1,4 +1,5 @@
-//! A file as protoc would describe it: the author's declarations, with resolved names and interpreted options.
+//! Builds the descriptor that protoc would produce: the author's declarations, with resolved names and interpreted
+//! options.
 
 use super::elements::{file_type, present, string, take_options, walk};
 use super::options::ElementOptions;
@@ -16,7 +17,8 @@ const TYPE_NAMES: [&str; 4] = ["type_name", "extendee", "input_type", "output_ty
 pub(super) struct Description {
     /// The encoded `FileDescriptorProto`, without undefined options.
     pub(super) encoded: Vec<u8>,
-    /// The same for the printer. Each option that this type has no field for is the `identifier_value` of an uninterpreted option.
+    /// The descriptor for the printer. Each option that this type has no field for is the `identifier_value` of an
+    /// uninterpreted option.
     pub(super) printable: FileDescriptorProto,
 }
 

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 /// The field of an aggregate that wraps an option value which the parser cannot read: a list, `-inf` or a dotted name.
 pub(super) const WRAPPED_VALUE: &str = "wrapped_value__";
 
-/// Stands in for a type named `map`, which the parser takes for the keyword.
+/// The placeholder for a type named `map`, which the parser would mistake for the keyword.
 pub(super) const TYPE_NAMED_MAP: &str = "type_named_map__";
 
 /// A source text that the parser library can read.

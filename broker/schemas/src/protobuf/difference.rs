@@ -1,5 +1,6 @@
-//! Whether a reader of one file understands what was written by another: the rules of Confluent's registry (`SchemaDiff` and what it
-//! calls), with its codes. They are stricter than the encoding: what would be lost without a word counts as well.
+//! Checks whether a reader's Protobuf schema can decode data written with another. The rules and codes are those of
+//! Confluent's registry (`SchemaDiff`). They are stricter than the wire format, because silent data loss also counts as
+//! incompatible.
 
 use super::ProtobufSchema;
 use super::graph::{FieldType, Message, MessageField, MessageId, ProtobufGraph, ScalarKind};
@@ -80,10 +81,10 @@ impl ProtobufDifference<'_> {
         comparison: &mut Differing<'_, '_>,
     ) -> Found {
         match (old, new) {
-            (FieldType::Scalar(old), FieldType::Scalar(new)) if old != new => Ok(vec![
-                comparison
-                    .misfit("FIELD_SCALAR_KIND_CHANGED", format!("{old:?} was written, {new:?} is read")),
-            ]),
+            (FieldType::Scalar(old), FieldType::Scalar(new)) if old != new => Ok(vec![comparison.misfit(
+                "FIELD_SCALAR_KIND_CHANGED",
+                format!("the writer's encoding is {old:?}, but the reader's is {new:?}"),
+            )]),
             (FieldType::Scalar(kind), FieldType::Scalar(_)) => {
                 let is_relabelled = old_label.is_some() && new_label.is_some() && old_label != new_label;
                 if is_relabelled && *kind != ScalarKind::Text {
@@ -96,10 +97,11 @@ impl ProtobufDifference<'_> {
             (FieldType::Message(old), FieldType::Message(new)) => {
                 let (before, now) = (self.old.get(*old), self.new.get(*new));
                 if before.name != now.name {
-                    let about = format!("`{}` was written, `{}` is read", before.name, now.name);
+                    let about =
+                        format!("the writer's type is `{}`, but the reader's is `{}`", before.name, now.name);
                     return Ok(vec![comparison.misfit("FIELD_NAMED_TYPE_CHANGED", about)]);
                 }
-                // The file's own are compared where they are defined.
+                // The file's own messages are compared where they are defined.
                 if !before.is_imported && !now.is_imported {
                     return Ok(Vec::new());
                 }
@@ -116,14 +118,18 @@ impl ProtobufDifference<'_> {
                 Ok(found)
             }
             (old, new) => {
-                let about = format!("{} was written, {} is read", type_name(old), type_name(new));
+                let about = format!(
+                    "the writer's type is {}, but the reader's is {}",
+                    type_name(old),
+                    type_name(new)
+                );
                 Ok(vec![comparison.misfit("FIELD_KIND_CHANGED", about)])
             }
         }
     }
 }
 
-/// Fields that could be there together, and exclude each other now.
+/// Reports fields that could be set together, but now exclude each other in a `oneof`.
 fn exclusions(old: &Message, new: &Message, comparison: &mut Differing<'_, '_>) -> Vec<Misfit> {
     let mut one_ofs: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
     for (number, field) in &new.fields {
@@ -133,7 +139,7 @@ fn exclusions(old: &Message, new: &Message, comparison: &mut Differing<'_, '_>) 
     }
     let mut found = Vec::new();
     for (name, numbers) in one_ofs {
-        // What was by itself, and which `oneof`s of before are together now.
+        // Counts the fields that were outside any `oneof`, and the old `oneof`s that are now merged.
         let before = numbers.iter().filter_map(|number| old.fields.get(number));
         let single = before.clone().filter(|field| field.one_of.is_none()).count();
         let together: BTreeSet<&String> = before.filter_map(|field| field.one_of.as_ref()).collect();
@@ -146,7 +152,7 @@ fn exclusions(old: &Message, new: &Message, comparison: &mut Differing<'_, '_>) 
     found
 }
 
-/// The `oneof`s that are gone with all of their fields: whoever does that knows it.
+/// Returns the `oneof`s that were removed with all their fields, which is allowed as a deliberate change.
 fn gone_together<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
     let one_ofs = |message: &'m Message| message.fields.values().filter_map(|field| field.one_of.as_deref());
     let left = new.fields.values().filter_map(|field| field.one_of.as_deref());

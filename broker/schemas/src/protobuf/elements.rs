@@ -2,7 +2,7 @@
 
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, Value};
 
-/// The fields that lead from a file to every element that can have options.
+/// The descriptor fields that lead from a file to every element that can have options.
 const CHILDREN: [&str; 10] = [
     "message_type",
     "nested_type",

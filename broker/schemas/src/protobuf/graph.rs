@@ -1,44 +1,44 @@
-//! The messages of a file, and those of other files that their fields are of.
+//! A Protobuf file as a graph of its messages and of the imported messages that their fields use.
 
 use prost_reflect::{Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
 use std::collections::{BTreeMap, HashMap};
 
-/// A message's place in its graph.
+/// The index of a message in its graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MessageId(usize);
 
-/// The messages of a file, and what compatibility asks of them.
+/// A file's package and messages, reduced to the details that affect compatibility.
 #[derive(Clone, Debug)]
 pub struct ProtobufGraph {
     pub package: String,
     messages: Vec<Message>,
 }
 
-/// A message; the first one of a graph stands for the file, and has no fields.
+/// The fields and nested types of a message. The first entry of a graph represents the file, and has no fields.
 #[derive(Clone, Debug, Default)]
 pub struct Message {
-    /// Without its package.
+    /// The full name without the package.
     pub name: String,
-    /// Whether it is of another file.
+    /// Whether another file defines the message.
     pub is_imported: bool,
-    /// By their numbers.
+    /// The fields, by field number.
     pub fields: BTreeMap<u32, MessageField>,
-    /// Those that are defined within it, by name. What maps are made of is not among them.
+    /// The nested messages by name, excluding map entries.
     pub messages: BTreeMap<String, MessageId>,
 }
 
-/// What a message holds under one number.
+/// The name, label and type of one numbered field.
 #[derive(Clone, Debug)]
 pub struct MessageField {
     pub name: String,
-    /// `None`: there is one, or none, and its value then is zero (proto3 without a label).
+    /// `None` for a proto3 field without a label, which has implicit presence.
     pub label: Option<Cardinality>,
     pub of: FieldType,
-    /// The name of the `oneof` that it belongs to.
+    /// The name of the `oneof` that contains the field.
     pub one_of: Option<String>,
 }
 
-/// What a field holds.
+/// The kind of value that a field holds.
 #[derive(Clone, Debug)]
 pub enum FieldType {
     Scalar(ScalarKind),
@@ -46,7 +46,7 @@ pub enum FieldType {
     Map(ScalarKind, Box<FieldType>),
 }
 
-/// Scalars that can be read as each other (protobuf.dev, "Updating A Message Type").
+/// A class of scalar types that are wire-compatible with each other (protobuf.dev, "Updating A Message Type").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScalarKind {
     /// int32, int64, uint32, uint64, bool and enums.
@@ -71,23 +71,23 @@ impl ProtobufGraph {
         };
         let inner = builder.inner(file.messages());
         builder.messages[0].messages = inner;
-        // No recursion: fields lead to messages as far as somebody likes.
+        // A work list avoids recursion, because chains of message fields can be arbitrarily long.
         while let Some((at, message)) = builder.waiting.pop() {
             builder.messages[at.0] = builder.message(&message);
         }
         Self { package: file.package_name().to_owned(), messages: builder.messages }
     }
 
-    /// The message that stands for the file.
+    /// Returns the message that represents the file.
     #[must_use]
     pub const fn root(&self) -> MessageId {
         MessageId(0)
     }
 
-    /// The message at a place that this graph has given out.
+    /// Returns the message with this id.
     ///
     /// # Panics
-    /// The place is another graph's.
+    /// May panic if the id belongs to another graph.
     #[must_use]
     pub fn get(&self, at: MessageId) -> &Message {
         &self.messages[at.0]
@@ -155,7 +155,7 @@ impl Builder<'_> {
     }
 }
 
-/// `None` of messages.
+/// Returns the compatibility class of a type, or `None` for a message.
 const fn scalar(kind: &Kind) -> Option<ScalarKind> {
     Some(match kind {
         Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => {

@@ -1,9 +1,10 @@
-//! Files that schemas import without bringing them along: Confluent's registry has them, so its serialisers do not register them. Those of
-//! `google/protobuf` come with the compiler. Only what is written and read by them is here.
+//! Built-in `.proto` files that schemas may import without a reference. Confluent's registry provides them, so its
+//! serialisers do not register them. The compiler supplies those in `google/protobuf`. The copies here contain only the
+//! definitions that affect the encoding.
 
 use prost_reflect::DescriptorPool;
 
-/// The file that defines `confluent.field_meta` and its like.
+/// The file that defines `confluent.field_meta` and the related options.
 pub(super) const CONFLUENT_OPTIONS: &str = "confluent/meta.proto";
 
 /// Returns the names of all built-in files.
@@ -12,7 +13,7 @@ pub(super) fn names() -> impl Iterator<Item = String> {
     google.into_iter().chain(FILES.iter().map(|(name, ..)| (*name).to_owned()))
 }
 
-/// The source of a file of this name.
+/// Returns the text of the built-in file with this name.
 pub(super) fn source(name: &str) -> Option<String> {
     let (_, package, body) = FILES.iter().find(|(known, ..)| *known == name)?;
     Some(format!("syntax = \"proto3\"; package {package}; {body}"))

@@ -49,7 +49,7 @@ impl ElementOptions {
             extensions.map(|(field, value)| (format!("({})", field.full_name()), field.kind(), value));
         let mut assignments = Vec::new();
         for (name, kind, value) in fields.chain(extensions) {
-            // Java's serialiser omits an empty `confluent.field_meta` and its like.
+            // Java's serialiser omits `confluent.field_meta` and the related options if they are empty.
             let is_omitted_if_empty = name.starts_with("(confluent.") || name == "features";
             let values =
                 rendered(value, &kind).into_iter().filter(|value| value != "{}" || !is_omitted_if_empty);

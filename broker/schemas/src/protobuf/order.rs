@@ -1,9 +1,10 @@
-//! A `.proto` file in an order of its own: two that say the same in another order become one text. What an order means something for
-//! stays as it is: of messages and enums, which records name by their place, and of an enum's values, the first of which is the default.
+//! Sorts the statements of a `.proto` file, so that files which differ only in order become the same text. Significant
+//! orders are kept: messages and enums, which records identify by index, and enum values, the first of which is the
+//! default.
 
 use super::tokens::Tokens;
 
-/// The file, its tokens joined: imports, options, reserved numbers and fields in order.
+/// Returns the file without comments or needless white space, with imports, options, reservations and fields sorted.
 pub(super) fn ordered(source: &str) -> String {
     let tokens: Vec<&str> = Tokens(source).collect();
     let mut text = Vec::with_capacity(tokens.len());
@@ -11,16 +12,16 @@ pub(super) fn ordered(source: &str) -> String {
     super::tokens::join(text.into_iter())
 }
 
-/// What stands between two semicolons, or ends with a block.
+/// A declaration that ends with a semicolon or a block.
 struct Statement<'t, 's> {
     tokens: &'t [&'s str],
-    /// What is in its block, if it has one.
+    /// The tokens inside the block, if there is one.
     body: Option<&'t [&'s str]>,
 }
 
 fn arrange<'s>(tokens: &[&'s str], text: &mut Vec<&'s str>) {
     let mut statements = statements(tokens);
-    // Stable: those of one rank that have no order stay as they are.
+    // The sort is stable, so statements with equal keys keep their order.
     statements.sort_by_cached_key(Statement::place);
     for statement in statements {
         let Some(body) = statement.body.filter(|_| statement.tokens[0] != "enum") else {
@@ -37,7 +38,7 @@ fn arrange<'s>(tokens: &[&'s str], text: &mut Vec<&'s str>) {
 fn statements<'t, 's>(tokens: &'t [&'s str]) -> Vec<Statement<'t, 's>> {
     let (mut found, mut rest) = (Vec::new(), tokens);
     while let Some(first) = rest.first() {
-        // An option's value may be in braces, too.
+        // Braces in an option enclose its value, not a block.
         let has_block = *first != "option";
         let (mut depth, mut body, mut end) = (0_usize, None, rest.len());
         for (at, token) in rest.iter().enumerate() {
@@ -66,7 +67,8 @@ fn statements<'t, 's>(tokens: &'t [&'s str]) -> Vec<Statement<'t, 's>> {
 }
 
 impl Statement<'_, '_> {
-    /// Where it goes: its rank, its number, and how it is written, as far as that says anything.
+    /// Returns the sort key: the rank of the statement's kind, its field number, and its tokens if they decide the
+    /// order.
     fn place(&self) -> (u8, u64, Vec<String>) {
         let written = || self.tokens.iter().map(|token| (*token).to_owned()).collect();
         match (self.tokens[0], self.tokens.get(1).copied().unwrap_or_default()) {
@@ -75,7 +77,7 @@ impl Statement<'_, '_> {
             ("import", _) if self.number().is_none() => (2, 0, written()),
             ("option", _) => (3, 0, written()),
             ("reserved" | "extensions", _) => (4, 0, written()),
-            // `message` is a field's type nowhere.
+            // `message` is never the type of a field.
             ("message" | "enum" | "extend" | "service" | "rpc", _) => (6, 0, Vec::new()),
             ("oneof", _) => (5, self.fields().min().unwrap_or_default(), Vec::new()),
             _ => match self.number() {
@@ -85,7 +87,7 @@ impl Statement<'_, '_> {
         }
     }
 
-    /// That of a field: what stands behind its first equals sign.
+    /// Returns the field number, which follows the first equals sign.
     fn number(&self) -> Option<u64> {
         let at = self.tokens.iter().position(|token| *token == "=")?;
         let text = *self.tokens.get(at + 1)?;
@@ -95,7 +97,7 @@ impl Statement<'_, '_> {
         }
     }
 
-    /// The numbers of the fields in its block.
+    /// Returns the numbers of the fields in the statement's block.
     fn fields(&self) -> impl Iterator<Item = u64> {
         let body = self.body.map(statements).unwrap_or_default();
         body.into_iter()

@@ -1,9 +1,10 @@
-//! What a reader without a compiler of Protobuf has to know of a schema.
+//! A JSON summary of a Protobuf schema, for decoders that have no Protobuf compiler.
 
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
 
-/// `top` names the file's messages in order; `messages` and `enums` have all types by full name, with fields and values by number.
+/// Summarises a file. `top` lists its top-level messages in order. `messages` and `enums` map full names to fields and
+/// values by number.
 #[must_use]
 pub fn outline(file: &FileDescriptor) -> Value {
     let (pool, name) = (file.parent_pool(), |message: MessageDescriptor| message.full_name().to_owned());

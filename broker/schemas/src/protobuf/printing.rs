@@ -10,7 +10,7 @@ use prost_reflect::prost_types::{
 };
 use std::fmt::Write as _;
 
-/// The options of an element that its generated type has no field for, each as `name = value`.
+/// Returns the options of an element that its generated type has no field for, each as `name = value`.
 macro_rules! assignments {
     ($element:expr) => {
         $element
@@ -159,7 +159,7 @@ impl Text {
         }
         for (nth, declared) in (0..).zip(&message.oneof_decl) {
             let members: Vec<_> = message.field.iter().filter(|field| one_of(field) == Some(nth)).collect();
-            // One that stands for `optional` has none.
+            // The synthetic `oneof` of a proto3 `optional` field has no members here.
             if !members.is_empty() {
                 self.block(&format!("oneof {}", declared.name()), |text| {
                     text.options(assignments!(declared));
@@ -273,7 +273,7 @@ impl Text {
 }
 
 fn message_range(range: &ReservedRange) -> String {
-    // Without its end.
+    // A message's reserved range excludes its end.
     span((range.start(), range.end().saturating_sub(1)), FIELD_NUMBER_MAX)
 }
 
@@ -291,7 +291,7 @@ fn field_options(field: &FieldDescriptorProto) -> String {
     let mut all = Vec::new();
     if let Some(default) = &field.default_value {
         let is_text = matches!(field.r#type(), Type::String | Type::Bytes);
-        // That of bytes is escaped already.
+        // A descriptor stores a `bytes` default already escaped.
         let shown = match field.r#type() {
             Type::Bytes => format!("\"{default}\""),
             _ if is_text => quoted(default),
@@ -325,7 +325,7 @@ fn brackets<'o>(assignments: impl Iterator<Item = &'o str>) -> String {
     if all.is_empty() { String::new() } else { format!(" [{}]", all.join(", ")) }
 }
 
-/// What protoc makes of a field's name for JSON.
+/// Returns the default JSON name that protoc derives from a field name.
 pub(super) fn json_name(name: &str) -> String {
     let mut json = String::new();
     let mut is_next_upper = false;
@@ -345,7 +345,7 @@ pub(super) fn json_name(name: &str) -> String {
 fn type_name(field: &FieldDescriptorProto) -> String {
     match field.r#type() {
         Type::Message | Type::Enum | Type::Group => field.type_name().to_owned(),
-        // `TYPE_INT32`
+        // Converts `TYPE_INT32` to `int32`.
         scalar => scalar.as_str_name().trim_start_matches("TYPE_").to_ascii_lowercase(),
     }
 }
@@ -364,7 +364,7 @@ pub(super) fn quoted(text: &str) -> String {
             }
             '\n' => quoted.push_str("\\n"),
             one if one.is_ascii_control() => {
-                // Writing to a text does not fail.
+                // Writing to a string cannot fail.
                 let _ = write!(quoted, "\\{:03o}", u32::from(one));
             }
             one => quoted.push(one),

@@ -8,7 +8,7 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorError, DescriptorPool, FileDescriptor};
 use std::collections::HashSet;
 
-/// Returns a name for the file itself that none of its references has.
+/// Returns a name for the file being parsed that none of its references uses.
 pub(super) fn own_name(references: &[Reference<'_>]) -> String {
     let mut name = "schema.proto".to_owned();
     while references.iter().any(|reference| reference.name == name) {

@@ -91,7 +91,8 @@ impl SourceFile {
     }
 }
 
-/// Decodes the text if it is a descriptor in base64. No `.proto` file is valid base64: each has white space or punctuation.
+/// Decodes the text if it is a descriptor in base64. No `.proto` file is valid base64, because each has white space or
+/// punctuation.
 pub(super) fn described(text: &str) -> Option<Vec<u8>> {
     let text = text.trim();
     if text.is_empty() { None } else { STANDARD.decode(text).ok() }

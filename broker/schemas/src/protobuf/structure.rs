@@ -1,7 +1,7 @@
-//! Reduces a file to what the descriptor library needs to resolve names and to decode records.
+//! Reduces a file to the parts that the descriptor library needs to resolve names and decode records.
 //!
-//! The library rejects some files that protoc or Confluent's registry accepts. The reduced copy avoids those checks. It has the same
-//! elements in the same order as the file, so resolved names can be copied back.
+//! The library rejects some files that protoc or Confluent's registry accepts. The reduced copy avoids those checks. It
+//! has the same elements in the same order as the file, so resolved names can be copied back.
 
 use super::elements::{present, take_options, walk};
 use super::options::ElementOptions;

@@ -1,6 +1,6 @@
-//! The tokens of a `.proto` file: without comments, and without white space where none is needed.
+//! Splits a `.proto` file into tokens, and joins tokens with minimal white space.
 
-/// The tokens of a file, without comments.
+/// An iterator over the tokens of a file, which skips comments.
 pub(super) struct Tokens<'s>(pub(super) &'s str);
 
 impl<'s> Iterator for Tokens<'s> {
@@ -21,7 +21,7 @@ impl<'s> Iterator for Tokens<'s> {
     }
 }
 
-/// The tokens as a text, one space between two that would run together.
+/// Concatenates tokens, with a space only where two would otherwise merge.
 pub(super) fn join<'s>(tokens: impl Iterator<Item = &'s str>) -> String {
     let runs_on = |one: char| one.is_alphanumeric() || matches!(one, '_' | '.' | '"' | '\'');
     tokens.fold(String::new(), |mut text, token| {
@@ -32,7 +32,7 @@ pub(super) fn join<'s>(tokens: impl Iterator<Item = &'s str>) -> String {
     })
 }
 
-/// How long the first token is: a comment, a text, a word or number, or one mark.
+/// Returns the length of the first token: a comment, a string, a word or number, or one punctuation mark.
 fn token_bytes(rest: &str) -> usize {
     if rest.starts_with("//") {
         return rest.find('\n').unwrap_or(rest.len());
