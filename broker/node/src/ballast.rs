@@ -1,30 +1,33 @@
-//! Ballast: room that is kept for the next start, so that a broker starts on a disk without any.
+//! The ballast file, which reserves disk space so that a broker can start on a full disk.
 //!
-//! A start writes before it serves: its count of starts, its state files anew, where it listens. That is little, and most of
-//! it takes the place of what was there. So a file of [`BALLAST_BYTES`] is kept in the data directory. A start that finds
-//! less room than that removes it first, and puts one back once it is up: half of what there is then. The other half is for
-//! what a cluster has to write to be of use on a full disk: votes, and each new leader's first entry. A broker whose disk is
-//! filled while it runs gives some of it to the coordinator's log: deleting topics needs room before it makes some.
+//! Startup writes a little before the broker serves: the start count, new state files and the listener addresses. Most
+//! of it replaces existing files. The data directory therefore holds a file of [`BALLAST_BYTES`]. If less than that is
+//! free at startup, the broker deletes the file, and later recreates it with half of the space that is then free. The
+//! other half is for the writes that keep a cluster usable on a full disk: votes, and each new leader's first entry.
+//!
+//! If the disk fills up while the broker runs, part of the ballast is released for the metadata log, because deleting a
+//! topic needs disk space before it frees any.
 
 use raftline_storage::{Disk, DiskFile, RealDisk};
 use std::io;
 use std::path::Path;
 
-/// How much is kept. State files are written anew beside the old ones: 64 bytes a group, and a page or two.
+/// The full size of the ballast. State files are rewritten beside the old ones, at 64 bytes per group plus a page or
+/// two.
 pub const BALLAST_BYTES: u64 = 8 << 20;
 
-/// Less is of no use.
+/// The smallest ballast that is worth keeping.
 const BALLAST_BYTES_MIN: u64 = 64 << 10;
 
-/// Some thousand changes of the cluster's metadata.
+/// The amount released at a time: enough for a few thousand metadata changes.
 const GIVEN_BYTES: u64 = 256 << 10;
 
 const NAME: &str = "ballast";
 
-/// Gives the ballast up if there is less room than it takes.
+/// Deletes the ballast if less than `BALLAST_BYTES` is free.
 ///
 /// # Errors
-/// As the file system says.
+/// Fails on an I/O error.
 pub fn drop_if_tight(directory: &Path) -> io::Result<()> {
     let (disk, path) = (RealDisk::new(directory)?, directory.join(NAME));
     if disk.free_bytes(directory)? < BALLAST_BYTES && path.exists() {
@@ -34,11 +37,11 @@ pub fn drop_if_tight(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a little of it to what a running broker has to write: the coordinator's log, in which the operator makes room, and
-/// votes. Half of it stays for the next start. Whether there was something to give.
+/// Shrinks the ballast on a full disk, so that a running broker can write votes and the metadata records with which an
+/// operator frees space. Half of the ballast stays for the next start. Returns whether any space was released.
 ///
 /// # Errors
-/// As the file system says.
+/// Fails on an I/O error.
 pub fn give(directory: &Path) -> io::Result<bool> {
     let free = rustix::fs::statvfs(directory)?;
     if free.f_bavail.saturating_mul(free.f_frsize) >= GIVEN_BYTES / 2 {
@@ -55,20 +58,20 @@ pub fn give(directory: &Path) -> io::Result<bool> {
     file.set_len(left).map(|()| true)
 }
 
-/// Keeps room for the next start: half of what there is, at most [`BALLAST_BYTES`].
+/// Creates the ballast with half of the free space, at most [`BALLAST_BYTES`].
 ///
 /// # Errors
-/// There is hardly any.
+/// Fails if almost no space is free.
 pub fn keep(directory: &Path) -> io::Result<()> {
     let free = rustix::fs::statvfs(directory)?;
     let kept = keep_bytes(directory, (free.f_bavail.saturating_mul(free.f_frsize) / 2).min(BALLAST_BYTES));
-    // Without such a part, what is left is for votes.
+    // If the file system reserves no blocks for root, the remaining space is left for votes.
     if kept.is_err() && free.f_bfree > free.f_bavail { keep_of_superuser(directory) } else { kept }
 }
 
-/// File systems keep a part for the superuser, and do not say how much of it can be had. A broker that runs as such filled that,
-/// too, before its disk was full, and finds its room there: twice as much is taken as is kept, to see that the other half is
-/// there.
+/// Creates the ballast from the blocks that the file system reserves for root, whose usable amount it does not report.
+/// A broker that runs as root has filled those too, so any free space is among them. Allocates twice the size first, to
+/// prove that the other half stays free.
 fn keep_of_superuser(directory: &Path) -> io::Result<()> {
     let mut bytes = BALLAST_BYTES;
     while let Err(error) = keep_bytes(directory, bytes * 2) {
@@ -93,7 +96,7 @@ fn keep_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
     disk.remove(&path).or_else(gone_is_as_good)?;
     let made = disk.create(&path).and_then(|file| file.reserve(0, bytes));
     if made.is_err() {
-        // What was made before it failed is given back.
+        // Release the space that was allocated before the failure.
         drop(disk.remove(&path));
     }
     made
@@ -108,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_kept_once_and_goes_only_when_room_is_short() {
+    fn ballast_is_created_once_and_kept_while_space_is_free() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join(NAME);
         keep(directory.path()).expect("there is room");

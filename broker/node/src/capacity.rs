@@ -1,28 +1,28 @@
-//! How many replicas and connections this broker can hold, by what the machine gives it.
+//! Derives the broker's replica and connection limits from the resources of its machine.
 
 use crate::limits;
 use std::fmt;
 use std::io;
 use std::path::Path;
 
-/// What bounds it, and the bound.
+/// The number of replicas that this broker can hold, and the resource that limits it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
-    /// So many replicas.
+    /// The maximum number of replicas.
     pub replicas: u32,
-    /// The scarcest of them all.
+    /// The scarcest resource.
     pub bound: Bound,
 }
 
-/// What a replica takes.
+/// A resource that replicas consume, with the amount available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// Descriptors of this process (`ulimit -n`): half of them are for replicas, at least all but 8,192. One that is written
-    /// to holds one.
+    /// File descriptors (`ulimit -n`). Half of them, at most 8,192, are set aside for other uses. A replica holds one
+    /// while it is being written.
     Descriptors(u64),
-    /// Memory maps of this process (`vm.max_map_count`), less 1,024. One that is read holds one.
+    /// Memory maps (`vm.max_map_count`), of which 1,024 are set aside. A replica holds one while it is being read.
     Maps(u64),
-    /// The data directory's disk, in bytes: 64 KiB for a replica that holds little.
+    /// The size of the data directory's disk, in bytes. A nearly empty replica counts as 64 KiB.
     Disk(u64),
 }
 
@@ -36,10 +36,10 @@ impl fmt::Display for Bound {
     }
 }
 
-/// What this process has.
+/// Returns the replica capacity of this process.
 ///
 /// # Errors
-/// The disk cannot be asked.
+/// Fails if the size of the disk cannot be read.
 pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count");
@@ -48,15 +48,14 @@ pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     Ok(least(descriptors, maps, disk.f_blocks.saturating_mul(disk.f_frsize)))
 }
 
-/// How many connections each listener takes. By default they leave almost half of what is not for replicas to the rest of the
-/// process: clients alone never use up its descriptors.
+/// The connection limit of each API. The defaults leave almost half of the non-replica descriptors to the rest of the
+/// process, so that clients alone can never exhaust them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connections {
-    /// Peers', native clients' and operators'.
+    /// The limit for peers, native clients and the CLI.
     pub grpc: usize,
-    /// Kafka clients', over all listeners.
+    /// The limit for all Kafka listeners together.
     pub kafka: usize,
-    /// HTTP clients'.
     pub http: usize,
 }
 
@@ -76,7 +75,7 @@ impl Connections {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let (default, wanted) = (Self::among(descriptors), Self::among(descriptors).raised_to(requested));
         let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else { return wanted };
-        // An eighth of the descriptors stays out of reach of any one API.
+        // No single API may use the last eighth of the descriptors.
         let available = descriptors - descriptors / 8;
         let total = wanted.grpc + wanted.kafka + wanted.http;
         if wanted != default && total > available {
@@ -126,19 +125,19 @@ fn least(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) -> Capaci
     Capacity { replicas: u32::try_from(replicas.max(1)).unwrap_or(u32::MAX), bound }
 }
 
-/// Descriptors for connections and all else, where there are many.
+/// The most descriptors that are set aside for connections and other uses than replicas.
 const DESCRIPTORS_APART_MAX: u64 = 8192;
 
-/// Fewer would keep a small cluster's brokers and its operator out.
+/// The lowest limit of an API. Fewer slots would lock out a small cluster's brokers and its operator.
 const CONNECTIONS_MIN: usize = 16;
 
 /// The gRPC slots for other brokers, whose connections do not count against `--max-connections`.
 const PEER_CONNECTIONS: usize = 1024;
 
-/// Maps of what is no log: libraries, stacks, the allocator.
+/// The memory maps that are set aside for libraries, stacks and the allocator.
 const MAPS_APART: u64 = 1024;
 
-/// The first step of a segment, its directory, and what the state file says of it; several times that.
+/// The disk space counted per replica: several times its first segment allocation, directory and state file entry.
 const REPLICA_BYTES_MIN: u64 = 64 << 10;
 
 #[cfg(test)]
@@ -146,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_scarcest_counts_and_is_named() {
+    fn capacity_is_bound_by_the_scarcest_resource() {
         let found = least(Some(256), Some(65_530), 1 << 40);
         assert_eq!(found, Capacity { replicas: 128, bound: Bound::Descriptors(256) });
         assert_eq!(least(Some(65_536), Some(65_530), 1 << 40).replicas, 57_344);

@@ -1,4 +1,4 @@
-//! The one place that reads the clocks. Everybody else is told the time.
+//! The only module that reads the system clocks. All other code receives the time as an argument.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -6,30 +6,32 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 
-/// Both clocks of this process. Copies agree with each other. The monotonic one goes on while the machine is suspended: what
-/// was to happen within a time is late then, and a wall clock that went on did not jump.
+/// The monotonic clock and the wall clock of this process. Copies agree with each other.
 ///
-/// The wall clock that is told is the machine's as it was when it was found right last ([`Clock::follow`]), or at the start:
-/// records, offsets and groups get no time from one that was set to another day a moment ago.
+/// The monotonic clock keeps running while the machine is suspended. Deadlines therefore expire during a suspension,
+/// and the wall clock does not appear to jump after it.
+///
+/// The reported wall time advances from the last trusted reading of the system clock ([`Clock::follow`]), or from the
+/// reading at startup. A system clock that was just set to another day thus affects no record, offset or group.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// When it began, in microseconds since the machine was started.
+    /// The zero of the monotonic clock, in microseconds since boot.
     started: u64,
-    /// How far the wall clock that is told is ahead of the monotonic one, in microseconds.
+    /// The reported wall time minus the monotonic time, in microseconds.
     ahead: &'static AtomicI64,
 }
 
 impl Clock {
-    /// A clock whose monotonic time starts now. Made once, in `main`, and copied from there.
+    /// Creates a clock whose monotonic time starts now. `main` calls this once and passes copies around.
     #[must_use]
     pub fn start() -> Self {
-        // Once for each process.
+        // The leak happens once per process.
         let clock = Self { started: micros_since_boot(), ahead: Box::leak(Box::default()) };
         clock.follow(0);
         clock
     }
 
-    /// Tells the time.
+    /// Returns the monotonic time and the trusted wall time.
     #[must_use]
     pub fn now(&self) -> Now {
         let monotonic = self.monotonic();
@@ -37,13 +39,13 @@ impl Clock {
         Now { monotonic, wall: Timestamp(micros(monotonic).saturating_add(ahead).max(0) / 1000) }
     }
 
-    /// Reads both clocks as the machine has them: for whoever judges them.
+    /// Returns the monotonic time and the system's uncorrected wall time, for the clock skew check.
     #[must_use]
     pub fn of_the_machine(&self) -> Now {
         Now { monotonic: self.monotonic(), wall: Self::wall() }
     }
 
-    /// Goes by the machine's wall clock as it is now, less what it is ahead of the right time, in milliseconds.
+    /// Sets the reported wall time to the system clock minus `ahead_of_right`, its known error in milliseconds.
     pub fn follow(&self, ahead_of_right: i64) {
         let ahead = Self::wall_micros().saturating_sub(micros(self.monotonic()));
         self.ahead.store(ahead.saturating_sub(ahead_of_right.saturating_mul(1000)), Ordering::Relaxed);
@@ -55,21 +57,21 @@ impl Clock {
         Monotonic(micros_since_boot().saturating_sub(self.started))
     }
 
-    /// The monotonic time `span` from now: for deadlines.
+    /// Returns the monotonic time `span` from now, for use as a deadline.
     #[must_use]
     pub fn after(&self, span: Duration) -> Monotonic {
         self.monotonic() + span
     }
 
-    /// The deadline, if there is one, but not later than in `at_most`.
+    /// Returns the earlier of `deadline` and the time `at_most` from now.
     #[must_use]
     pub fn no_later_than(&self, deadline: Option<Monotonic>, at_most: Duration) -> Monotonic {
         let longest = self.after(at_most);
         deadline.map_or(longest, |deadline| deadline.min(longest))
     }
 
-    /// How far the wall clock is ahead of the time since the machine was started, in milliseconds. Changes only where the wall
-    /// clock is set, and is the same for all processes of the machine.
+    /// Returns the wall time minus the time since boot, in milliseconds. The value changes only when the system clock
+    /// is set, and is the same for all processes of the machine.
     #[must_use]
     pub fn ahead_of_machine() -> i64 {
         let since_boot = i64::try_from(micros_since_boot() / 1000).unwrap_or(i64::MAX);
@@ -82,7 +84,7 @@ impl Clock {
 
     #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
     fn wall_micros() -> i64 {
-        // A wall clock before 1970 is a machine that was never set: its records say "1970", nothing breaks.
+        // A time before 1970 means that the clock was never set. Records are then dated 1970, and nothing breaks.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
         i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
     }
@@ -92,7 +94,7 @@ fn micros(time: Monotonic) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
-/// The time since the machine was started, suspended or not. Every request asks several times.
+/// Returns the time since boot, including suspensions. Every request calls this several times.
 fn micros_since_boot() -> u64 {
     let time = clock_gettime(ClockId::Boottime);
     let (seconds, nanos) =
@@ -116,13 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn the_time_that_is_told_leaves_out_what_the_machine_is_ahead() {
+    fn reported_wall_time_excludes_the_known_clock_error() {
         const DAY: i64 = 24 * 3_600_000;
         let clock = Clock::start();
         let copy = clock;
         clock.follow(DAY);
         let (told, machine) = (copy.now().wall.get(), copy.of_the_machine().wall.get());
-        // Within an hour, whatever the machine does between the two.
+        // Allow an hour, since the test may be paused between the two readings.
         assert!((machine - told - DAY).abs() < 3_600_000, "{told} {machine}");
         clock.follow(0);
         assert!((copy.now().wall.get() - machine).abs() < 3_600_000);

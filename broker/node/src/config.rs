@@ -1,7 +1,7 @@
-//! What a broker is told at its start: flags, environment, file and defaults, resolved into one valid [`Config`].
+//! Resolves flags, environment variables, the config file and defaults into one validated [`Config`].
 //!
-//! In reading order: this file (the typed result and its rules), `keys` (the table), `sources` (who said what),
-//! `listeners` (those for Kafka's clients), `security`.
+//! In reading order: this file (the typed result and its rules), `keys` (the table of keys), `sources` (reading and
+//! precedence), `listeners` (the Kafka listeners), `security`.
 
 mod kafka_settings;
 mod keys;
@@ -26,128 +26,123 @@ pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
 pub use sources::{Origin, VERSION, Values, command};
 
-/// A broker's configuration, every value checked.
+/// A broker's validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Whether it is for development, in front of somebody's eyes.
+    /// Whether the broker runs in development mode (`--dev`).
     pub dev: bool,
-    /// This broker's number.
+    /// This broker's id.
     pub node: NodeId,
-    /// The cluster's name.
     pub cluster_name: String,
-    /// Where its data lies.
     pub data_dir: PathBuf,
-    /// Where its gRPC listener is bound: `host:port`.
+    /// The bind address of the gRPC listener, as `host:port`.
     pub grpc: String,
-    /// Where others reach that listener; `None`: at the address it is bound to.
+    /// The advertised address of the gRPC listener. `None` means the bind address.
     pub advertise_grpc: Option<String>,
-    /// Its listeners for Kafka's clients, if there are any.
+    /// The Kafka listeners; may be empty.
     pub kafka: Vec<KafkaListener>,
-    /// Where its HTTP listener is bound, if there is one: `host:port`.
+    /// The bind address of the HTTP listener, if any, as `host:port`.
     pub http: Option<String>,
-    /// Where others reach that listener; `None`: at the address it is bound to.
+    /// The advertised address of the HTTP listener. `None` means the bind address.
     pub advertise_http: Option<String>,
-    /// What this broker may fail together with.
+    /// This broker's failure domain.
     pub rack: Option<String>,
-    /// The brokers that the cluster begins with, this one among them, with their addresses; none if this one joins later.
+    /// The cluster's initial brokers and their addresses, including this broker. Empty if this broker joins later.
     pub peers: BTreeMap<NodeId, String>,
-    /// Where brokers of the cluster are that this one joins: `host:port` of any.
+    /// The `host:port` addresses of brokers in the existing cluster that this broker joins.
     pub join: Vec<String>,
-    /// Shard threads.
+    /// The number of shard threads.
     pub shards: u32,
-    /// Threads for sockets.
+    /// The number of network threads.
     pub workers: usize,
-    /// Whether topics that clients name are made.
+    /// Whether a topic is created when a client first uses it.
     pub auto_create_topics: bool,
-    /// Partitions of a topic that does not say.
+    /// The default partition count of a new topic.
     pub default_partitions: u32,
-    /// Replicas of a topic that does not say; `None`: 3, or as many as there are brokers.
+    /// The default replication factor. `None` means 3, or the number of brokers if there are fewer.
     pub default_replication: Option<u32>,
-    /// A new topic's `segment.bytes` where its creator does not say; `None`: the built-in default.
+    /// The default `segment.bytes` of a new topic. `None` means the built-in default.
     pub default_segment_bytes: Option<u64>,
-    /// Further configs of a new topic whose creator does not set them.
+    /// Defaults for other configs of a new topic.
     pub default_topic_configs: TopicConfigDefaults,
-    /// Free space below which no records are taken; `None`: as the disk's size suggests.
+    /// The free disk space below which records are rejected. `None` derives it from the disk's size.
     pub disk_reserve_bytes: Option<u64>,
-    /// So many topics, and so many groups, are told of one by one in metrics.
+    /// The maximum number of topics, and of consumer groups, that get their own metric series.
     pub metrics_series_max: usize,
-    /// One request in so many is traced; 0: none.
+    /// One request in this many is traced. 0 disables tracing.
     pub trace_every: u32,
     /// The collector that spans are sent to.
     pub otlp_endpoint: Option<String>,
-    /// Every key as it was given, and by whom.
+    /// The raw value and origin of every key.
     pub values: Values,
-    /// What becomes of a data directory that was copied.
+    /// Whether a copied data directory is accepted.
     pub copies: Copies,
     /// The token of the one copy that may be adopted.
     pub copy_token: Option<String>,
-    /// Every timeout.
     pub timings: Timings,
-    /// What consumer groups are held to.
+    /// The limits and timeouts of consumer groups.
     pub groups: GroupsConfig,
-    /// Who is let in, and for what.
+    /// The TLS, authentication and ACL settings.
     pub security: SecurityConfig,
-    /// How log lines look.
     pub log_format: LogFormat,
-    /// Which are written.
+    /// The log filter, such as `info`.
     pub log_level: String,
 }
 
-/// Every timeout that can be configured.
+/// The configurable timeouts and intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// Between two signs of life to one peer.
+    /// The interval between heartbeats to each peer.
     pub alive_interval: Duration,
-    /// Silence after which a peer counts as down.
+    /// The heartbeat timeout, after which a peer counts as down.
     pub alive_lapse: Duration,
-    /// The shortest election timeout.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// How long a leader waits for a follower before it sends again.
+    /// How long a leader waits for a follower's response before it resends.
     pub resend: Duration,
-    /// Between two looks for records that are to be deleted or compacted.
+    /// The interval between retention and compaction checks.
     pub cleanup: Duration,
-    /// How long a broker has to be well before it leads again what it is preferred for; `None`: never by itself.
+    /// How long a broker must be healthy before it regains its preferred leaderships. `None` disables this.
     pub preferred_leader: Option<Duration>,
-    /// How long a voter of the coordinator group may be down before another broker votes instead; `None`: for ever.
+    /// How long a metadata voter may be down before another broker replaces it. `None` disables this.
     pub replace_voter: Option<Duration>,
-    /// How much faster one broker's clock may run than another's; `None`: no leases.
+    /// How much faster one broker's clock may run than another's. `None` disables leader leases.
     pub clock_drift_percent: Option<u8>,
-    /// How long a stop may take to hand leadership over.
+    /// The time limit for transferring leadership during shutdown.
     pub drain: Duration,
-    /// How long Kafka clients are still told of a broker that counts as down.
+    /// How long a broker that is down stays in the metadata returned to Kafka clients.
     pub broker_session: Duration,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON document a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// What the command line asks for.
+/// The action that the command line requests.
 #[derive(Debug)]
 pub enum Invocation {
     /// Run a broker.
     Run(Box<Config>),
-    /// Say whether a broker would start with it, and exit.
+    /// Report whether a broker would start with this configuration, and exit.
     Check(Box<Config>),
     /// Print the configuration and exit.
     Print {
-        /// A line for each key.
+        /// The text to print, with every key.
         listing: String,
-        /// Why a broker would not start with it.
+        /// The error that would prevent a start with this configuration.
         refused: Option<ConfigError>,
     },
 }
 
-/// Why there is no configuration.
+/// An error in reading or validating the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The command line does not parse, or asks for help; clap knows how to say it.
+    /// The command line is invalid or requests help. clap formats the output.
     #[error(transparent)]
     CommandLine(#[from] clap::Error),
     /// The file cannot be read, or is not TOML or JSON.
@@ -162,7 +157,7 @@ pub enum ConfigError {
     UnknownKey {
         name: String,
         path: PathBuf,
-        /// One that exists and is similar.
+        /// The most similar known key.
         nearest: Option<&'static str>,
     },
     /// A value is out of range or not of the right form.
@@ -170,23 +165,23 @@ pub enum ConfigError {
     Invalid {
         key: &'static str,
         value: String,
-        /// Who wrote it.
+        /// The source of the value.
         origin: Origin,
-        /// What would be right.
+        /// A description of the valid values.
         expected: String,
     },
-    /// A key has to be set and is not.
+    /// A required key is not set.
     #[error("`{key}` is not set: give --{key}, or {variable}, or `{key}` in the file; or start with --dev")]
     Missing { key: &'static str, variable: String },
-    /// Another key is of no use without this one.
+    /// A key is not set although another setting, `by`, depends on it.
     #[error("`{key}` is not set: give --{key}, which is needed for {by}")]
     Needed { key: &'static str, by: &'static str },
 }
 
-/// Parses a command line, its first item the program's name, with the process's environment.
+/// Parses a command line, whose first item is the program name, together with the process's environment.
 ///
 /// # Errors
-/// Says which key is wrong, who wrote it and what would be right.
+/// Fails with the invalid key, the source of its value, and the expected values.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, ConfigError> {
     parse_with(args, &|variable| std::env::var_os(variable), cores())
 }
@@ -206,8 +201,8 @@ fn parse_with(
     Ok(if matches.get_flag("check") { Invocation::Check(config) } else { Invocation::Run(config) })
 }
 
-/// A line for each variable of the environment that looks as if it were for Raftline and is none: it would be ignored,
-/// and a misspelt one is missed only when it is needed.
+/// Returns a warning for each `RAFTLINE_*` environment variable that is not a known setting. Without it, a misspelt
+/// variable would go unnoticed until the setting is needed.
 #[must_use]
 pub fn variables_that_nobody_reads() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
@@ -316,7 +311,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     })
 }
 
-/// Reads typed values; its errors name key, value, origin and what would be right.
+/// A typed reader of raw values. Its errors name the key, the value, its origin and the expected values.
 struct Reader<'a> {
     values: &'a Values,
 }
@@ -403,7 +398,7 @@ impl Reader<'_> {
         Ok(timings)
     }
 
-    /// The cluster's brokers; `None` if this one is alone.
+    /// Returns the cluster's initial brokers, or `None` if `--peer` is not set.
     fn peers(&self, node: NodeId) -> Result<Option<BTreeMap<NodeId, String>>, ConfigError> {
         let Some(value) = self.values.get("peer") else { return Ok(None) };
         let mut peers = BTreeMap::new();
@@ -427,7 +422,7 @@ impl Reader<'_> {
         Ok(Some(peers))
     }
 
-    /// Brokers of the cluster that this one joins.
+    /// Returns the addresses given with `--join`.
     fn join(&self) -> Result<Vec<String>, ConfigError> {
         let Some(value) = self.values.get("join") else { return Ok(Vec::new()) };
         if self.values.get("peer").is_some() {
@@ -443,7 +438,7 @@ impl Reader<'_> {
         })
     }
 
-    /// The listener's address: as said, else as the peers know it, else the default.
+    /// Returns the gRPC bind address: the explicit setting, else this broker's `--peer` entry, else the default.
     fn grpc(&self, node: NodeId, peers: &Option<BTreeMap<NodeId, String>>) -> Result<String, ConfigError> {
         let (_, said) = self.listener("grpc")?.expect("it has a default");
         let own = peers.as_ref().and_then(|peers| peers.get(&node));
@@ -455,7 +450,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The very host of the listener with another port is a slip, after which no peer finds this node.
+    /// Rejects a `--peer` entry for this broker that has the listener's host but another port. No peer could connect to
+    /// it.
     fn check_own_peer(
         &self,
         node: NodeId,
@@ -477,7 +473,7 @@ impl Reader<'_> {
         }
     }
 
-    /// An address that somebody can dial.
+    /// Reads an address that clients can connect to: neither a wildcard nor port 0.
     fn advertised(&self, key: &'static str, example: &str) -> Result<Option<String>, ConfigError> {
         let rule = format!("HOST:PORT that clients can dial, such as {example}");
         self.optional(key, &rule, |text| {
@@ -485,7 +481,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Where clients reach the HTTP listener. Nobody is sent there by a wildcard address, so that one may stand.
+    /// Reads `--advertise-http`. Unlike the other listeners, HTTP may be bound to a wildcard address without it.
     fn advertise_http(&self, bound: Option<&str>) -> Result<Option<String>, ConfigError> {
         let advertised = self.advertised("advertise-http", "broker1.example:9292")?;
         if advertised.is_some() && bound.is_none() {
@@ -494,7 +490,7 @@ impl Reader<'_> {
         Ok(advertised)
     }
 
-    /// Where clients reach the gRPC listener; a wildcard address does not say.
+    /// Reads `--advertise-grpc`, which is required if the listener is bound to a wildcard address.
     fn advertise_grpc(&self, bound: &str) -> Result<Option<String>, ConfigError> {
         let advertised = self.advertised("advertise-grpc", "broker1.example:9192")?;
         if advertised.is_none() && is_wildcard(bound) {
@@ -524,7 +520,7 @@ fn ranged<T: TryFrom<u64>>(text: &str, min: u64, max: u64) -> Option<T> {
     T::try_from(number).ok()
 }
 
-/// A byte size: plain, or with one of the binary suffixes.
+/// Parses a size in bytes, with an optional binary suffix.
 fn size(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
     let unit = match text[digits.len()..].trim().to_ascii_lowercase().as_str() {
@@ -538,7 +534,7 @@ fn size(text: &str) -> Option<u64> {
     digits.parse::<u64>().ok()?.checked_mul(unit)
 }
 
-/// `HOST:PORT`, an IPv6 host in brackets.
+/// Validates `HOST:PORT`, where an IPv6 host is in brackets.
 fn host_port(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
     port.parse::<u16>().ok()?;

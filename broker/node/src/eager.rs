@@ -1,5 +1,5 @@
-//! A future that is polled by the thread which wakes it, if that thread has time: to write one small answer costs less than to wake another
-//! thread for it (docs/decisions/0032).
+//! A future that the waking thread polls inline, if that thread has spare time. Writing one small response costs less
+//! than waking another thread for it (docs/decisions/0032).
 
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -10,14 +10,15 @@ use tokio::runtime::Handle;
 
 thread_local!(static HAS_TIME: Cell<bool> = const { Cell::new(false) });
 
-/// The [`eagerly`] run futures that `wake` wakes are polled within it. It must hold no lock that they take.
+/// Runs `wake`, and polls inline any [`eagerly`] future that it wakes. The caller must hold no lock that those futures
+/// take.
 pub(crate) fn with_time(wake: impl FnOnce()) {
     HAS_TIME.set(true);
     wake();
     HAS_TIME.set(false);
 }
 
-/// Runs a future of which each poll is short, and blocks on nothing.
+/// Runs a future that waking threads may poll inline. Each poll must be short and must not block.
 pub(crate) async fn eagerly<F: Future<Output: Send> + Send + 'static>(future: F) -> F::Output {
     let (stage, task) = (Mutex::new(Stage::Running(Box::pin(future))), Mutex::new(Waker::noop().clone()));
     let eager = Owner(Arc::new(Eager { stage, task, runtime: Handle::current() }));
@@ -39,7 +40,7 @@ pub(crate) async fn eagerly<F: Future<Output: Send> + Send + 'static>(future: F)
 
 struct Eager<F: Future> {
     stage: Mutex<Stage<F>>,
-    /// Of the task that awaits it.
+    /// The waker of the task that awaits the future.
     task: Mutex<Waker>,
     runtime: Handle,
 }
@@ -76,7 +77,8 @@ impl<F: Future<Output: Send> + Send + 'static> Wake for Eager<F> {
     }
 }
 
-/// Drops the future with its task: what it waits for holds its waker, and the waker holds it.
+/// A guard that drops the future with its task. It breaks the reference cycle from the future through the awaited
+/// resource to the waker, which holds the future.
 struct Owner<F: Future>(Arc<Eager<F>>);
 
 impl<F: Future> Drop for Owner<F> {
@@ -92,7 +94,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     #[tokio::test]
-    async fn it_runs_on_a_thread_that_has_time_and_else_on_its_own() {
+    async fn future_is_polled_inline_only_when_the_waker_allows_it() {
         let ((ask, mut asked), (tell, mut told)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let task = tokio::spawn(eagerly(async move {
             while let Some(()) = asked.recv().await {
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_goes_with_its_task() {
+    async fn future_is_dropped_with_its_task() {
         let ((ask, mut asked), (tell, mut told)) = (mpsc::channel::<()>(1), mpsc::unbounded_channel());
         let task = tokio::spawn(eagerly(async move {
             tell.send(()).unwrap();

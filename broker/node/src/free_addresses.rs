@@ -1,4 +1,4 @@
-//! Addresses for brokers on one machine that have to know each other's before they start.
+//! Reserves loopback addresses for brokers on one machine, which must know each other's addresses before they start.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -8,22 +8,22 @@ use std::ops::Range;
 
 use parking_lot::Mutex;
 
-/// Loopback addresses on which nothing listens, as `host:port`: see [`free_ports`].
+/// Returns unused loopback addresses as `host:port`. See [`free_ports`].
 ///
 /// # Errors
-/// There are not so many.
+/// Fails if fewer than `count` ports are free.
 pub fn free_addresses(count: usize) -> io::Result<Vec<String>> {
     let ports = free_ports(count)?;
     Ok(ports.into_iter().map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST)).collect())
 }
 
-/// Ports of the loopback address on which nothing listens, all different.
+/// Returns distinct unused loopback ports.
 ///
-/// Nobody else who asks here gets one of them, in whichever process, until this one ends; nor does an outgoing connection
-/// take one: a port that the system chooses may be another's a moment later.
+/// Until this process exits, no other caller in any process gets the same ports. Outgoing connections do not take them
+/// either, whereas a port chosen by the system can be taken a moment later.
 ///
 /// # Errors
-/// There are not so many.
+/// Fails if fewer than `count` ports are free.
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let rng = RandomState::new().hash_one(std::process::id()) % PORTS.len() as u64;
     let first = PORTS.start + u16::try_from(rng).unwrap_or_default();
@@ -34,10 +34,10 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     Ok(free)
 }
 
-/// Below those from which systems take the ports of outgoing connections.
+/// A range below the ephemeral ports that systems use for outgoing connections.
 const PORTS: Range<u16> = 10_000..32_000;
 
-/// Whoever has a port's UDP twin has the port.
+/// The reservations. Holding a UDP port reserves the TCP port with the same number.
 static TAKEN: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
 fn take(port: u16) -> Option<u16> {
@@ -54,7 +54,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn nobody_gets_an_address_that_another_one_has() {
+    fn reserved_addresses_are_distinct_and_can_be_bound() {
         let mut all = BTreeSet::new();
         for _ in 0..20 {
             all.extend(free_addresses(5).unwrap());

@@ -1,4 +1,4 @@
-//! What `raftlined --dev` says when it is ready: where it is, and what to try next.
+//! The banner that `raftlined --dev` prints when it is ready, with its addresses and commands to try.
 
 use crate::config::Config;
 use crate::security::SecurityConfig;
@@ -6,19 +6,19 @@ use crate::server::Ready;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
-/// Greets, if this is a broker for development.
+/// Returns a callback that prints the banner if the broker runs in development mode.
 pub fn greet(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
     let wanted = config.dev.then(|| config.data_dir.display().to_string());
     let (makes_topics, security) = (config.auto_create_topics, config.security.clone());
     move |ready| {
         if let Some(data_dir) = wanted {
-            // Where nobody can read it, it need not be said.
+            // A closed stdout is not an error.
             let _ = std::io::stdout().write_all(text(&data_dir, ready, makes_topics, &security).as_bytes());
         }
     }
 }
 
-/// Where `raftline` looks if nobody says where.
+/// The address that the `raftline` CLI uses by default.
 const GRPC_DEFAULT: &str = "127.0.0.1:9192";
 
 fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityConfig) -> String {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_to_be_pasted_fits_the_addresses() {
+    fn suggested_commands_use_the_actual_addresses() {
         let ready = |grpc: &str| Ready {
             grpc: grpc.to_owned(),
             kafka: vec![("PLAINTEXT".to_owned(), "127.0.0.1:9092".to_owned())],
@@ -78,6 +78,6 @@ mod tests {
         assert!(!other.contains("topic create"), "{other}");
         let without = text("d", &ready("127.0.0.1:7777"), false, &<_>::default());
         let (made, used) = (without.find("topic create events --brokers"), without.find("produce events"));
-        assert!(made.is_some() && made < used, "nobody makes it on first use: {without}");
+        assert!(made.is_some() && made < used, "the topic must be created before it is used: {without}");
     }
 }

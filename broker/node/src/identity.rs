@@ -1,9 +1,8 @@
-//! Who this data directory is: one process at a time, one node of one cluster for ever, and the
-//! disks of the peers as they were first met.
+//! The identity of a data directory: its process lock, its permanent node id and cluster, and the peers' known disks.
 //!
-//! The directory's incarnation is drawn when it is formatted. It goes with every vote and acknowledgement, so that
-//! an emptied or swapped disk never speaks as the one it replaced. A peer's incarnation is trusted on first use and
-//! on stable storage before anything that the peer says counts.
+//! Formatting gives the directory a random incarnation. It accompanies every vote and acknowledgement, so that an
+//! emptied or swapped disk can never act as the one it replaced. A peer's incarnation is trusted on first use, and is
+//! fsynced before any message from that peer counts.
 
 pub(crate) mod checked_line;
 mod conflict;
@@ -35,53 +34,53 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use witness::Note;
 
-/// A data directory that this process holds, and what it says of itself and the peers.
+/// A data directory that this process has locked, with its stored facts about itself and its peers.
 #[derive(Debug)]
 pub struct Identity {
     directory: PathBuf,
-    /// Never held while the disk is waited for.
+    /// This lock is never held during disk I/O.
     facts: Mutex<Facts>,
-    /// The most that each peer's directory was heard to have put on record.
+    /// The highest count of recorded writes that each peer has reported for its directory.
     heard: Mutex<BTreeMap<NodeId, u64>>,
     recorded: Recorded,
-    /// How much the last process noted that it had on record.
+    /// The count of recorded writes that the previous process saved.
     noted: u64,
-    /// The brokers that are configured: the cluster's for ever, once this node is part of it.
+    /// The configured initial brokers. They become permanent once this node has joined the cluster.
     members: OnceLock<BTreeSet<NodeId>>,
-    /// Held by whoever writes the identity file; `None` once released. The kernel lets go of the lock with the descriptor,
-    /// however the process ends.
+    /// The lock file; `None` once released. The mutex serialises writes of the identity file. The kernel releases the
+    /// file lock with the descriptor, however the process ends.
     lock: Mutex<Option<File>>,
     formatted: bool,
 }
 
-/// What came of meeting a peer's disk.
+/// The result of comparing a peer's disk with the one on record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meeting {
-    /// The disk that was known.
+    /// The known disk.
     Known,
-    /// The first one under this node id: it is known from now on, on stable storage.
+    /// The first disk seen under this node id. It is now recorded durably.
     First,
-    /// Another disk than the one known.
+    /// A different disk than the known one.
     Other { known: Incarnation },
-    /// The disk that was known, as it was before.
+    /// The known disk, rolled back to an earlier state.
     Older(Outdated),
 }
 
-/// What becomes of a directory whose identity file is not the one that was written, but a copy.
+/// The policy for a directory whose identity file is a copy of the one that the broker wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Copies {
-    /// It is refused: the node may have acknowledged more since the copy was made.
+    /// Reject the copy: the node may have acknowledged more writes since it was copied.
     Refused,
-    /// It is taken, once: the operator says that nothing has run on the original since.
+    /// Accept the copy once: the operator asserts that no broker has run on the original since.
     Taken,
 }
 
 impl Identity {
-    /// Takes the directory for this process, formatting it if it is empty or not there. `drawn` becomes the
-    /// incarnation of a directory that is formatted; it must be random.
+    /// Locks the directory for this process, and formats it if it is empty or missing. `drawn` must be random, and
+    /// becomes the incarnation of a newly formatted directory.
     ///
     /// # Errors
-    /// See [`IdentityError`]; nothing in the directory was changed but its lock file.
+    /// See [`IdentityError`]. On failure, only the directory's lock file has changed.
     pub fn claim(
         directory: &Path,
         node: NodeId,
@@ -91,10 +90,10 @@ impl Identity {
         Self::claim_even(directory, node, cluster_name, drawn, Copies::Refused)
     }
 
-    /// As [`Identity::claim`], and says what becomes of a copy.
+    /// Like [`Identity::claim`], with a policy for copied directories.
     ///
     /// # Errors
-    /// As [`Identity::claim`].
+    /// See [`Identity::claim`].
     pub fn claim_even(
         directory: &Path,
         node: NodeId,
@@ -105,7 +104,8 @@ impl Identity {
         permissions::create(directory).map_err(|error| io_error("create", directory, error))?;
         let lock = lock(directory)?;
         conflict::check(directory)?;
-        ballast::drop_if_tight(directory).map_err(|error| io_error("make room in", directory, error))?;
+        ballast::drop_if_tight(directory)
+            .map_err(|error| io_error("free disk space in", directory, error))?;
         let (mut facts, is_copy, formatted) = match file::read(directory)? {
             Some(found) => (found.facts, found.is_copy, false),
             None => {
@@ -142,7 +142,7 @@ impl Identity {
         };
         let noted =
             noted.map_err(|what| IdentityError::WrittenOver { directory: directory.to_owned(), what })?;
-        // Before it says anything: no two processes have the same start.
+        // Save the new count before sending any message, so that no two processes share a start number.
         facts.starts += 1;
         file::write(directory, &facts)?;
         let directory = directory.to_owned();
@@ -158,55 +158,53 @@ impl Identity {
         })
     }
 
-    /// Lets another process have the directory. Nothing is written any more; what still holds this identity (a
-    /// connection that did not end in time) may only read it.
+    /// Unlocks the directory for another process. Later writes fail; a connection that outlives the shutdown can only
+    /// read.
     pub fn release(&self) {
         self.lock.lock().take();
     }
 
-    /// Whether this process has formatted the directory.
+    /// Returns whether this process formatted the directory.
     #[must_use]
     pub const fn formatted(&self) -> bool {
         self.formatted
     }
 
-    /// Where it is.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The node that it belongs to.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.facts.lock().node
     }
 
-    /// The disk's own name.
+    /// Returns the random id of this directory.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.facts.lock().incarnation
     }
 
-    /// How often the directory was started, this time included.
+    /// Returns the number of starts on this directory, including this one.
     #[must_use]
     pub fn starts(&self) -> u64 {
         self.facts.lock().starts
     }
 
-    /// How much this directory has put on record: its shards raise it.
+    /// Returns the counter of durable state file records, which the shards increase.
     #[must_use]
     pub const fn recorded(&self) -> &Recorded {
         &self.recorded
     }
 
-    /// This start, as peers are told of it at the handshake.
+    /// Returns this start as it is reported to peers in the handshake.
     ///
-    /// What was put on record while nobody let this node in does not count: a disk that was set back would catch up with what
-    /// its peers remember.
-    /// 1. Peers heard of 812 records; the disk is set back to one with 810.
-    /// 2. It is started while no peer is in reach, and notes how far its logs go: 813.
-    /// 3. Its next start would pass.
+    /// Records written since a peer last accepted this node are not counted. Otherwise a rolled-back disk could catch
+    /// up:
+    /// 1. Peers have seen a count of 812. The disk is rolled back to 810.
+    /// 2. The broker starts while no peer is reachable, and records the ends of its logs: 813.
+    /// 3. Its next start would be accepted.
     #[must_use]
     pub fn start(&self, boot: BootId) -> Start {
         let facts = self.facts.lock();
@@ -214,11 +212,11 @@ impl Identity {
         Start { number: facts.starts, boot, recorded }
     }
 
-    /// A peer has let this node in: from now on all counts that is put on record. On stable storage when this returns, and
-    /// before anything else is said to that peer. Blocks on the disk the first time.
+    /// Durably notes that a peer has accepted this node, so that all records count from now on. Call it before sending
+    /// that peer anything else. Blocks on the disk the first time.
     ///
     /// # Errors
-    /// An I/O error if it could not be written.
+    /// Fails if the identity file cannot be written.
     pub fn let_in(&self) -> Result<(), IdentityError> {
         let lock = self.lock.lock();
         if self.facts.lock().alone_with.is_none() {
@@ -227,45 +225,43 @@ impl Identity {
         self.replace(&lock, |facts| facts.alone_with = None)
     }
 
-    /// What the directory must hold: for each shard, the generation of its state file when it was opened last. Empty if
-    /// none was opened yet, or by a version that did not take note.
+    /// Returns the generation of each shard's state file when it was last opened. Empty if none was opened yet, or only
+    /// by a version that did not save the generations.
     #[must_use]
     pub fn shards(&self) -> Vec<u64> {
         self.facts.lock().shards.clone()
     }
 
-    /// What the identity in a directory promises of its state files, as [`Identity::shards`], without claiming it. Empty if
-    /// there is none.
+    /// Reads [`Identity::shards`] from a directory without locking it. Empty if the directory has no identity file.
     ///
     /// # Errors
-    /// The file is damaged, or of a newer version, or cannot be read.
+    /// Fails if the file is corrupt, unreadable, or in a newer format.
     pub fn promised(directory: &Path) -> Result<Vec<u64>, IdentityError> {
         Ok(file::read(directory)?.map(|found| found.facts.shards).unwrap_or_default())
     }
 
-    /// A directory's incarnation, without claiming it; `None` if it has no identity that can be read.
+    /// Reads a directory's incarnation without locking it. Returns `None` if there is no readable identity file.
     #[must_use]
     pub fn incarnation_of(directory: &Path) -> Option<Incarnation> {
         Some(file::read(directory).ok()??.facts.incarnation)
     }
 
-    /// Whose a directory is, without claiming it.
+    /// Reads a directory's node id and cluster id without locking it.
     pub(crate) fn owner(directory: &Path) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
         let missing = || io_error("find a broker's identity in", directory, io::ErrorKind::NotFound.into());
         file::read(directory)?.map(|found| (found.facts.node, found.facts.cluster_id)).ok_or_else(missing)
     }
 
-    /// The state files are open: takes note of their generations, and of how much they had on record then, on stable storage
-    /// when this returns.
+    /// Durably saves the generations of the state files that were just opened, and their total record count.
     ///
     /// # Errors
-    /// [`IdentityError::SetBack`] if that is less than there was; an I/O error if it could not be written.
+    /// [`IdentityError::SetBack`] if the count is lower than the previous process saved, or an I/O error.
     pub fn note_shards(&self, generations: Vec<u64>, recorded: u64) -> Result<(), IdentityError> {
         if recorded < self.noted {
             let directory = self.directory.clone();
             return Err(IdentityError::SetBack { directory, known: self.noted, found: recorded });
         }
-        // A disk without room keeps no broker from its start.
+        // A full disk must not prevent the start.
         let is_witnessed = witness::write(&self.directory, recorded, true).is_ok();
         self.replace(&self.lock.lock(), |facts| {
             facts.shards = generations;
@@ -274,48 +270,50 @@ impl Identity {
         })
     }
 
-    /// A peer has refused this directory as an old copy: no process starts on it any more, once this returns.
+    /// Durably marks the directory as an old copy that a peer rejected. No broker starts on it afterwards.
     ///
     /// # Errors
-    /// An I/O error if it could not be written.
+    /// Fails if the identity file cannot be written.
     pub fn note_refused(&self, message: &str) -> Result<(), IdentityError> {
         self.replace(&self.lock.lock(), |facts| facts.refused = Some(message.to_owned()))
     }
 
-    /// The cluster's name.
     #[must_use]
     pub fn cluster_name(&self) -> String {
         self.facts.lock().cluster_name.clone()
     }
 
-    /// Checks what a broker that asks for something calls its cluster.
+    /// Checks the cluster name in another broker's request.
     ///
     /// # Errors
-    /// In words, if it is of another one.
+    /// Returns a message if the name is not this cluster's.
     pub(crate) fn check_cluster(&self, theirs: &str) -> Result<(), String> {
         let ours = self.cluster_name();
         if theirs == ours {
             return Ok(());
         }
-        Err(format!("a broker of cluster `{}` asks one of cluster `{ours}`", theirs.escape_default()))
+        Err(format!(
+            "a broker of cluster `{}` sent a request to a broker of cluster `{ours}`",
+            theirs.escape_default()
+        ))
     }
 
-    /// The cluster's id, once known.
+    /// Returns the cluster's id, once it is known.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.facts.lock().cluster_id
     }
 
-    /// The disk known for a peer.
+    /// Returns the incarnation on record for a peer.
     #[must_use]
     pub fn peer(&self, node: NodeId) -> Option<Incarnation> {
         self.facts.lock().peers.get(&node).copied()
     }
 
-    /// Keeps the cluster's id, on stable storage when this returns. Blocks on the disk the first time.
+    /// Durably saves the cluster's id. Blocks on the disk the first time.
     ///
     /// # Errors
-    /// [`IdentityError::OtherCluster`] if another one is known; an I/O error if it could not be written.
+    /// [`IdentityError::OtherCluster`] if a different id is on record, or an I/O error.
     pub fn learn_cluster(&self, id: ClusterId) -> Result<(), IdentityError> {
         match self.cluster_id() {
             Some(known) if known == id => Ok(()),
@@ -324,12 +322,12 @@ impl Identity {
         }
     }
 
-    /// Says which brokers are configured. The cluster begins with them. Once the directory is part of it that is settled, as a majority of
-    /// others could decide against the one that has decided before: more may be named then, those that have joined since, but
-    /// none left out. Kept from feature level 2 on.
+    /// Sets the configured initial brokers. Once the directory has joined the cluster, the list may add later brokers
+    /// but omit none, because a different majority could overrule earlier decisions. The list is stored from feature
+    /// level 2.
     ///
     /// # Errors
-    /// [`IdentityError::OtherMembers`].
+    /// [`IdentityError::OtherMembers`] if an initial broker that was not removed is missing.
     pub fn configure_members(&self, configured: BTreeSet<NodeId>) -> Result<(), IdentityError> {
         let (known, gone) = {
             let facts = self.facts.lock();
@@ -343,17 +341,17 @@ impl Identity {
         Ok(())
     }
 
-    /// The same for a broker that joins: the cluster's members as the directory knows them. Says whether it does.
+    /// Adopts the stored initial brokers, for a broker started with `--join`. Returns whether there are any.
     pub(crate) fn recall_members(&self) -> bool {
         let known = self.facts.lock().members.clone();
         !known.is_empty() && *self.members.get_or_init(|| known.clone()) == known
     }
 
-    /// This broker joins a cluster that began with these, and was there then if its node was part of it before. On stable storage when this returns: whatever the directory
-    /// is started for next, it knows that its node may have been part of the cluster before.
+    /// Sets the initial brokers of the cluster that this broker joins. `joined` is set if its node id was in the
+    /// cluster before. That is saved durably, so that every later start knows it.
     ///
     /// # Errors
-    /// An I/O error if it could not be written.
+    /// Fails if the identity file cannot be written.
     pub(crate) fn join(
         &self,
         founders: BTreeSet<NodeId>,
@@ -366,17 +364,16 @@ impl Identity {
         Ok(())
     }
 
-    /// Where the cluster was then.
+    /// Returns the position of the metadata log when this broker rejoined the cluster.
     pub(crate) fn joined(&self) -> Option<Joined> {
         self.facts.lock().joined
     }
 
-    /// The cluster knows a node by this disk from now on, whichever it had; `None`: the node is no part of it any more. So the metadata say as
-    /// they were after the entry `through`; what is known by later ones stays. Blocks on the disk if that is news. Says whether it is, of a
-    /// node that was known otherwise.
+    /// Records `disk` as the node's current disk, or with `None` its removal, as of the metadata entry `through`. Never
+    /// overrides later metadata. Returns whether an existing record changed, and blocks on the disk if so.
     ///
     /// # Errors
-    /// An I/O error if it could not be written.
+    /// Fails if the identity file cannot be written.
     pub(crate) fn replace_peer(
         &self,
         node: NodeId,
@@ -388,7 +385,7 @@ impl Identity {
             let facts = self.facts.lock();
             (facts.peers.get(&node).copied(), facts.gone.contains(&node), facts.disks_through)
         };
-        // One that is met for the first time is known from then on.
+        // An unknown peer needs no update: its first handshake records its disk.
         let is_news = if disk.is_some() { is_gone || known.is_some() && known != disk } else { !is_gone };
         if !is_news || through < disks_through {
             return Ok(false);
@@ -410,15 +407,15 @@ impl Identity {
         Ok(true)
     }
 
-    /// Where brokers have registered, unless they are configured there: for a start that cannot ask who there is.
+    /// Returns the brokers' registered addresses that differ from the configured ones, for a start without metadata.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.facts.lock().addresses.clone()
     }
 
-    /// Keeps them, on stable storage when this returns. Blocks on the disk if there is news.
+    /// Durably saves the registered addresses. Blocks on the disk if they changed.
     ///
     /// # Errors
-    /// An I/O error if it could not be written.
+    /// Fails if the identity file cannot be written.
     pub(crate) fn keep_addresses(&self, addresses: BTreeMap<NodeId, String>) -> Result<(), IdentityError> {
         let lock = self.lock.lock();
         if self.addresses() == addresses {
@@ -427,27 +424,27 @@ impl Identity {
         self.replace(&lock, |facts| facts.addresses = addresses)
     }
 
-    /// Whether the node was part of the cluster and is not any more.
+    /// Returns whether the node was removed from the cluster.
     pub(crate) fn is_gone(&self, node: NodeId) -> bool {
         self.facts.lock().gone.contains(&node)
     }
 
-    /// The brokers that the cluster began with: the coordinator group's first voters.
+    /// Returns the cluster's initial brokers, which were the first voters of the metadata group.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         self.members.get().into_iter().flatten().copied().collect()
     }
 
-    /// What the cluster may write, as far as this node knows.
+    /// Returns the highest feature level that this node has seen the cluster reach.
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         self.facts.lock().feature_level
     }
 
-    /// Keeps what the cluster may write, on stable storage when this returns: a version that does not know it refuses the
-    /// directory from then on, and its peers refuse that version. Blocks on the disk if there is news.
+    /// Durably saves a higher feature level, blocking on the disk. Versions that do not support the level then reject
+    /// this directory, and this node rejects peers that run them.
     ///
     /// # Errors
-    /// An I/O error if it could not be written.
+    /// Fails if the identity file cannot be written.
     pub fn learn_feature_level(&self, level: u32) -> Result<(), IdentityError> {
         if level <= self.feature_level() {
             return Ok(());
@@ -456,18 +453,18 @@ impl Identity {
         self.replace(&self.lock.lock(), |facts| (facts.feature_level, facts.members) = (level, members))
     }
 
-    /// Compares a peer's disk and start with those known, and keeps them if there are none or they are newer: on stable
-    /// storage when this returns. Blocks on the disk then.
+    /// Compares a peer's disk and start with those on record. Saves them durably, blocking on the disk, if they are the
+    /// first or newer.
     ///
     /// # Errors
-    /// An I/O error if it could not be written: then the peer is not known.
+    /// Fails if the identity file cannot be written. The peer is then not recorded.
     pub fn meet(
         &self,
         peer: NodeId,
         incarnation: Incarnation,
         start: Start,
     ) -> Result<Meeting, IdentityError> {
-        // One at a time: of two processes of one start the second is refused.
+        // The lock serialises handshakes, so that the second of two processes with one start number is rejected.
         let lock = self.lock.lock();
         let (known, last) = {
             let facts = self.facts.lock();
@@ -493,11 +490,10 @@ impl Identity {
         Ok(if known.is_none() { Meeting::First } else { Meeting::Known })
     }
 
-    /// A peer that was let in says how much its directory has put on record. Kept in memory: see
-    /// [`Identity::keep_heard`].
+    /// Notes the record count that an accepted peer reports. It stays in memory until [`Identity::keep_heard`].
     pub fn heard(&self, peer: NodeId, incarnation: Incarnation, recorded: u64) {
         if self.peer(peer) != Some(incarnation) {
-            // It has another disk by now: this was on its way.
+            // The peer's disk was replaced while this message was in flight.
             return;
         }
         let mut heard = self.heard.lock();
@@ -505,12 +501,10 @@ impl Identity {
         *known = recorded.max(*known);
     }
 
-    /// Keeps what was heard of the peers' directories, on stable storage when this returns. Blocks on the disk if there is
-    /// news.
+    /// Durably saves the record counts that peers have reported. Blocks on the disk if they changed.
     ///
     /// # Errors
-    /// An I/O error if it could not be written: then a peer whose disk is set back may not be known for it after this
-    /// node's next start.
+    /// Fails if the identity file cannot be written. After a restart, this node may then miss a peer's rollback.
     pub fn keep_heard(&self) -> Result<(), IdentityError> {
         let heard = self.heard.lock().clone();
         let is_news =
@@ -525,7 +519,8 @@ impl Identity {
         })
     }
 
-    /// Memory follows the disk: what could not be written is not believed. `lock` is the directory's, held.
+    /// Applies `change` to the file first, and to memory only if the write succeeded. `lock` is the held directory
+    /// lock.
     fn replace(&self, lock: &Option<File>, change: impl FnOnce(&mut Facts)) -> Result<(), IdentityError> {
         if lock.is_none() {
             return Err(IdentityError::Released);
@@ -538,7 +533,7 @@ impl Identity {
     }
 }
 
-/// Takes the directory's lock and leaves this process's id in the lock file for whoever is refused.
+/// Locks the directory, and writes this process's id to the lock file for the error message of a second process.
 fn lock(directory: &Path) -> Result<File, IdentityError> {
     let path = directory.join(LOCK);
     let mut file = OpenOptions::new()
@@ -552,7 +547,7 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // The name is a courtesy: without it the refusal stands all the same.
+            // The process id only improves the message.
             drop(file.read_to_string(&mut holder));
             let holder = match holder.trim() {
                 "" => "another process".to_owned(),
@@ -563,14 +558,14 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
         Err(error) => return Err(io_error("lock", &path, error.into())),
     }
     match file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
-        // There is room for that later, perhaps; the lock holds without.
+        // The lock also holds on a full disk, without the process id.
         Err(error) if error.kind() != std::io::ErrorKind::StorageFull => Err(io_error("write", &path, error)),
         Ok(()) | Err(_) => Ok(file),
     }
 }
 
-/// A directory with a broker's data but without identity was tampered with: formatting it would make its replicas
-/// speak under a new name.
+/// Rejects a directory that has broker data but no identity file. Formatting it would give its replicas a new
+/// incarnation.
 fn refuse_foreign_data(directory: &Path) -> Result<(), IdentityError> {
     let entries = std::fs::read_dir(directory).map_err(|error| io_error("list", directory, error))?;
     for entry in entries {

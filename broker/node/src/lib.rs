@@ -1,17 +1,17 @@
-//! Raftline's broker daemon: threads, rings, sockets and the clock around the pure shards.
+//! Raftline's broker daemon: the threads, queues, sockets and clock around the pure shards.
 //!
-//! The crate makes no protocol decision: what to do is decided by `raftline-shard`, this crate does it. Drive it
-//! with [`run`], which is the whole of the binary `raftlined`.
+//! This crate makes no protocol decisions: `raftline-shard` decides, and this crate performs the effects. The entry
+//! point is [`run`], which is all that the `raftlined` binary calls.
 //!
-//! Three rooms, each of which may use those below it and none above (a test of the house rules checks it):
-//! - `doors`: what clients speak, gRPC and Kafka's protocol, translated and no more;
-//! - `services`: what a broker does for them, whatever they speak;
-//! - [`engine`]: the threads of the shards, the pulse and the disks, and what they publish; beside it [`peer`], the transport
-//!   between brokers.
+//! There are three layers. Each may use only the layers below it, which a house rules test enforces:
+//! - `doors`: the gRPC, Kafka and HTTP APIs, which only translate requests;
+//! - `services`: the logic that the APIs share;
+//! - [`engine`]: the shard, heartbeat and disk threads, and the state that they publish. Beside it is [`peer`], the
+//!   transport between brokers.
 //!
-//! Around them: [`server`] puts them together, starts and stops them ([`config`], [`identity`], [`logging`], [`shutdown`] and
-//! `greeting` serve it). Beneath them, for all: [`allocator`], [`clock`], [`limits`], [`security`], `log_limit`, `ballast`, `capacity`.
-//! [`free_addresses`] is for clusters on one machine.
+//! [`server`] assembles, starts and stops the layers, using [`config`], [`identity`], [`logging`], [`shutdown`] and
+//! `greeting`. All layers may use [`allocator`], [`clock`], [`limits`], [`security`], `log_limit`, `ballast` and
+//! `capacity`. [`free_addresses`] is for clusters on one machine.
 
 pub mod allocator;
 mod ballast;
@@ -44,14 +44,15 @@ use std::io::Write;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Runs `raftlined` with this command line, its first item the program's name, until the broker is told to stop.
-/// Exit code 0 after a clean stop, 1 if the broker could not run or was refused by its cluster, 2 if the
-/// configuration is not valid.
+/// Runs `raftlined` with a command line, whose first item is the program name, until the broker is asked to stop.
+///
+/// The exit code is 0 after a clean stop, 1 if the broker could not run or its cluster rejected it, and 2 if the
+/// configuration is invalid.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let parsed = config::parse(args);
     let unread = config::variables_that_nobody_reads();
     if !matches!(parsed, Ok(Invocation::Run(_))) {
-        // Before anything else that is wrong, which may be its consequence.
+        // Print these first, because a misspelt variable may be the cause of the other errors.
         unread.iter().for_each(|line| complain(line));
     }
     match parsed {
@@ -81,7 +82,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// To standard error, if anything can be written there: the exit code says the rest.
+/// Prints to stderr and ignores write errors, since the exit code also reports the failure.
 fn complain(what: &dyn std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "raftlined: {what}");
 }
@@ -98,7 +99,7 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
     )?)
 }
 
-/// Does nothing where systemd has not started this process.
+/// Notifies systemd of the broker's state. Does nothing unless systemd started this process.
 fn tell_systemd(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "failed to notify systemd of the broker's status");
@@ -125,7 +126,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
         unread.iter().for_each(|line| tracing::warn!("{line}"));
         raise_descriptor_limit();
         let asked = Stop::on_signals().map_err(server::ServeError::Signals)?;
-        // A reload must not end a broker that has nothing to reload. One for development ends with its terminal.
+        // SIGHUP must not kill a broker that has nothing to reload. A development broker does exit with its terminal.
         let _reloads = (!config.dev)
             .then(|| signal(SignalKind::hangup()))
             .transpose()
@@ -138,7 +139,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
         };
         server::serve_with(None, config, asked, ready).await
     });
-    // What still runs (a connection that did not end in time) has nothing left to talk to.
+    // Do not wait for remaining tasks, such as slow connections: the engine has already stopped.
     runtime.shutdown_background();
     match served {
         Ok(()) => ExitCode::SUCCESS,
@@ -151,12 +152,12 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     }
 }
 
-/// Segments, connections and many partitions want more descriptors than the usual soft limit; the hard limit is what
-/// the administrator meant.
+/// Raises the soft descriptor limit to the hard limit. Segments and connections need more than the usual soft limit,
+/// and the hard limit is the administrator's real bound.
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(%error, soft = limit.current, hard = limit.maximum, "descriptor limit not raised");
+        tracing::warn!(%error, soft = limit.current, hard = limit.maximum, "failed to raise the descriptor limit");
     }
 }

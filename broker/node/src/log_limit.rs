@@ -1,11 +1,11 @@
-//! Log lines that others can cause at will: so many in a period, and a count of those that were left out.
+//! Rate limits for log lines that clients or peers can trigger at will.
 
 use raftline_proto::time::Monotonic;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Lets so many lines through in each period.
+/// A limit on the number of log lines per period, which counts the suppressed lines.
 #[derive(Debug)]
 pub(crate) struct LogLimit {
     lines: u32,
@@ -15,11 +15,11 @@ pub(crate) struct LogLimit {
 
 #[derive(Debug, Default)]
 struct Recent {
-    /// When the running second began.
+    /// The start of the current period.
     begun: Option<Monotonic>,
-    /// Lines said in it.
+    /// The lines logged in the current period.
     said: u32,
-    /// Lines left out since one was last said.
+    /// The lines suppressed since the last logged one.
     left_out: u64,
 }
 
@@ -28,14 +28,15 @@ impl LogLimit {
         Self { lines: per_second, period: Duration::from_secs(1), state: Mutex::default() }
     }
 
-    /// One line in each `period`.
+    /// Creates a limit of one line per `period`.
     pub(crate) fn once_in(period: Duration) -> Self {
         Self { lines: 1, period, state: Mutex::default() }
     }
 
-    /// Whether a line may be said now: then how many were left out before it, which it has to tell.
+    /// Returns `None` if the line must be suppressed. Otherwise returns the number of suppressed lines for it to
+    /// report.
     pub(crate) fn admit(&self, now: Monotonic) -> Option<u64> {
-        // Counters are right after every step: a panic elsewhere has broken nothing.
+        // The counters are consistent after every step, so a poisoned lock is harmless.
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.begun.is_none_or(|begun| now >= begun + self.period) {
             state.begun = Some(now);
@@ -50,7 +51,7 @@ impl LogLimit {
     }
 }
 
-/// Lets one line through for each name and period.
+/// A limit of one log line per name and period.
 #[derive(Debug)]
 pub(crate) struct OnceEach {
     period: Duration,
@@ -62,7 +63,7 @@ impl OnceEach {
         Self { period, told: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Whether a line about `name` may be said now.
+    /// Returns whether a line about `name` may be logged now.
     pub(crate) fn admit(&self, name: &str, now: Monotonic) -> bool {
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         told.retain(|_, since| now < *since + self.period);
@@ -74,7 +75,7 @@ impl OnceEach {
     }
 }
 
-/// Beyond so many in one period nobody reads them.
+/// The maximum names per period. More lines would go unread.
 const NAMES_MAX: usize = 100;
 
 #[cfg(test)]
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_has_its_own_line() {
+    fn each_name_is_limited_separately() {
         let lines = OnceEach::new(Duration::from_secs(60));
         let at = |seconds: u64| Monotonic(seconds * 1_000_000);
         assert!(lines.admit("a", at(5)) && lines.admit("b", at(6)));
@@ -94,14 +95,14 @@ mod tests {
     }
 
     #[test]
-    fn so_many_a_second_are_said_and_the_others_counted() {
+    fn lines_over_the_limit_are_suppressed_and_counted() {
         let limit = LogLimit::new(2);
         let at = |millis: u64| Monotonic(millis * 1000);
         assert_eq!(limit.admit(at(5)), Some(0));
         assert_eq!(limit.admit(at(5)), Some(0));
         assert_eq!(limit.admit(at(900)), None);
         assert_eq!(limit.admit(at(1004)), None);
-        assert_eq!(limit.admit(at(1005)), Some(2), "the next second tells of both");
+        assert_eq!(limit.admit(at(1005)), Some(2), "the next period reports both");
         assert_eq!(limit.admit(at(1005)), Some(0));
         assert_eq!(limit.admit(at(1900)), None);
         assert_eq!(limit.admit(at(9000)), Some(1));

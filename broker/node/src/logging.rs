@@ -1,4 +1,4 @@
-//! Log lines: structured, to standard error, for people or for machines.
+//! Structured logging to stderr, as text or JSON.
 
 #[cfg(feature = "otlp")]
 mod otlp;
@@ -13,34 +13,35 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry};
 
-/// Reads a filter: a level, or several parts with commas between them, of which some may be `module=level`. `None` if it is none. A
-/// word that is no level would be a module's name to the library, and a misspelt level silence everything else: a module by itself
-/// has to look like one.
+/// Parses a log filter: comma-separated levels and `module=level` parts. Returns `None` if it is invalid.
+///
+/// The library treats an unknown word as a module name, so a misspelt level would silence all logging. A bare word must
+/// therefore be a level or look like a module path.
 #[must_use]
 pub fn filter(text: &str) -> Option<Targets> {
     let is_level = |part: &str| part.parse::<LevelFilter>().is_ok();
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
     let clear = parts.iter().all(|part| is_level(part) || part.contains(['=', ':', '_']));
-    // The library takes a space for a part of the module's name.
+    // Rejoin the trimmed parts, because the library treats a space as part of a module name.
     parts.join(",").parse().ok().filter(|_| clear)
 }
 
-/// The most that a filter lets through of any module: nothing looks at the rest.
+/// Returns the most verbose level that the filter enables for any module.
 #[must_use]
 pub fn most(filter: &Targets) -> LevelFilter {
     Layer::<Registry>::max_level_hint(filter).unwrap_or(LevelFilter::TRACE)
 }
 
-/// That of the spans of requests.
+/// The tracing target of request spans.
 pub(crate) const SPAN_TARGET: &str = "raftline_broker::spans";
 
-/// So much of the log is kept for `raftline debug bundle`.
+/// The bytes of recent log output that are kept for `raftline debug bundle`.
 const RECENT_BYTES_MAX: usize = 1 << 20;
 
 static RECENT: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
 
-/// Starts the process's logging. A second call in one process (tests, tools) changes nothing. Spans are exported on the runtime that
-/// it is called in.
+/// Starts logging for the process. Later calls, as in tests and tools, do nothing. Spans are exported on the caller's
+/// runtime.
 pub fn start(config: &Config) {
     let mut filter =
         filter(&config.log_level).unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
@@ -50,7 +51,7 @@ pub fn start(config: &Config) {
     let lines = tracing_subscriber::fmt::layer()
         .with_timer(SystemTime)
         .with_writer(|| LogWriter)
-        // The library would complain where it has just failed to write, and end the thread when it fails again.
+        // The library would report a failed write to stderr, and panic when that fails too.
         .log_internal_errors(false)
         .with_target(false);
     let lines = match config.log_format {
@@ -63,7 +64,7 @@ pub fn start(config: &Config) {
     drop(subscriber.with(filter).try_init());
 }
 
-/// The exporter's, if there is one.
+/// Returns the span's OpenTelemetry trace id, or a random id if spans are not exported.
 #[cfg_attr(not(feature = "otlp"), expect(unused_variables))]
 pub(crate) fn trace_id(span: &tracing::Span) -> u128 {
     #[cfg(feature = "otlp")]
@@ -73,12 +74,12 @@ pub(crate) fn trace_id(span: &tracing::Span) -> u128 {
     rand::random()
 }
 
-/// The end of what this process has logged; the first line may lack its beginning.
+/// Returns the most recent log output. The first line may be cut off at its start.
 pub(crate) fn recent() -> String {
     String::from_utf8_lossy(RECENT.lock().make_contiguous()).into_owned()
 }
 
-/// Takes a whole line at a time.
+/// A writer to stderr that also keeps the recent output. Each write is one whole line.
 struct LogWriter;
 
 impl Write for LogWriter {
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_may_have_spaces_and_says_the_most_that_it_lets_through() {
+    fn a_filter_may_have_spaces_and_reports_its_max_level() {
         let info_and_more = filter("info, raftline_broker::peer=debug").expect("a filter");
         assert!(info_and_more.would_enable("raftline_broker::peer", &tracing::Level::DEBUG));
         assert!(!info_and_more.would_enable("h2", &tracing::Level::DEBUG));

@@ -1,12 +1,13 @@
-//! The transport between brokers: frames on TCP or TLS.
+//! The transport between brokers: frames over TCP or TLS.
 //!
-//! Every node dials every other, twice (bulk and control), and sends only on what it dialled; the answering
-//! direction carries the verdict of the handshake and nothing else. Both ends know each other's cluster, node id
-//! and disk before the first message counts, and every batch names the disks again.
+//! Every node opens two connections to every other node, bulk and control, and sends messages only on the connections
+//! that it opened. The reverse direction carries only the handshake's verdict and keep-alives. Both ends verify each
+//! other's cluster, node id and disk before the first message, and every batch names both disks again.
 //!
-//! In reading order: this file, `known` (who the others are), `handshake` (who may talk), `outbox` (what waits to leave), `wire` (frames), `outflow` (who writes them), `dial` (the outgoing
-//! connections), `accept` (the incoming ones), `convert` and `coordinate` (messages and questions to protobuf and
-//! back), `forwarding` and `group_requests` (what else brokers ask each other).
+//! In reading order: this file, `known` (the set of peers), `handshake` (identity checks), `outbox` (send queues),
+//! `wire` (framing), `outflow` (writing frames), `dial` (outgoing connections), `accept` (incoming connections),
+//! `convert` and `coordinate` (protobuf conversion of messages and controller commands), `forwarding` and
+//! `group_requests` (other requests between brokers).
 
 mod accept;
 mod convert;
@@ -51,7 +52,7 @@ pub(crate) use dial::chain;
 pub use outbox::Outbox;
 pub(crate) use wire::FIRST_BYTE;
 
-/// All peers of this node. Cheap to clone.
+/// The connections to all peers of this node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Peers {
     shared: Arc<SharedPeers>,
@@ -62,43 +63,46 @@ struct SharedPeers {
     local: Local,
     connector: PeerConnector,
     known: Arc<KnownPeers>,
-    /// Whether any peer has let this node in since its start.
+    /// Whether any peer has accepted this node since it started.
     let_in: AtomicBool,
-    /// Why the last peer refused this node for what it is.
+    /// The latest rejection of this node's identity by a peer.
     refused: watch::Sender<Option<Unwanted>>,
-    /// Rung when a node calls that is not known here: it may have joined since this one has read the metadata.
+    /// Notified when an unknown node connects. It may have joined after this node last read the metadata.
     stranger: Notify,
-    /// Rung when a peer is known by other means than the metadata.
+    /// Notified when a peer is added from another source than the metadata.
     met: Notify,
 }
 
-/// A peer refused this node for what it is.
+/// A peer's rejection of this node's identity.
 #[derive(Clone, Debug)]
 struct Unwanted {
     message: String,
-    /// Whether the directory is an old copy: then nobody may let this node in, though one that has not met it since would.
+    /// Whether the directory is an old copy. The rejection is then final, even if a peer with older knowledge accepts
+    /// it.
     is_old_copy: bool,
 }
 
-/// How the connection to a peer stands.
+/// The state of the connection to a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerState {
-    /// Whether it was welcomed and lives.
+    /// Whether the handshake succeeded and the connection is still open.
     pub connected: bool,
-    /// Why it last was not, or broke; empty if nothing ever went wrong.
+    /// The last connection error; empty if there has been none.
     pub last_error: String,
-    /// Whether its host says that no such process runs. Stays so until it is connected again.
+    /// Whether the peer's host refused the connection, so that no broker runs there. Stays set until the next
+    /// connection.
     pub process_gone: bool,
 }
 
 impl Peers {
-    /// Peers at these addresses, and later those that join; this node's own is skipped. Nothing is dialled yet.
+    /// Creates the transport for the peers at `addresses`, skipping this node. Brokers that join are added later. Does
+    /// not connect yet.
     #[must_use]
     pub fn new(identity: Arc<Identity>, boot: BootId, addresses: &BTreeMap<NodeId, String>) -> Self {
         Self::with_connector(identity, boot, addresses, PeerConnector::default())
     }
 
-    /// The same, perhaps over TLS.
+    /// Like `new`, with a connector that may use TLS.
     pub(crate) fn with_connector(
         identity: Arc<Identity>,
         boot: BootId,
@@ -125,26 +129,26 @@ impl Peers {
         Self { shared: Arc::new(shared) }
     }
 
-    /// To whichever broker of the cluster is at this address, for questions.
+    /// Opens a gRPC connection for requests to the broker at `address`.
     pub(crate) async fn connect(&self, address: &str) -> Result<OtherBroker, tonic::transport::Error> {
         self.shared.connect(address).await
     }
 
-    /// There is a broker at this address, which nobody has configured here.
+    /// Adds a broker that is not in this node's configuration, unless it was removed from the cluster.
     pub(crate) fn meet(&self, node: NodeId, address: &str) {
         if !self.shared.local.identity.is_gone(node) && self.shared.known.add(node, address) {
             self.shared.met.notify_one();
         }
     }
 
-    /// A shard thread's way out.
+    /// Creates the handle through which one shard thread sends to peers.
     #[must_use]
     pub fn outbox(&self) -> Outbox {
         Outbox::new(Arc::clone(&self.shared.known))
     }
 
-    /// Keeps a connection to every peer until `stop`, on tasks of `tasks`: to those that are known, and to each that `view` says has
-    /// joined.
+    /// Spawns tasks on `tasks` that keep connections to all peers until `stop`, including brokers that later appear in
+    /// `view`.
     pub fn dial(
         &self,
         pulse: &PulseLine,
@@ -167,7 +171,7 @@ impl Peers {
         });
     }
 
-    /// The service that peers dial.
+    /// Creates the service that handles peers' incoming connections.
     #[must_use]
     pub fn service(
         &self,
@@ -180,45 +184,48 @@ impl Peers {
         PeerService::new(Arc::clone(&self.shared), shards, pulse, view, clock, stop)
     }
 
-    /// Every peer's address and state.
+    /// Returns every peer's address and connection state.
     #[must_use]
     pub fn states(&self) -> BTreeMap<NodeId, (String, PeerState)> {
         let known = self.shared.known.all();
         known.iter().map(|(node, peer)| (*node, (peer.address(), peer.state.lock().clone()))).collect()
     }
 
-    /// How much waits for each peer, in bytes.
+    /// Returns the bytes queued for each peer.
     pub(crate) fn queued_bytes(&self) -> Vec<(NodeId, u64)> {
         self.shared.known.all().iter().map(|(node, peer)| (*node, peer.queues.bytes())).collect()
     }
 
-    /// What this process is known to its peers by.
+    /// Returns the id that identifies this process to its peers.
     #[must_use]
     pub fn boot(&self) -> BootId {
         self.shared.local.boot
     }
 
-    /// How many messages to peers found no room in their queues.
+    /// Returns the number of messages that were dropped because a peer's queue was full.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.shared.known.all().values().map(|peer| peer.queues.dropped()).sum()
     }
 
-    /// The peers whose hosts say that no such process runs: they lead nothing, whoever else is out of reach.
+    /// Returns the peers whose hosts refuse connections. Unlike a merely unreachable peer, such a peer certainly leads
+    /// nothing.
     #[must_use]
     pub fn gone(&self) -> BTreeSet<NodeId> {
         let known = self.shared.known.all();
         known.iter().filter(|(_, peer)| peer.state.lock().process_gone).map(|(node, _)| *node).collect()
     }
 
-    /// Waits until it is clear that this node is not wanted: a peer knows its directory for an old copy, or refused it for
-    /// what it is, and nobody has let it in since its start nor within a grace. Returns that peer's words.
+    /// Waits until the cluster has rejected this node, and returns the peer's message.
+    ///
+    /// That is the case if a peer identifies the directory as an old copy. It is also the case if a peer rejects the
+    /// node's identity and no peer has accepted it by the end of a grace period.
     pub async fn unwanted(&self) -> String {
         let mut refused = self.shared.refused.subscribe();
         let is_old_copy = |refused: &Option<Unwanted>| refused.as_ref().is_some_and(|one| one.is_old_copy);
         loop {
             let unwanted = refused.wait_for(Option::is_some).await.map(|unwanted| unwanted.clone());
-            // The sender is in `self`.
+            // The channel cannot close, because `self` owns the sender.
             let Ok(Some(unwanted)) = unwanted else { continue };
             let knows_better =
                 tokio::time::timeout(limits::PEER_REFUSED_GRACE, refused.wait_for(is_old_copy));
@@ -246,7 +253,7 @@ impl SharedPeers {
         OtherBroker::connect(&self.connector, address, self.local.identity.cluster_name()).await
     }
 
-    /// Keeps a connection to each peer. Returns only when the engine is gone.
+    /// Keeps a connection to each peer, following changes of the metadata. Returns only when the engine has stopped.
     async fn follow(self: Arc<Self>, pulse: PulseLine, view: Arc<NodeView>, clock: Clock) {
         let mut dialling = JoinSet::new();
         let mut dialled = Arc::new(BTreeMap::new());
@@ -273,10 +280,10 @@ impl SharedPeers {
             };
             let is_older = followed.as_ref().is_some_and(|known| image.applied < known.applied);
             if !is_older && followed.as_ref().is_none_or(is_news) && self.follow_disks(&image).await {
-                // A start may know older metadata than the last process did.
+                // Skip removed brokers: after a restart, the metadata may be older than the identity file.
                 for broker in image.brokers.values().filter(|it| !self.local.identity.is_gone(it.node)) {
                     if self.known.add(broker.node, &broker.grpc_address) {
-                        tracing::info!(peer = %broker.node, address = broker.grpc_address, "another broker of the cluster");
+                        tracing::info!(peer = %broker.node, address = broker.grpc_address, "discovered a broker of the cluster");
                     }
                 }
                 followed = Some(image);
@@ -294,8 +301,8 @@ impl SharedPeers {
         }
     }
 
-    /// The metadata as the first other broker tells them that knows later ones. Whoever leads may be unknown here, and so be refused: then
-    /// this node's own copy never hears of it.
+    /// Fetches the metadata from the first peer that has a newer version. If the controller is unknown here, its
+    /// connection is rejected, so this node's own replica would never learn of it.
     async fn ask_who_there_is(&self, known: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
         for peer in self.known.all().values() {
             let asked = async {
@@ -311,7 +318,8 @@ impl SharedPeers {
         None
     }
 
-    /// Knows the brokers by the disks that they have now: on stable storage before any of these counts. Says whether that is done.
+    /// Durably records each broker's current disk and address, before any message from that disk counts. Returns
+    /// whether that succeeded.
     async fn follow_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
         let own = (self.local.identity.node(), self.local.identity.incarnation());
         self.known.set_removed(&image.removed);
@@ -329,7 +337,7 @@ impl SharedPeers {
             match noted.await {
                 Ok(Ok(true)) => self.known.remove(node),
                 Ok(Ok(false)) => {}
-                // The process stops.
+                // The process is stopping.
                 Ok(Err(IdentityError::Released)) | Err(_) => return false,
                 Ok(Err(error)) => {
                     tracing::warn!(%error, peer = %node, "failed to record the node's new disk: retrying");
@@ -346,10 +354,10 @@ impl SharedPeers {
         matches!(kept, Ok(Ok(())))
     }
 
-    /// No process starts on this node's directory any more, and this one ends.
+    /// Marks this node's directory as permanently rejected, and stops the process.
     fn refuse_directory(self: &Arc<Self>, message: String) {
         let shared = Arc::clone(self);
-        // On the disk: not for this thread. The process ends only once it is noted.
+        // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.note_refused(&message) {
                 tracing::error!(%error, "failed to mark the data directory as rejected");
@@ -358,14 +366,14 @@ impl SharedPeers {
         });
     }
 
-    /// Notes on the disk what was heard of the peers' directories.
+    /// Saves the record counts that peers have reported.
     async fn keep_heard(self: &Arc<Self>) {
         let shared = Arc::clone(self);
         match tokio::task::spawn_blocking(move || shared.local.identity.keep_heard()).await {
-            // Where the process stops, that is done last of all.
+            // Shutdown saves the counts itself, as its last step.
             Ok(Ok(()) | Err(IdentityError::Released)) | Err(_) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "failed to save the state that peers have recorded for this broker")
+                tracing::warn!(%error, "failed to save the record counts that peers reported")
             }
         }
     }

@@ -1,7 +1,7 @@
-//! A new cluster from copies of an old one's data directories (docs/decisions/0026).
+//! Builds a new cluster from copies of an old cluster's data directories (docs/decisions/0026).
 //!
-//! The copies may be of different moments, and some may be missing, so their votes mean nothing. Of each group the most complete log is taken, and
-//! every replica gets that. The copies are only read.
+//! The copies may have been taken at different times, and some may be missing, so their votes are meaningless. For each
+//! group, every new replica gets the most complete log. The copies are only read.
 
 use crate::engine::shard_dirs::current_dir;
 use crate::identity::{Identity, IdentityError};
@@ -28,28 +28,28 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What a restore would make.
+/// The plan of a restore.
 pub struct Restore {
     /// The old cluster's name, which the new one keeps.
     pub cluster_name: String,
     /// The brokers of the new cluster, each with its number of shards.
     pub nodes: BTreeMap<NodeId, u32>,
-    /// By topic and index.
+    /// The partitions, sorted by topic and index.
     pub partitions: Vec<RestoredPartition>,
-    /// Whether the best copy of the metadata ends before its time: topics, configs and schemas are missing.
+    /// Whether the best copy of the metadata log is truncated, so that topics, configs or schemas may be missing.
     pub are_metadata_cut: bool,
-    /// See [`BestLog::passed_over`].
+    /// Like [`BestLog::passed_over`], for the metadata log.
     pub metadata_passed_over: Vec<NodeId>,
     image: MetadataImage,
 }
 
-/// What becomes of one partition.
+/// The plan for one partition.
 pub struct RestoredPartition {
-    /// `TOPIC/PARTITION`.
+    /// The name, as `TOPIC/PARTITION`.
     pub name: String,
-    /// Where its replicas are to be.
+    /// The partition's placement in the new cluster.
     pub record: PartitionRecord,
-    /// `None` if no directory has a log of it that can be read: it begins empty.
+    /// The log to restore. `None` if no directory has a readable one; the partition then starts empty.
     pub source: Option<BestLog>,
 }
 
@@ -57,43 +57,44 @@ pub struct RestoredPartition {
 pub struct BestLog {
     pub node: NodeId,
     pub offsets: Range<Offset>,
-    /// Whether it ends before its time: it is damaged, or was copied while it was written.
+    /// Whether the log is truncated, because it is corrupt or was copied while being written.
     pub is_cut: bool,
-    /// Whose copies are damaged, and may have held more than this one.
+    /// The nodes whose copies are corrupt, and may have held more than this one.
     pub passed_over: Vec<NodeId>,
     last: EntryId,
     end: Position,
     files: Vec<PathBuf>,
-    /// What the copy's journal has for these files.
+    /// The records for these files in the copy's journal.
     journaled: Vec<Redo>,
 }
 
-/// Why there is no new cluster.
+/// The reason why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A directory is no broker's, or cannot be made one.
+    /// A source is not a broker's data directory, or a new one cannot be initialised.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The directories do not belong together.
-    #[error("{} is of another cluster than those before it, or of the same node as one: name one copy of each broker", .0.display())]
+    /// The directories belong to different clusters, or two belong to the same node.
+    #[error("{} belongs to another cluster than the directories before it, or to the same node as one of them: name one \
+     copy of each broker", .0.display())]
     Misfit(PathBuf),
-    /// Nothing says which logs are which partitions.
+    /// No copy has the metadata that maps logs to partitions.
     #[error(
-        "no directory has a copy of the metadata that can be read: `raftline log verify DIR` says what is wrong"
+        "no directory has a readable copy of the metadata: run `raftline log verify DIR` to find the cause"
     )]
     NoMetadata,
-    /// A copy's journal may not be read, or is of a newer version, or of another directory.
+    /// A copy's journal is unreadable, has a newer format, or belongs to another directory.
     #[error("the journals in {} hold its last records, and cannot be read: {error}", directory.display())]
     Journal { directory: PathBuf, error: io::Error },
-    /// Nothing is ever written over.
+    /// The output already exists. A restore never overwrites anything.
     #[error("{} already exists: remove it, or restore to another place", .0.display())]
     Exists(PathBuf),
-    /// The disk failed, or is full.
+    /// A write failed, for example on a full disk.
     #[error("{} could not be written: {error}. Remove the partial output, and restore again", directory.display())]
     Io { directory: PathBuf, error: io::Error },
 }
 
-/// One of the directories.
+/// The copy of one broker's data directory.
 pub struct Backup<'p, D> {
     disk: Overlay<D>,
     directory: &'p Path,
@@ -102,7 +103,7 @@ pub struct Backup<'p, D> {
 }
 
 impl<'p, D: Disk> Backup<'p, D> {
-    /// Of a broker with so many shards. State files that cannot be read are done without.
+    /// Opens the copy of a broker with `shards` shards. Unreadable state files are ignored.
     ///
     /// # Errors
     /// [`RestoreError::Journal`].
@@ -122,7 +123,7 @@ impl<'p, D: Disk> Backup<'p, D> {
 }
 
 impl Restore {
-    /// Reads every log of the copies.
+    /// Reads every log of the copies, and plans the new cluster.
     ///
     /// # Errors
     /// See [`RestoreError`].
@@ -142,7 +143,7 @@ impl Restore {
         Self::of_backups(&backups, ClusterId(rand::random()))
     }
 
-    /// The same of copies that are known to belong together, for a cluster with this id.
+    /// Plans a cluster with the id `id` from copies that are known to belong together.
     ///
     /// # Errors
     /// [`RestoreError::NoMetadata`].
@@ -176,19 +177,19 @@ impl Restore {
         Ok(Self { cluster_name, nodes, partitions, are_metadata_cut, metadata_passed_over, image })
     }
 
-    /// Whether the old cluster had users, ACLs or quotas.
+    /// Returns whether the old cluster had users, ACLs or quotas.
     #[must_use]
     pub fn has_access_records(&self) -> bool {
         self.image.access != Access::default()
     }
 
-    /// Where [`Restore::write`] puts a broker's data directory.
+    /// Returns the path at which [`Restore::write`] creates a broker's data directory.
     #[must_use]
     pub fn data_dir(to: &Path, node: NodeId) -> PathBuf {
         to.join(format!("node-{node}"))
     }
 
-    /// Makes the data directories, durably. One that is not whole has another name.
+    /// Creates the data directories durably. Each has the extension `.partial` until it is complete.
     ///
     /// # Errors
     /// See [`RestoreError`].
@@ -204,9 +205,9 @@ impl Restore {
             identity.configure_members(self.nodes.keys().copied().collect())?;
             self.image.cluster.iter().try_for_each(|(id, _)| identity.learn_cluster(*id))?;
             identity.learn_feature_level(self.image.feature_level)?;
-            // So the first start may have another number of shards, too.
+            // Record the shard count, so that even the first start can use a different one.
             identity.note_shards(vec![1; self.nodes[node] as usize], 0)?;
-            // Not with its permissions: a backup may be read-only.
+            // Copy only the contents, not the permissions: a backup may be read-only.
             let copy = |_, from: &Path, to: &Path| {
                 io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
             };
@@ -221,10 +222,11 @@ impl Restore {
         Ok(())
     }
 
-    /// Writes the logs and state files of one of [`Restore::nodes`]. `copy` brings a file from a node's backup to `disk`, and the caller syncs these.
+    /// Writes the logs and state files for one of [`Restore::nodes`]. `copy` copies a file from a node's backup to
+    /// `disk`. The caller must fsync the copied files.
     ///
     /// # Errors
-    /// As the disk says.
+    /// Fails on an I/O error.
     pub fn write_groups(
         &self,
         disk: &impl Disk,
@@ -238,7 +240,7 @@ impl Restore {
             Log::open(disk.clone(), &log_dir(directory, group), group, options, floor)
                 .map_err(io::Error::other)
         };
-        // As if all before the snapshot had been let go.
+        // Start the log as if all entries before the snapshot had been trimmed.
         let mut metadata = open(GroupId::COORDINATOR, Position::ZERO)?;
         metadata.reset(EntryId::new(Term(1), Index(1)), Offset::ZERO, None).map_err(io::Error::other)?;
         let snapshot = snapshots::parts(&self.image).into_iter().map(EntryBody::Snapshot);
@@ -269,7 +271,7 @@ impl Restore {
     }
 }
 
-/// Appends entries that every replica gets, and gives the state of a replica that knows them to be committed.
+/// Appends and fsyncs entries that every replica receives. Returns a replica state in which they are committed.
 fn commit(
     mut log: Log<impl Disk>,
     term: Term,
@@ -289,7 +291,7 @@ fn commit(
     Ok(GroupState { hard_state, commit_hint: log.last().index, floor: log.durable_position() })
 }
 
-/// The partition on the brokers that there are: where it was, and on others for those that are missing.
+/// Places a partition on the new cluster. It keeps its brokers, and other brokers replace the missing ones.
 fn placed(old: &PartitionRecord, nodes: &BTreeMap<NodeId, u32>, source: Option<&BestLog>) -> PartitionRecord {
     let mut replicas: Vec<NodeId> = old.wanted().chain(old.awaited()).collect();
     let count = replicas.len();
@@ -351,13 +353,13 @@ fn best_log<D: Disk>(
     Some((log, BestLog { passed_over: damaged, ..best }))
 }
 
-/// What all of a coordinator's log says.
+/// Builds the metadata image from the whole metadata log.
 fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
     let (mut image, mut parts) = (MetadataImage::default(), Vec::new());
     for entry in log.replay(Index::ZERO) {
         let (header, payload) = entry.ok()?;
         match EntryInfo::decode(header, &payload).ok()?.body {
-            // What cannot apply, brokers have passed over, too.
+            // Skip records that do not apply, as the brokers did.
             EntryBody::Metadata(records) => {
                 records.iter().for_each(|record| apply(&mut image, record).unwrap_or_default())
             }
@@ -375,7 +377,8 @@ fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
     Some(image)
 }
 
-/// What the new cluster has of the old one, but for the topics. Every field is named, so that a new one is not lost unseen.
+/// Returns the metadata that the new cluster inherits, except for topics. Every field is listed, so that a new field
+/// cannot be lost unnoticed.
 fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage {
     let new = MetadataImage::default();
     MetadataImage {
@@ -389,7 +392,7 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         term: new.term,
         topics: new.topics,
         deleted_groups: new.deleted_groups,
-        // The brokers register anew.
+        // The brokers register again.
         brokers: new.brokers,
         broker_configs: new.broker_configs,
         removed: new.removed,

@@ -1,7 +1,8 @@
-//! What a broker is secured with: what is configured, and the certificates and keys that this names, kept up to date.
+//! A broker's security configuration, with the certificates and keys that it names, which are reloaded when they
+//! change.
 //!
-//! In reading order: `policy` (what listeners demand), `certificates`, `peer_tls` (how brokers know each other), `token_keys`, `jwks_client`.
-//! Who may do what is for `services/admission` to say.
+//! In reading order: `policy` (the listeners' requirements), `certificates`, `peer_tls` (authentication between
+//! brokers), `token_keys`, `jwks_client`. Authorisation is in `services/admission`.
 
 mod certificates;
 mod jwks_client;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-/// The configuration, with the files that it names read.
+/// The security configuration together with its loaded certificates and keys.
 #[derive(Default)]
 pub(crate) struct Security {
     pub(crate) config: SecurityConfig,
@@ -33,7 +34,8 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    /// Keys from a URL are fetched later: a broker starts though the issuer is down.
+    /// Loads the configured files. Keys at a URL are fetched later, so that a broker can start while the issuer is
+    /// down.
     pub(crate) fn load(config: SecurityConfig, cluster: &str, node: NodeId) -> Result<Self, FileError> {
         let certificates =
             config.tls.clone().map(|files| Certificates::load(files, config.peers, cluster, node));
@@ -41,7 +43,7 @@ impl Security {
         Ok(Self { certificates: certificates.transpose()?.map(Arc::new), token_keys, config })
     }
 
-    /// Reads everything again now and then, and at SIGHUP, until the result is dropped.
+    /// Spawns tasks that reload the certificates and keys periodically and on SIGHUP. Dropping the result stops them.
     pub(crate) fn keep_current(&self) -> std::io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         if let Some(certificates) = self.certificates.clone() {
@@ -57,19 +59,19 @@ impl Security {
         PeerConnector(self.certificates.clone().filter(|_| self.config.peers != PeerTls::Plaintext))
     }
 
-    /// What will lock clients or brokers out unless somebody sees to it.
+    /// Returns the problems that will lock out clients or brokers unless an operator fixes them.
     pub(crate) fn warnings(&self, now: Timestamp) -> Vec<String> {
         let certificates = self.certificates.iter().flat_map(|certificates| certificates.warnings(now));
         certificates.chain(self.token_keys.as_ref().and_then(|keys| keys.trouble.get())).collect()
     }
 }
 
-/// Why something could not be read when that was tried last.
+/// The error of the latest reload, if it failed.
 #[derive(Debug, Default)]
 struct ReloadTrouble(parking_lot::Mutex<Option<String>>);
 
 impl ReloadTrouble {
-    /// Logs it, unless it is the same as before.
+    /// Stores the result of a reload, and logs an error that differs from the previous one.
     fn set(&self, now: Option<String>) {
         let before = std::mem::replace(&mut *self.0.lock(), now.clone());
         if let Some(news) = now.filter(|now| before.as_ref() != Some(now)) {

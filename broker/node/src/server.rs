@@ -1,4 +1,4 @@
-//! A whole broker: started in order, listeners last; stopped in order, leaderships first.
+//! Runs a whole broker. Startup opens the listeners last, and shutdown transfers leadership first.
 
 use crate::capacity::{Connections, RequestedConnections};
 use crate::clock::Clock;
@@ -38,21 +38,21 @@ pub use error::ServeError;
 pub use listeners::{ADDRESS_FILE, HTTP_ADDRESS_FILE, KAFKA_ADDRESS_FILE};
 use listeners::{listen, remove_addresses, write_address};
 
-/// Where clients reach a broker that serves them.
+/// The advertised addresses of a broker that is ready for clients.
 #[derive(Clone, Debug)]
 pub struct Ready {
-    /// The gRPC listener.
+    /// The address of the gRPC listener.
     pub grpc: String,
-    /// Each Kafka listener, with its name.
+    /// The name and address of each Kafka listener.
     pub kafka: Vec<(String, String)>,
-    /// The HTTP listener, if there is one.
+    /// The address of the HTTP listener, if there is one.
     pub http: Option<String>,
 }
 
 /// Runs a broker until it is asked to stop.
 ///
 /// # Errors
-/// Why it did not start, or stopped unasked.
+/// Fails if the broker cannot start, or has to stop without being asked.
 pub async fn serve(config: Config, asked: Stop) -> Result<(), ServeError> {
     serve_with(None, config, asked, |_| {}).await
 }
@@ -77,7 +77,7 @@ pub(crate) async fn serve_with(
     asked: Stop,
     ready: impl FnOnce(&Ready) + Send + 'static,
 ) -> Result<(), ServeError> {
-    // The parents of what is made are synced up to the directory's own parent, which a relative path does not name.
+    // New directories are fsynced up to the data directory's parent, which a relative path may not name.
     config.data_dir = std::path::absolute(&config.data_dir)
         .map_err(|error| io("resolve the data directory's path", error))?;
     preflight::refuse_old_peers(&config).await?;
@@ -105,14 +105,14 @@ async fn open_and_run(
         () = asked.in_order.cancelled() => return Ok(()),
     };
     let disk =
-        RealDisk::new(&config.data_dir).map_err(|error| io("look at the data directory's disk", error))?;
-    // First: a folder that is only staged would be taken for lost.
+        RealDisk::new(&config.data_dir).map_err(|error| io("inspect the data directory's disk", error))?;
+    // Finish an interrupted resharding first. A shard directory that is only staged would otherwise count as lost.
     resharding::settle(&disk, &config.data_dir, &identity.shards())?;
     tokio::select! {
         replaced = readmitting::replace_states(&config, &identity, &peers, &disk) => replaced?,
         () = asked.in_order.cancelled() => return Ok(()),
     }
-    // Whoever reads it finds this process's address or none.
+    // Remove stale address files, so that a reader finds this process's address or none.
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     remove_addresses(&config);
     config.shards = reshard(&config, &identity, &disk)?;
@@ -122,7 +122,7 @@ async fn open_and_run(
         Own { identity: &identity, disk: &disk, boot, clock, joins, pending: &pending, security: &security };
     let clock_note = ClockNote::read(&config.data_dir);
     let mut engine = start_engine(&config, own, &clock_note, &peers)?;
-    // Before anybody hears of this node.
+    // Check for a rollback before any peer sees this node.
     let noted = identity.note_shards(engine.generations().to_vec(), engine.recorded());
     let is_right = noted.is_ok();
     let ended = match noted {
@@ -136,20 +136,20 @@ async fn open_and_run(
         }
         Err(error) => Err(error.into()),
     };
-    // However it ended: an engine that is left behind goes on writing into a directory that may be removed or belong
-    // to another process by now.
+    // Stop the engine even after an error. It would otherwise keep writing to a directory that may be deleted, or owned
+    // by another process.
     stop_engine(engine).await;
     leave(&identity, is_right).await;
     ended
 }
 
-/// All of a start that changes nothing, and so may be tried beside a broker that runs.
+/// Performs the startup steps that have no side effects, so that `--check` can run them beside a live broker.
 pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
     listeners::check_exposure(config).await?;
     Ok(Security::load(config.security.clone(), &config.cluster_name, config.node)?)
 }
 
-/// Takes the data directory, which no other process may have.
+/// Locks the data directory for this process.
 fn claim(config: &Config) -> Result<Identity, IdentityError> {
     let drawn = Incarnation(rand::random());
     let identity =
@@ -160,7 +160,7 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
     Ok(identity)
 }
 
-/// Gives the directory the configured number of shards, if that can be done now. Returns the number that it has.
+/// Changes the directory to the configured number of shards, if that is possible now. Returns the resulting number.
 fn reshard(config: &Config, identity: &Identity, disk: &RealDisk) -> Result<u32, ServeError> {
     let (owner, promised) = (identity.incarnation(), &identity.shards());
     Resharding { disk, data_dir: &config.data_dir, owner, promised, copies: config.copies }
@@ -204,8 +204,8 @@ async fn stop_engine(engine: Engine) {
     }
 }
 
-/// Notes what the next start has to know, and gives the directory back. One that was refused would pass at its next start: of
-/// that there is no witness.
+/// Saves the state that the next start needs, and unlocks the directory. If the rollback check failed, the marker is
+/// not updated, because the directory would then pass at its next start.
 async fn leave(identity: &Arc<Identity>, is_right: bool) {
     let own = Arc::clone(identity);
     let keeping = move || {
@@ -217,16 +217,16 @@ async fn leave(identity: &Arc<Identity>, is_right: bool) {
     match tokio::task::spawn_blocking(keeping).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::warn!(%error, "failed to save the state that peers have recorded for this broker")
+            tracing::warn!(%error, "failed to save the record counts that peers reported")
         }
         Err(error) => {
-            tracing::error!(%error, "failed to save the state that peers have recorded for this broker")
+            tracing::error!(%error, "failed to save the record counts that peers reported")
         }
     }
     identity.release();
 }
 
-/// Who this process is, and its clock.
+/// The identity, disk and clock of this process, as shared by the startup steps.
 #[derive(Clone, Copy)]
 struct Own<'a> {
     identity: &'a Arc<Identity>,
@@ -234,13 +234,13 @@ struct Own<'a> {
     security: &'a Arc<Security>,
     boot: BootId,
     clock: Clock,
-    /// Whether the cluster began without this broker, or with another disk of it, and may not know this one yet.
+    /// Whether this broker or its disk is new to an existing cluster, and may not be registered yet.
     joins: bool,
-    /// What its shards have lost with their state files, and have yet to learn.
+    /// The state that shards lost with their state files and have not yet recovered.
     pending: &'a readmitting::Pending,
 }
 
-/// Serves until asked to stop, then hands over and closes what was opened here; the engine is the caller's to stop.
+/// Serves until asked to stop, then transfers leadership and closes the listeners. The caller stops the engine.
 async fn run(
     gate: Option<Arc<dyn Gate>>,
     config: &Config,
@@ -255,7 +255,7 @@ async fn run(
         open = recovered(engine.view(), peers) => {
             open?;
             let took_ms = own.clock.monotonic().since(began).as_millis();
-            tracing::info!(took_ms, "the cluster's metadata are read");
+            tracing::info!(took_ms, "loaded the cluster's metadata");
         }
         () = asked.in_order.cancelled() => {}
     }
@@ -326,7 +326,7 @@ async fn run(
             () = asked.at_once.cancelled() => false,
         };
         tracing::info!(handed_over, "closing connections");
-        // While the other brokers can still be asked: an answer may need them.
+        // Finish HTTP requests while the other brokers are still reachable, since a response may need them.
         tokio::select! {
             () = serving.finish_http() => {}
             () = asked.at_once.cancelled() => {}
@@ -380,7 +380,7 @@ fn connection_limits(config: &Config) -> Connections {
     Connections::of_this_process(&RequestedConnections { grpc: of(GRPC), kafka, http: of(HTTP) })
 }
 
-/// Waits until this node's own copy of the metadata is open. Its image is published a moment later, if it is new enough to count.
+/// Waits until this node's metadata replica is open. Its image is published shortly afterwards, if it is recent enough.
 async fn recovered(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
     let mut changes = view.changes();
     loop {
@@ -395,8 +395,8 @@ async fn recovered(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
     }
 }
 
-/// Keeps the cluster's id and feature level beside the node's own as soon as they are known; returns only if another id was
-/// known, or they could not be written.
+/// Saves the cluster's id and feature level in the identity file as soon as they are known. Returns only if the file
+/// has a different id, or cannot be written.
 async fn learn_cluster(identity: &Arc<Identity>, view: &NodeView) -> IdentityError {
     let mut changes = view.changes();
     loop {

@@ -1,22 +1,22 @@
-//! When to stop: on a first signal in good order, on a second one at once.
+//! Shutdown requests: the first signal starts a graceful stop, and the second one stops immediately.
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// The two requests that a broker heeds. Tests make them by hand.
+/// The two shutdown requests. Tests cancel the tokens directly.
 #[derive(Clone, Debug, Default)]
 pub struct Stop {
-    /// Hand leaderships over, then stop.
+    /// Requests a graceful stop, which transfers leadership first.
     pub in_order: CancellationToken,
-    /// Do not wait for that any longer.
+    /// Requests that the stop no longer waits for leadership transfers.
     pub at_once: CancellationToken,
 }
 
 impl Stop {
-    /// Requests made by SIGTERM and SIGINT. Runs a task of the current runtime.
+    /// Spawns a task on the current runtime that turns SIGTERM and SIGINT into shutdown requests.
     ///
     /// # Errors
-    /// If the process may not handle signals.
+    /// Fails if the signal handlers cannot be installed.
     pub fn on_signals() -> std::io::Result<Self> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;

@@ -1,51 +1,49 @@
-//! The table of everything that can be configured: one row a key, good for the flag, the environment and the file.
+//! The table of configuration keys. Each row defines a flag, an environment variable and a key of the config file.
 
-/// One thing that can be configured. `--name` on the command line, `RAFTLINE_NAME` in the environment, `name` in the
-/// file.
+/// A configuration key: `--name` on the command line, `RAFTLINE_NAME` in the environment, and `name` in the file.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// Its name, in the flag's spelling.
+    /// The name, spelled as in the flag.
     pub name: &'static str,
-    /// What stands for the value in the help; empty for a switch.
+    /// The placeholder for the value in the help. Empty for a switch.
     pub value: &'static str,
-    /// What it holds where nobody sets it; `None` if it has to be set, or if another key gives it.
+    /// The default value. `None` if the key is required, optional, or derived from another key.
     pub default: Option<&'static str>,
-    /// The same under `--dev`, where it differs.
+    /// The default under `--dev`, if it differs.
     pub dev_default: Option<&'static str>,
-    /// How often it may be given.
     pub arity: Arity,
     /// One sentence for the help.
     pub help: &'static str,
 }
 
-/// How often a key may be given.
+/// The number of values that a key takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arity {
     /// A flag without a value; `true` or `false` in the environment and the file.
     Switch,
     One,
-    /// Any number of values; separated by commas in the environment, a list in the file.
+    /// Any number of values: comma-separated in the environment, a list in the file.
     Many,
 }
 
 impl Key {
-    /// The environment variable that sets it.
+    /// Returns the name of the key's environment variable.
     pub fn variable(&self) -> String {
         format!("RAFTLINE_{}", self.name.to_uppercase().replace('-', "_"))
     }
 
-    /// Its row in the table.
+    /// Looks up a key by its flag spelling.
     pub fn find(name: &str) -> Option<&'static Self> {
         KEYS.iter().find(|key| key.name == name)
     }
 
-    /// The key whose name is most like `name`, for error messages.
+    /// Returns the key whose name is most similar to `name`, for error messages.
     pub fn nearest(name: &str) -> Option<&'static str> {
         nearest(&name.replace('_', "-").to_lowercase(), KEYS.iter().map(|key| key.name))
     }
 }
 
-/// Variables that one of the two programs reads and that set no key.
+/// Variables that `raftlined` or `raftline` reads although they set no key.
 const OTHER_VARIABLES: [&str; 14] = [
     "RAFTLINE_CONTEXT",
     "RAFTLINE_CONFIG",
@@ -63,8 +61,7 @@ const OTHER_VARIABLES: [&str; 14] = [
     "RAFTLINE_TOKEN_FILE",
 ];
 
-/// The variables among `names` that look as if they were for Raftline, and that nobody reads; each with the most similar
-/// one that somebody does.
+/// Returns the unknown `RAFTLINE_*` variables among `names`, each with the most similar known variable.
 pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<(String, Option<String>)> {
     let known: Vec<String> =
         KEYS.iter().map(Key::variable).chain(OTHER_VARIABLES.map(str::to_owned)).collect();
@@ -77,10 +74,10 @@ pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<(String
     names.into_iter().filter(unknown).map(with_nearest).collect()
 }
 
-/// What all variables begin with.
+/// The prefix of all of Raftline's environment variables.
 const PREFIX: &str = "RAFTLINE_";
 
-/// The name that may have been meant: the one with the fewest letters to change, if those are no more than a third.
+/// Returns the name with the smallest edit distance to `spelled`, if at most a third of the letters differ.
 fn nearest<'a>(spelled: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (changes, best) = names.map(|name| (strsim::levenshtein(name, spelled), name)).min()?;
     (changes <= (spelled.chars().count() / 3).max(1)).then_some(best)
@@ -251,7 +248,7 @@ pub const KEYS: &[Key] = &[
          disk]",
     ),
     Key {
-        // Whoever tries something out waits for its first record.
+        // A developer who tries the broker out should not wait for the first record.
         dev_default: Some("0"),
         ..one(
             "group-initial-rebalance-delay-ms",
@@ -459,7 +456,7 @@ pub const KEYS: &[Key] = &[
     },
     one("log-format", "text|json", "text", "Log output format"),
     Key {
-        // The terminal belongs to whoever types there; what matters is greeted with.
+        // Keep the developer's terminal quiet. The startup banner shows the essentials.
         dev_default: Some("warn"),
         ..one(
             "log-level",

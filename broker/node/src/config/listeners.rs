@@ -1,7 +1,7 @@
-//! The Kafka listeners: `--kafka` says where they are bound, `--advertise-kafka` where clients reach them.
+//! The Kafka listeners: `--kafka` sets their bind addresses, and `--advertise-kafka` their advertised addresses.
 //!
-//! Clients that came in by a listener are told of all brokers' addresses of that listener's name, as with Kafka's
-//! `advertised.listeners`: so one name is for inside a network of containers, say, and another for outside.
+//! As with Kafka's `advertised.listeners`, a client receives each broker's address for the listener name through which
+//! it connected. For example, one name can serve a container network and another the outside.
 
 use super::security::SCHEMES;
 use super::{ConfigError, Reader, host_port, is_wildcard};
@@ -11,21 +11,21 @@ use raftline_proto::metadata::PLAINTEXT;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// One listener for Kafka's clients.
+/// The configuration of one Kafka listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaListener {
-    /// What it is called, in capitals, as Kafka compares such names. The same on all brokers.
+    /// The name, which is the same on all brokers. It is in upper case, because Kafka compares such names that way.
     pub name: String,
-    /// Where it is bound: `host:port`.
+    /// The bind address, as `host:port`.
     pub bind: String,
-    /// Where clients reach it; `None`: at the address it is bound to.
+    /// The advertised address. `None` means the bind address.
     pub advertise: Option<String>,
-    /// What its scheme demands of clients.
+    /// The TLS and SASL requirements of the listener's scheme.
     pub security: ListenerSecurity,
 }
 
 impl Reader<'_> {
-    /// All listeners for Kafka's clients, in the order in which they were written.
+    /// Returns the Kafka listeners in the configured order.
     pub(super) fn kafka(&self) -> Result<Vec<KafkaListener>, ConfigError> {
         let mut listeners: Vec<KafkaListener> = Vec::new();
         for ListenerAddress { name, security, address: bind } in self.named("kafka")? {
@@ -54,7 +54,8 @@ impl Reader<'_> {
         Ok(listeners)
     }
 
-    /// Binding would tell, but `--check` binds nothing. Names are not resolved.
+    /// Rejects listeners that share a port. Binding would detect this, but `--check` does not bind. Host names are not
+    /// resolved.
     pub(super) fn check_ports_differ(
         &self,
         grpc: &str,
@@ -115,7 +116,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The `[NAME=][SCHEME://]HOST:PORT` of a key, names in capitals.
+    /// Parses a key's `[NAME=][SCHEME://]HOST:PORT` values, converting names to upper case.
     fn named(&self, key: &'static str) -> Result<Vec<ListenerAddress>, ConfigError> {
         self.texts(key).map(|text| named(text).map_err(|expected| self.invalid(key, &expected))).collect()
     }
@@ -127,7 +128,7 @@ struct ListenerAddress {
     address: String,
 }
 
-/// One of them; else what was expected.
+/// Parses one `[NAME=][SCHEME://]HOST:PORT`. The error describes the expected form.
 fn named(text: &str) -> Result<ListenerAddress, String> {
     let (name, rest) = match text.split_once('=') {
         Some((name, rest)) => (Some(name.trim()), rest.trim()),
@@ -142,10 +143,12 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
     }
     let name = name.map(str::to_ascii_uppercase);
     if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS")) = name.as_deref() {
-        return Err(format!("another name than {taken}, which a listener of another protocol has"));
+        return Err(format!(
+            "another name than {taken}, which is reserved for a listener of another protocol"
+        ));
     }
     let (security, address) = match rest.split_once("://") {
-        // As Kafka does, a name such as SASL_SSL is taken for the protocol: whoever wrote it counts on that.
+        // As in Kafka, a name such as SASL_SSL selects the protocol. The operator relies on that protection.
         None => (name.as_deref().and_then(ListenerSecurity::of_scheme).unwrap_or_default(), rest),
         Some((scheme, address)) => {
             let expected = || {
@@ -161,7 +164,7 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
     Ok(ListenerAddress { name, security, address })
 }
 
-/// Whether who listens at `address` has `other`, too, on any system.
+/// Returns whether binding `address` also occupies `other` on every operating system.
 fn covers(address: &str, other: &str) -> bool {
     let as_wildcard = match (address.parse::<SocketAddr>(), other.parse::<SocketAddr>()) {
         (Ok(own), Ok(other)) => {

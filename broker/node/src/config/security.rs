@@ -1,4 +1,4 @@
-//! TLS, logins, ACLs and limits on connections. No key holds a secret: those stand in files.
+//! The keys for TLS, authentication, ACLs and connection limits. No key holds a secret; secrets are kept in files.
 
 use super::{ConfigError, KafkaListener, Reader, host_port, ranged};
 use crate::security::{
@@ -13,7 +13,7 @@ use std::path::PathBuf;
 pub(super) const SCHEMES: &str = "tls, mtls, sasl, sasl+tls or sasl+mtls, each also after optional+";
 
 impl Reader<'_> {
-    /// The `[SCHEME://]HOST:PORT` of gRPC or HTTP.
+    /// Reads the `[SCHEME://]HOST:PORT` of the gRPC or HTTP listener.
     pub(super) fn listener(
         &self,
         key: &'static str,
@@ -144,7 +144,7 @@ impl Reader<'_> {
     fn oauth(&self) -> Result<Option<OAuthConfig>, ConfigError> {
         let expected = "a file, or a URL with https:// and without a password (http:// on loopback alone)";
         let Some(jwks) = self.optional("oauth-jwks", expected, jwks_source)? else { return Ok(None) };
-        // Without either, a token for any other service of the same issuer would do.
+        // Without both the issuer and the audience, a token for another service would be accepted.
         let needed = |key| self.text(key)?.ok_or(ConfigError::Needed { key, by: "oauth-jwks" });
         let rules = TokenRules {
             issuer: needed("oauth-issuer")?,
@@ -159,7 +159,7 @@ impl Reader<'_> {
         Ok(Some(OAuthConfig { jwks, jwks_authorities: self.path("oauth-jwks-ca")?, rules }))
     }
 
-    /// Separated by semicolons, for subjects have commas.
+    /// Reads `--super-users`. The separator is a semicolon, because certificate subjects contain commas.
     fn super_users(&self) -> Result<Vec<String>, ConfigError> {
         let is_principal = |text: &&str| {
             text.strip_prefix("User:")
@@ -191,7 +191,7 @@ impl Reader<'_> {
         self.texts(key).map(one).collect::<Option<_>>().ok_or_else(|| self.invalid(key, expected))
     }
 
-    /// Each of a key's values, whether they were given one by one or with commas.
+    /// Returns a key's values, whether they were given separately or joined with commas.
     pub(super) fn texts(&self, key: &str) -> impl Iterator<Item = &str> {
         self.values
             .get(key)
@@ -223,7 +223,8 @@ impl Reader<'_> {
     }
 }
 
-/// Whoever can change the keys on their way can log in as anybody.
+/// Validates `--oauth-jwks`. Plain HTTP is allowed only on loopback, because an attacker who can alter the keys in
+/// transit can log in as any user.
 fn jwks_source(text: &str) -> Option<String> {
     let text = text.strip_prefix("file://").unwrap_or(text);
     if !text.contains("://") {
@@ -234,7 +235,7 @@ fn jwks_source(text: &str) -> Option<String> {
     matches!((url.scheme_str()?, is_loopback(&url)), ("https", _) | ("http", true)).then(|| text.to_owned())
 }
 
-/// A value as it is printed: without a key that was given in the place of its path, and without what a URL may hold of secrets.
+/// Returns a value for display. Hides PEM data given in place of a path, and URLs that may contain secrets.
 pub(super) fn shown(texts: &[String]) -> String {
     let value = texts.join(",");
     match value.split_once("://") {

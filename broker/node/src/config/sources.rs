@@ -1,4 +1,5 @@
-//! Where values come from: command line, environment, file, defaults, in this order of precedence.
+//! Reads raw values from the command line, the environment, the config file and the defaults, in that order of
+//! precedence.
 
 mod kafka_properties;
 
@@ -25,9 +26,9 @@ pub enum Origin {
     Environment(String),
     /// This file.
     File(PathBuf),
-    /// `--dev`.
+    /// The default under `--dev`.
     Dev,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
 }
 
@@ -46,23 +47,22 @@ impl fmt::Display for Origin {
 /// A key's raw value and its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
-    /// As written; several only for [`Arity::Many`].
+    /// The values as written. Only [`Arity::Many`] has several.
     pub texts: Vec<String>,
-    /// Who wrote it.
     pub origin: Origin,
 }
 
-/// Every key that has a value.
+/// The raw values of all keys that are set or have a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Values(BTreeMap<&'static str, Value>);
 
 impl Values {
-    /// The value of `name`, if it has one.
+    /// Returns the value of the key `name`, if it has one.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.0.get(name)
     }
 
-    /// The listing in JSON, by key.
+    /// Returns every key's value and origin as a JSON object.
     pub fn document(&self) -> String {
         let entries = KEYS.iter().map(|key| {
             let (value, origin) = self.shown(key).unzip();
@@ -71,7 +71,7 @@ impl Values {
         format!("{}\n", entries.collect::<serde_json::Value>())
     }
 
-    /// Every key with what it means, for the console.
+    /// Returns every key with its value, source and help text, for the console.
     pub(crate) fn documented(&self) -> impl Iterator<Item = serde_json::Value> {
         KEYS.iter().map(|key| {
             let (value, source) = self.shown(key).unzip();
@@ -79,12 +79,12 @@ impl Values {
         })
     }
 
-    /// Its value without secrets, and where that came from.
+    /// Returns a key's value, with secrets hidden, and its origin.
     fn shown(&self, key: &Key) -> Option<(String, String)> {
         self.get(key.name).map(|it| (super::security::shown(&it.texts), it.origin.to_string()))
     }
 
-    /// One line a key: name, value, origin.
+    /// Returns one line per key, with its name, value and origin.
     pub fn listing(&self) -> String {
         let mut text = String::new();
         for key in KEYS {
@@ -98,7 +98,7 @@ impl Values {
     }
 }
 
-/// The command line's grammar.
+/// Builds the clap command, with a flag for every key.
 pub fn command(name: &'static str) -> Command {
     let mut command = Command::new(name)
         .version(VERSION)
@@ -141,7 +141,8 @@ pub fn command(name: &'static str) -> Command {
     command
 }
 
-/// Merges what the sources say. `environment` looks a variable up; `RAFTLINE_CONFIG` names the file like `--config`.
+/// Merges the values of all sources. `environment` looks up a variable. `RAFTLINE_CONFIG` names the file, like
+/// `--config`.
 pub fn gather(
     matches: &ArgMatches,
     environment: &dyn Fn(&str) -> Option<OsString>,
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_editors_save_them() {
+    fn files_may_have_a_bom_utf16_or_any_extension() {
         let utf16: Vec<u8> = "\u{feff}rack = 'Köln'\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (name, bytes) in [
             ("raftline.json", "\u{feff}{\"rack\": \"Köln\"}\r\n".as_bytes()),

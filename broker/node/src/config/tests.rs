@@ -1,4 +1,4 @@
-//! Precedence, and errors that a person can act upon.
+//! Tests of the precedence of sources and of configuration errors.
 
 use super::*;
 use std::io::Write;
@@ -32,7 +32,7 @@ fn file(text: &str) -> tempfile::NamedTempFile {
 const BASE: &[&str] = &["--node-id", "1", "--cluster", "c", "--data-dir", "d"];
 
 #[test]
-fn dev_needs_nothing_else() {
+fn dev_mode_needs_no_other_setting() {
     let config = config(&["--dev"], &[]);
     assert_eq!(config.node, NodeId(1));
     assert_eq!(config.grpc, "127.0.0.1:9192");
@@ -79,7 +79,7 @@ fn listing(args: &[&str], environment: &[(&str, &str)]) -> (String, Option<Strin
 }
 
 #[test]
-fn the_listing_says_what_a_start_would_refuse() {
+fn print_config_reports_an_invalid_value() {
     let (text, refused) = listing(&["--dev", "--log-level", "inof", "--print-config"], &[]);
     assert!(text.contains("inof"), "{text}");
     let refused = refused.unwrap();
@@ -87,7 +87,7 @@ fn the_listing_says_what_a_start_would_refuse() {
 }
 
 #[test]
-fn the_listing_names_every_origin() {
+fn print_config_shows_every_origin() {
     let file = file("workers = 5\n");
     let path = file.path().to_str().unwrap();
     let args = ["--dev", "--node-id", "3", "--config", path, "--print-config"];
@@ -119,7 +119,7 @@ fn peers_come_from_flags_environment_and_lists() {
 }
 
 #[test]
-fn errors_name_key_value_origin_and_what_is_right() {
+fn errors_name_key_value_origin_and_expected_values() {
     let cases: &[(&[&str], &str)] = &[
         (
             &["--workers", "0"],
@@ -151,7 +151,7 @@ fn errors_name_key_value_origin_and_what_is_right() {
 }
 
 #[test]
-fn variables_that_nobody_reads_are_told_with_the_nearest() {
+fn unknown_variables_are_reported_with_a_suggestion() {
     let names = [
         "RAFTLINE_PEERS",
         "RAFTLINE_PEER",
@@ -175,7 +175,7 @@ fn variables_that_nobody_reads_are_told_with_the_nearest() {
 }
 
 #[test]
-fn a_level_that_is_none_is_no_filter() {
+fn an_invalid_log_level_is_rejected() {
     for text in ["inof", "info,raftlined", "verbose"] {
         let found = error(&[BASE, &["--log-level", text]].concat(), &[]);
         assert!(found.contains("`log-level`") && found.contains("raftline_broker=debug,info"), "{found}");
@@ -215,7 +215,7 @@ fn kafka_listeners_have_names_and_addresses() {
 }
 
 #[test]
-fn errors_of_kafka_listeners_say_what_is_right() {
+fn kafka_listener_errors_describe_the_expected_values() {
     let cases: &[(&[&str], &str)] = &[
         (&["--kafka", "nonsense"], "[NAME=][SCHEME://]HOST:PORT"),
         (&["--kafka", "SSL://a:1"], "give --tls-cert"),
@@ -241,7 +241,7 @@ fn errors_of_kafka_listeners_say_what_is_right() {
 }
 
 #[test]
-fn names_are_checked() {
+fn invalid_cluster_names_and_node_ids_are_rejected() {
     for name in ["", "a/b", "a b", "ä"] {
         let found = error(&["--node-id", "1", "--cluster", name, "--data-dir", "d"], &[]);
         assert!(found.contains("`cluster`"), "{found}");
@@ -257,7 +257,7 @@ fn a_missing_key_says_how_to_set_it() {
 }
 
 #[test]
-fn files_are_checked() {
+fn invalid_config_files_are_rejected() {
     let unknown = file("node_id = 1\n");
     let path = unknown.path().to_str().unwrap();
     let found = error(&["--config", path], &[]);
@@ -282,7 +282,7 @@ fn sizes_have_binary_suffixes() {
 }
 
 #[test]
-fn schemes_say_what_a_listener_demands() {
+fn schemes_set_the_listener_security() {
     for (written, expected) in [
         ("a=sasl+tls://", "sasl+tls"),
         ("SASL_SSL=", "sasl+tls"),
@@ -295,7 +295,7 @@ fn schemes_say_what_a_listener_demands() {
 }
 
 #[test]
-fn security_with_a_hole_in_it_is_refused() {
+fn incomplete_security_settings_are_rejected() {
     for (flags, expected) in [
         ("--acls=enforce --join=a:1", "`peer-tls required` as well"),
         ("--grpc=sasl://a:2 --join=a:1", "`peer-tls required` as well"),

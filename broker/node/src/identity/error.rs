@@ -1,4 +1,4 @@
-//! Why a data directory cannot be used: each says whose it is, what was found and what to do.
+//! The errors that prevent the use of a data directory. Each message names the directory, the finding and the remedy.
 
 use super::{file, witness};
 use raftline_proto::ids::{ClusterId, NodeId};
@@ -6,62 +6,52 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-/// Why the directory cannot be used.
+/// The reason why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     #[error(
         "the data directory {} is in use by {holder}: stop that process, or give this broker a --data-dir of its own",
         directory.display()
     )]
     Locked {
         directory: PathBuf,
-        /// Who holds it, as far as known.
+        /// A description of the process that holds the lock.
         holder: String,
     },
-    /// It was emptied or moved under the running broker.
+    /// The directory was emptied or moved while the broker was running.
     #[error(
         "the data directory {} has lost its identity file while the broker ran. If the directory was moved, put it back. If it is lost, run \
          `raftline cluster replace NODE`, and start this broker with an empty one and --join",
         directory.display()
     )]
     Gone { directory: PathBuf },
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     #[error(
         "the data directory {} belongs to node {found}, but this broker is configured as node {configured}: \
          give each node its own directory (--data-dir), or correct --node-id",
         directory.display()
     )]
-    OtherNode {
-        directory: PathBuf,
-        found: NodeId,
-        /// The configured one.
-        configured: NodeId,
-    },
-    /// It belongs to another cluster.
+    OtherNode { directory: PathBuf, found: NodeId, configured: NodeId },
+    /// The directory belongs to a cluster with another name.
     #[error(
         "the data directory {} belongs to cluster `{found}`, but this broker is configured for cluster \
          `{configured}`: correct --cluster, or give this cluster a --data-dir of its own",
         directory.display()
     )]
-    OtherClusterName {
-        directory: PathBuf,
-        found: String,
-        /// The configured one.
-        configured: String,
-    },
-    /// The cluster met under the same name is another one.
+    OtherClusterName { directory: PathBuf, found: String, configured: String },
+    /// The metadata belongs to a different cluster with the same name.
     #[error(
         "this node's data is of cluster {known}, but the metadata log says {found}: it contains a \
          directory or backup of another cluster. Stop the broker and restore the correct data directory"
     )]
     OtherCluster {
-        /// The id on disk.
+        /// The id in the identity file.
         known: ClusterId,
-        /// The id met.
+        /// The id in the metadata log.
         found: ClusterId,
     },
-    /// There is data, but nothing that says whose.
+    /// The directory has data but no identity file.
     #[error(
         "the data directory {} has data (`{entry}`) but no identity file: put a copy of `{file}` back that was \
          made since the broker's last start, and adopt it with --adopt-copy-token; for a new broker choose an empty directory",
@@ -70,30 +60,26 @@ pub enum IdentityError {
     )]
     Missing {
         directory: PathBuf,
-        /// Something in it.
+        /// The name of a data entry in the directory.
         entry: String,
     },
-    /// The identity file is not what was written.
+    /// The identity file is corrupt.
     #[error(
         "the identity file {} is damaged ({reason}): restore a copy made since the broker's last start, \
          and adopt it with --adopt-copy-token. Without one, empty the data directory, and run `raftline \
          cluster replace NODE`",
         path.display()
     )]
-    Damaged {
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// It was written by a newer Raftline.
+    Damaged { path: PathBuf, reason: String },
+    /// The identity file has a newer format than this version supports.
     #[error("the identity file {} has format {found}, this version knows up to {known}: run a newer Raftline", path.display())]
     Newer {
         path: PathBuf,
         found: u32,
-        /// The newest known here.
+        /// The newest format that this version supports.
         known: u32,
     },
-    /// Its cluster writes what this version does not know.
+    /// The cluster's feature level is higher than this version supports.
     #[error(
         "the cluster of the data directory {} is at feature level {found}, and this version knows up to {known}: run a newer \
          raftlined",
@@ -101,12 +87,12 @@ pub enum IdentityError {
     )]
     NewerLevel {
         directory: PathBuf,
-        /// Its cluster's level.
+        /// The cluster's feature level.
         found: u32,
-        /// The highest known here.
+        /// The highest level that this version supports.
         known: u32,
     },
-    /// Its cluster began with others.
+    /// `--peer` omits one of the cluster's initial brokers.
     #[error(
         "the cluster of the data directory {} began with the brokers {}, and --peer names {}: list at \
          least all of the initial brokers; none of them can be removed yet",
@@ -114,12 +100,11 @@ pub enum IdentityError {
     )]
     OtherMembers {
         directory: PathBuf,
-        /// The cluster's brokers.
+        /// The cluster's initial brokers.
         known: BTreeSet<NodeId>,
-        /// The configured ones.
         configured: BTreeSet<NodeId>,
     },
-    /// It was copied.
+    /// The directory is a copy.
     #[error(
         "the data directory {} is a copy: its identity file is not the one that was written here. It lacks \
          any data that the broker acknowledged after the copy was made: put the original back. If the \
@@ -128,17 +113,18 @@ pub enum IdentityError {
         directory.display()
     )]
     Copied { directory: PathBuf },
-    /// A peer has refused it as an old copy. Started often enough, it would pass for a new one.
+    /// A peer rejected the directory as an old copy. The mark is permanent, because repeated starts would raise its
+    /// start count until it passed as current.
     #[error(
         "the data directory {} was refused by a peer, and is not started again: {message}",
         directory.display()
     )]
     OldCopy {
         directory: PathBuf,
-        /// What the peer said.
+        /// The peer's refusal message.
         message: String,
     },
-    /// Files were written over those that were there, or a part of it is gone.
+    /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
         "the data directory {} is not as its broker left it: `{note}` is {what}. It was overwritten by a \
          copy or is incomplete, so acknowledged data may be missing: put the right one back. If the broker \
@@ -148,10 +134,10 @@ pub enum IdentityError {
     )]
     WrittenOver {
         directory: PathBuf,
-        /// A copy, or missing.
+        /// The state of the marker file: "a copy" or "missing".
         what: &'static str,
     },
-    /// Files of it were replaced by older ones, in place.
+    /// Some of the directory's files were replaced in place by older versions.
     #[error(
         "a part of the data directory {} is an old copy: its shards had recorded {known} state changes, \
          but now have {found}. It lacks any data that the broker acknowledged after the copy was made: put \
@@ -160,24 +146,24 @@ pub enum IdentityError {
     )]
     SetBack {
         directory: PathBuf,
-        /// What was noted.
+        /// The record count that the previous process saved.
         known: u64,
-        /// What is there.
+        /// The record count that the state files have now.
         found: u64,
     },
-    /// It started a new cluster where the brokers of an existing one expect their member.
+    /// The directory founded a new cluster in the place of a member of an existing one.
     #[error(
         "{reason} If this directory is meant to be a separate cluster, stop the old cluster's brokers or use other addresses, then delete {}",
         file.display()
     )]
     SecondCluster { file: PathBuf, reason: String },
-    /// The broker is stopping and has let go of the directory.
+    /// The broker is stopping and has unlocked the directory.
     #[error("the broker is stopping")]
     Released,
-    /// The disk refused.
+    /// A file operation failed.
     #[error("cannot {action} {}: {error}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation, as a verb phrase for the message.
         action: &'static str,
         path: PathBuf,
         error: io::Error,

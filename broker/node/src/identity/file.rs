@@ -1,4 +1,4 @@
-//! The identity file: a line with format and checksum, then TOML that a person can read.
+//! The identity file: a header line with the format and a checksum, followed by human-readable TOML.
 //!
 //! ```text
 //! raftline identity, format 4, crc 5f0a2b11
@@ -18,18 +18,21 @@
 //! 2 = "31 00000000c0ffee00 4711"
 //! ```
 //!
-//! `inode` and `born` are this very file's own: a copy of it has others. `shards` is, for each shard, the generation of its
-//! state file when it was opened last. `peer-starts` is the last start of each peer: its number, its boot id and how much it
-//! was heard to have put on record. `alone-with` is how much this directory had on record when it was started first since a
-//! peer let its node in. `witnessed` says that a file `recorded` belongs to the directory. Format 1 had no `starts` and
-//! nothing of what follows it, format 2 not the last number of `peer-starts`, format 3 no `witnessed`. `feature-level` is what
-//! the cluster may write, `members` are its brokers; from level 2 on they are there, and the format is 5: a version that may not know
-//! the level refuses the directory. `joined` says where the cluster was when this broker joined it, `gone` which of the members are no part
-//! of it any more, `addresses` where the brokers are that joined later; with one of them the format is 6.
+//! - `inode` and `born` identify this very file. A copy of it has different values.
+//! - `shards` is the generation of each shard's state file when it was last opened.
+//! - `peer-starts` is each peer's last start: its number, its boot id, and the highest record count that it reported.
+//! - `alone-with` is this directory's record count at its first start since a peer last accepted it.
+//! - `witnessed` says that the directory must contain the file `recorded`.
 //!
-//! The checksum is the CRC-32 of the format (four bytes, little-endian; not in the formats before 3) and of everything after
-//! the first line. The file is replaced whole: temporary file, sync,
-//! rename, directory sync. No peer holds a copy of it, so a single flipped bit is corrected from the checksum when the file is read.
+//! Format 1 lacks `starts` and the scalar fields after it, and `peer-starts`. Format 2 lacks the record count in
+//! `peer-starts`, and format 3 lacks `witnessed`. Format 5 is written from feature level 2, so that a version that may
+//! not support the level rejects the directory. It adds `feature-level` and `members`, the initial brokers. Format 6 is
+//! written if the file has `joined` (the metadata position at which this broker rejoined), `gone` (removed brokers) or
+//! `addresses` (registered addresses that are not configured).
+//!
+//! The checksum is the CRC-32 of the format (four bytes, little-endian; omitted before format 3) and of everything
+//! after the first line. The file is replaced atomically: write a temporary file, fsync, rename, fsync the directory.
+//! No peer has a copy of it, so reading corrects a single flipped bit from the checksum.
 
 use super::{IdentityError, Start, io_error};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
@@ -43,44 +46,45 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-/// What the file says.
+/// The contents of the identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Facts {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) cluster_name: String,
     pub(super) cluster_id: Option<ClusterId>,
-    /// What the cluster may write.
+    /// The cluster's feature level.
     pub(super) feature_level: u32,
-    /// The cluster's brokers; empty if they are not known.
+    /// The cluster's initial brokers; empty if unknown.
     pub(super) members: BTreeSet<NodeId>,
-    /// Those of them that are no part of it any more.
+    /// The brokers that were removed from the cluster.
     pub(super) gone: BTreeSet<NodeId>,
-    /// The metadata by which a node was known to have another disk last, or none: no older ones say so.
+    /// The metadata index of the last disk replacement or removal. Older metadata cannot undo it.
     pub(super) disks_through: Index,
-    /// Where brokers were registered last that were not configured.
+    /// The last registered addresses of brokers, where they differ from the configured ones.
     pub(super) addresses: BTreeMap<NodeId, String>,
-    /// Where the cluster was when this node joined it.
+    /// The position of the metadata log when this node rejoined the cluster.
     pub(super) joined: Option<Joined>,
     pub(super) starts: u64,
-    /// What a peer said when it refused this directory as an old copy.
+    /// The message of a peer that rejected this directory as an old copy.
     pub(super) refused: Option<String>,
     /// For each shard, the generation of its state file.
     pub(super) shards: Vec<u64>,
-    /// How much it had on record when it was started first since a peer let its node in; `None` once one has.
+    /// The record count at the first start since a peer last accepted this node. `None` once a peer has accepted it
+    /// again.
     pub(super) alone_with: Option<u64>,
-    /// Whether how much is on record is noted beside it.
+    /// Whether the rollback marker, the file `recorded`, must exist.
     pub(super) is_witnessed: bool,
     pub(super) peers: BTreeMap<NodeId, Incarnation>,
     /// The last start of each peer.
     pub(super) peer_starts: BTreeMap<NodeId, Start>,
 }
 
-/// Which file on which file system a file is.
+/// The inode number and creation time of a file, which distinguish it from a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Birth {
     pub(super) inode: String,
-    /// Empty where the file system does not tell.
+    /// The creation time. Empty if the file system does not report it.
     pub(super) born: String,
 }
 
@@ -92,17 +96,17 @@ impl Birth {
         Ok(Self { inode: facts.ino().to_string(), born: born.unwrap_or_default() })
     }
 
-    /// Whether both are of one file, as far as can be told.
+    /// Returns whether both identify the same file. The creation time counts only if both have one.
     pub(super) fn is(&self, other: &Self) -> bool {
         let born = self.born.is_empty() || other.born.is_empty() || self.born == other.born;
         self.inode == other.inode && born
     }
 }
 
-/// A file that was read.
+/// The result of reading the identity file.
 pub(super) struct FactsRead {
     pub(super) facts: Facts,
-    /// Whether it is not the file that was written, but a copy of that.
+    /// Whether the file is a copy of the one that the broker wrote.
     pub(super) is_copy: bool,
 }
 
@@ -130,7 +134,7 @@ impl Facts {
     }
 }
 
-/// Reads the directory's identity; `None` if it has none.
+/// Reads the directory's identity file. Returns `None` if there is none.
 pub(super) fn read(directory: &Path) -> Result<Option<FactsRead>, IdentityError> {
     let path = directory.join(NAME);
     let read = File::open(&path).and_then(|mut file| {
@@ -177,29 +181,29 @@ fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(Facts, Option<Birth>)> {
     })
 }
 
-/// Replaces the directory's identity; it is on stable storage when this returns.
+/// Durably replaces the directory's identity file.
 ///
-/// Two files take turns, so that it can be written on a disk without any room: a broker that could not would refuse each peer
-/// that was started anew.
+/// Two files alternate, so that the write also succeeds on a full disk. Otherwise such a broker would reject every peer
+/// that restarted.
 pub(super) fn write(directory: &Path, facts: &Facts) -> Result<(), IdentityError> {
     let path = directory.join(NAME);
     let other = directory.join(format!("{NAME}.tmp"));
     let opened = OpenOptions::new().write(true).create(true).truncate(false).open(&other);
     let written = opened.and_then(|mut file| {
-        // It keeps both when it is renamed.
+        // The inode and the creation time survive the rename.
         let birth = Birth::of(&file)?;
         let bytes = encode(facts, &birth);
         file.write_all(&bytes)?;
-        // Not before: the room that the file has is all that there may be.
+        // Truncate only after writing: on a full disk, the file's own blocks may be the only space available.
         file.set_len(bytes.len() as u64)?;
         file.sync_all()
     });
     written.map_err(|error| io_error("write", &other, error))?;
-    // The first time there is nothing to exchange it with, and not all file systems can.
+    // The first write has no file to exchange with, and some file systems cannot exchange.
     renameat_with(CWD, &other, CWD, &path, RenameFlags::EXCHANGE)
         .or_else(|_| std::fs::rename(&other, &path))
         .map_err(|error| io_error("rename", &other, error))?;
-    // Without this a power cut may bring the old file back, and with it a peer's disk that was never met.
+    // Without this fsync, a power failure could restore the old file, which does not record the peer's disk.
     let synced = File::open(directory).and_then(|directory| directory.sync_all());
     synced.map_err(|error| io_error("sync", directory, error))
 }
@@ -218,7 +222,7 @@ struct Layout {
     members: Vec<u32>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     gone: Vec<u32>,
-    /// Term and index.
+    /// The term and the index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<[u64; 2]>,
     #[serde(default)]
@@ -295,14 +299,14 @@ const fn is_zero(number: &u64) -> bool {
 fn checksum(format: u32, body: &str) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     if format > 2 {
-        // Else one flipped bit would turn this format into the one before.
+        // Otherwise one flipped bit could turn this format into the previous one.
         hasher.update(&format.to_le_bytes());
     }
     hasher.update(body.as_bytes());
     hasher.finalize()
 }
 
-/// The facts, and which file they were written into: not told by format 1.
+/// Returns the contents and the id of the file that they were written to. Format 1 has no file id.
 fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
     let text = std::str::from_utf8(bytes).map_err(|_| damaged("not text"))?;
     let (head, body) = text.split_once('\n').ok_or_else(|| damaged("cut short"))?;
@@ -318,22 +322,22 @@ fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
     }
     let layout: Layout = toml::from_str(body).map_err(|error| Flaw::Damaged(error.to_string()))?;
     let peers = layout.peers.iter().map(|(node, incarnation)| {
-        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is no number"))?;
+        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
         Ok((NodeId(node), hexadecimal(incarnation)?))
     });
     let addresses = layout.addresses.into_iter().map(|(node, address)| {
-        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is no number"))?;
+        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
         Ok((NodeId(node), address))
     });
     let peer_starts = layout.peer_starts.iter().map(|(node, last)| {
-        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is no number"))?;
+        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
         let mut parts = last.split(' ');
         let number = parts.next().and_then(|part| part.parse().ok());
-        let number = number.ok_or_else(|| damaged("a peer's start is no number"))?;
+        let number = number.ok_or_else(|| damaged("a peer's start count is not a number"))?;
         let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
         let boot = boot.map(BootId).ok_or_else(|| damaged("a peer's start has no boot id"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
-        let recorded = recorded.map_err(|_| damaged("what a peer put on record is no number"))?;
+        let recorded = recorded.map_err(|_| damaged("a peer's record count is not a number"))?;
         Ok((NodeId(node), Start { number, boot, recorded }))
     });
     let cluster_id = match layout.cluster_id {
@@ -381,11 +385,11 @@ const MAGIC: &str = "raftline identity, format ";
 /// The search for a flipped bit is quadratic, and takes seconds at this size. The file of the largest cluster is smaller.
 const CORRECTED_BYTES_MAX: usize = 128 << 10;
 
-/// The newest format. Those before it are read.
+/// The newest format. All earlier formats can be read.
 const FORMAT: u32 = 6;
 
-/// That of a broker that was there when the cluster began, as long as all others of those are.
+/// The format of an initial broker, as long as no broker has been added, replaced or removed.
 const FORMAT_OF_FOUNDERS: u32 = 5;
 
-/// What is written until the cluster's upgrade is finalized: the version before reads it.
+/// The format that is written until the cluster's upgrade is finalized. The previous release can read it.
 const FORMAT_OF_LEVEL_1: u32 = 4;

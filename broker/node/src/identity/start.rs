@@ -1,50 +1,51 @@
-//! One start of a data directory, as it is told to peers, and whether another one can have followed it.
+//! The stamp of one start of a data directory, with which peers detect a rolled-back disk.
 //!
-//! A count of starts alone does not tell a disk that was set back (a snapshot of the block device, say): taken in start 5
-//! and put back later, it comes as start 6, as the right one would. So a directory tells how many records it has put on
-//! record, too, and peers remember the most that they heard.
+//! A start count alone cannot detect a rollback, for example to a block device snapshot. A snapshot taken during start
+//! 5 and restored later reports start 6, just as the current disk would. A directory therefore also reports how many
+//! state file records it has written, and peers remember the highest count.
 
 use raftline_proto::ids::BootId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One start of a data directory.
+/// One start of a data directory, as it is reported to peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// How often the directory was started, this time included.
+    /// The number of starts on the directory, including this one.
     pub number: u64,
     pub boot: BootId,
-    /// How many records its shards' state files were known to hold on stable storage, counted since it was formatted.
+    /// The number of records that the shards have durably written to their state files since the directory was
+    /// formatted.
     pub recorded: u64,
 }
 
-/// Why a directory is not as it was when it was met last, but as it was before.
+/// The evidence that a peer's directory is older than it was at the last contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outdated {
-    /// It has been started more often than it says, or another process has the same start.
+    /// The start count is lower than before, or another process has reported the same start.
     Started {
-        /// The last start met.
+        /// The last start number seen.
         known: u64,
-        /// The one that comes.
+        /// The start number reported now.
         found: u64,
     },
-    /// It had put more on record than it holds.
+    /// The record count is lower than before.
     Recorded {
-        /// The most that was heard of.
+        /// The highest count reported so far.
         known: u64,
-        /// What it comes with.
+        /// The count reported now.
         found: u64,
     },
 }
 
 impl Start {
-    /// Whether the directory of this start can be the one whose last start was `last`.
+    /// Checks that this start can come from the same directory as the earlier start `last`.
     ///
     /// # Errors
-    /// What shows that it is an older one.
+    /// Returns the evidence that the directory was rolled back.
     pub fn follows(&self, last: &Self) -> Result<(), Outdated> {
         if self.number == last.number && self.boot == last.boot {
-            // What it says now may have been on its way for longer than what was heard last.
+            // The same process: this report may have been delayed behind a later one.
             return Ok(());
         }
         if self.number <= last.number {
@@ -57,17 +58,17 @@ impl Start {
     }
 }
 
-/// How many records the shards of this process's directory have put on record, all of them known synced. Cheap to clone.
+/// The number of records that this directory's shards have fsynced to their state files. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded(Arc<AtomicU64>);
 
 impl Recorded {
-    /// A shard has so many more.
+    /// Adds records that a shard has fsynced.
     pub(crate) fn raise(&self, by: u64) {
         self.0.fetch_add(by, Ordering::Relaxed);
     }
 
-    /// Those of all shards.
+    /// Returns the total of all shards.
     #[must_use]
     pub fn sum(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_follows_the_last_one_unless_something_is_missing() {
+    fn a_start_is_accepted_unless_a_count_went_back() {
         let start = |number, boot, recorded| Start { number, boot: BootId(boot), recorded };
         let last = start(5, 0xb5, 800);
         assert_eq!(start(6, 0xb6, 800).follows(&last), Ok(()));

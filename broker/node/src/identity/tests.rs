@@ -13,7 +13,7 @@ fn refusal(result: Result<Identity, IdentityError>) -> String {
 }
 
 #[test]
-fn what_was_learnt_is_there_after_a_restart() {
+fn identity_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("not/there/yet");
     let identity = claim(&path).unwrap();
@@ -36,9 +36,9 @@ fn what_was_learnt_is_there_after_a_restart() {
     ));
 }
 
-/// A full disk has no room for another file.
+/// A full disk has no space for a new file.
 #[test]
-fn two_files_take_turns() {
+fn writes_alternate_between_two_files() {
     use std::os::unix::fs::MetadataExt;
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
@@ -53,7 +53,7 @@ fn two_files_take_turns() {
 }
 
 #[test]
-fn a_second_process_is_refused_by_name() {
+fn a_second_process_is_rejected_with_the_holders_pid() {
     let directory = tempfile::tempdir().unwrap();
     let _identity = claim(directory.path()).unwrap();
     let text = refusal(claim(directory.path()));
@@ -62,7 +62,7 @@ fn a_second_process_is_refused_by_name() {
 }
 
 #[test]
-fn a_released_directory_is_free_and_is_not_written_any_more() {
+fn a_released_directory_is_unlocked_and_read_only() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     identity.release();
@@ -72,7 +72,7 @@ fn a_released_directory_is_free_and_is_not_written_any_more() {
 }
 
 #[test]
-fn another_nodes_or_clusters_directory_is_refused_by_name() {
+fn a_directory_of_another_node_or_cluster_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
     let text = refusal(Identity::claim(directory.path(), NodeId(2), "test", DISK));
@@ -82,7 +82,7 @@ fn another_nodes_or_clusters_directory_is_refused_by_name() {
 }
 
 #[test]
-fn data_without_identity_is_not_formatted_over() {
+fn data_without_an_identity_file_is_not_formatted() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir(directory.path().join("groups")).unwrap();
     let text = refusal(claim(directory.path()));
@@ -90,7 +90,7 @@ fn data_without_identity_is_not_formatted_over() {
 }
 
 #[test]
-fn every_damaged_byte_of_the_file_is_noticed() {
+fn every_corrupt_byte_of_the_file_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     identity.meet(NodeId(2), Incarnation(7), START).unwrap();
@@ -145,11 +145,11 @@ fn no_flipped_bit_in_the_record_count_refuses_the_directory() {
 }
 
 #[test]
-fn a_copy_is_refused_by_name_and_taken_when_told_so_once() {
+fn a_copy_is_rejected_until_it_is_adopted_once() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
     let path = directory.path().join(file::NAME);
-    // Put back in place, as from a backup: the same bytes in another file.
+    // Simulate a restored backup: the same bytes in a different file.
     let aside = directory.path().join("aside");
     std::fs::copy(&path, &aside).unwrap();
     drop(claim(directory.path()).unwrap());
@@ -163,7 +163,7 @@ fn a_copy_is_refused_by_name_and_taken_when_told_so_once() {
 }
 
 #[test]
-fn an_older_start_of_a_peer_is_told_from_a_newer_one() {
+fn a_peer_with_an_older_start_count_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     let meet = |identity: &Identity, number, boot| {
@@ -182,7 +182,7 @@ fn an_older_start_of_a_peer_is_told_from_a_newer_one() {
 }
 
 #[test]
-fn a_peer_that_comes_with_less_than_it_told_is_known_as_an_older_one() {
+fn a_peer_with_a_lower_record_count_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     let meet = |identity: &Identity, number, recorded| {
@@ -194,7 +194,7 @@ fn a_peer_that_comes_with_less_than_it_told_is_known_as_an_older_one() {
     identity.heard(NodeId(2), Incarnation(7), 90);
     identity.heard(NodeId(2), Incarnation(7), 70);
     assert_eq!(meet(&identity, 2, 89), older(90, 89));
-    // It is remembered over starts of this node, too: since the handshake at least, and all once it was kept.
+    // After this node restarts, it knows the count from the handshake, and later counts only if they were saved.
     drop(identity);
     let identity = claim(directory.path()).unwrap();
     assert_eq!(meet(&identity, 2, 39), older(40, 39));
@@ -207,7 +207,7 @@ fn a_peer_that_comes_with_less_than_it_told_is_known_as_an_older_one() {
 }
 
 #[test]
-fn an_old_copy_that_was_refused_is_not_started_until_it_passes_for_a_new_one() {
+fn a_directory_rejected_as_an_old_copy_never_starts_again() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     identity.note_refused("node 2 says: start 7 of its \"directory\"").unwrap();
@@ -219,7 +219,7 @@ fn an_old_copy_that_was_refused_is_not_started_until_it_passes_for_a_new_one() {
 }
 
 #[test]
-fn the_format_before_is_read_and_written_anew() {
+fn format_1_is_read_and_upgraded() {
     let directory = tempfile::tempdir().unwrap();
     let body = "node = 1\nincarnation = \"000000000000d15c\"\ncluster-name = \"test\"\n\n[peers]\n2 = \"0000000000000007\"\n";
     let crc = crc32fast::hash(body.as_bytes());
@@ -233,7 +233,7 @@ fn the_format_before_is_read_and_written_anew() {
 }
 
 #[test]
-fn a_newer_format_is_refused_by_number() {
+fn a_newer_format_is_rejected_with_its_number() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join(file::NAME), "raftline identity, format 9, crc 00000000\n").unwrap();
     let text = refusal(claim(directory.path()));
@@ -241,7 +241,7 @@ fn a_newer_format_is_refused_by_number() {
 }
 
 #[test]
-fn less_on_record_than_was_noted_is_an_old_part() {
+fn a_lower_record_count_than_saved_is_a_rollback() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     identity.note_shards(vec![1], 0).unwrap();
@@ -254,9 +254,9 @@ fn less_on_record_than_was_noted_is_an_old_part() {
     next.note_shards(vec![2], 812).unwrap();
 }
 
-/// `cp` onto files that are there leaves them the same files, with the same birth.
+/// `cp` onto existing files preserves their inodes and creation times.
 #[test]
-fn a_copy_that_was_written_over_the_right_files_is_refused_as_is_a_lost_note() {
+fn an_overwritten_or_missing_rollback_marker_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     identity.note_shards(vec![1], 0).unwrap();
@@ -283,7 +283,7 @@ fn a_copy_that_was_written_over_the_right_files_is_refused_as_is_a_lost_note() {
     drop(taken);
     drop(claim(directory.path()).unwrap());
 
-    // What a power cut leaves.
+    // A power failure can leave an empty file.
     std::fs::write(&note, "").unwrap();
     drop(claim(directory.path()).unwrap());
     std::fs::write(&note, right).unwrap();
@@ -291,7 +291,7 @@ fn a_copy_that_was_written_over_the_right_files_is_refused_as_is_a_lost_note() {
 }
 
 #[test]
-fn a_note_of_the_version_before_is_taken_once() {
+fn a_rollback_marker_of_the_previous_version_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
     let note = directory.path().join(witness::NAME);
@@ -303,13 +303,13 @@ fn a_note_of_the_version_before_is_taken_once() {
     claim(directory.path()).unwrap();
 }
 
-/// A majority of other brokers could decide against what the cluster's have decided.
+/// A majority of different brokers could overrule the cluster's decisions.
 #[test]
-fn once_it_is_part_of_a_cluster_a_directory_keeps_to_its_brokers() {
+fn initial_brokers_are_fixed_once_the_directory_has_joined() {
     let directory = tempfile::tempdir().unwrap();
     let brokers = |count| (1..=count).map(NodeId).collect::<std::collections::BTreeSet<_>>();
     let claim = || Identity::claim(directory.path(), NodeId(1), "c", Incarnation(1)).unwrap();
-    // Before that a slip can be mended.
+    // Before the directory joins, a mistaken list can still be corrected.
     claim().configure_members(brokers(2)).unwrap();
     let joined = claim();
     joined.configure_members(brokers(3)).unwrap();
@@ -324,7 +324,7 @@ fn once_it_is_part_of_a_cluster_a_directory_keeps_to_its_brokers() {
 }
 
 #[test]
-fn a_replaced_disk_stays_replaced_whatever_older_metadata_say() {
+fn older_metadata_cannot_undo_a_disk_replacement() {
     let directory = tempfile::tempdir().unwrap();
     let (old, new, peer) = (Incarnation(7), Incarnation(8), NodeId(2));
     let identity = claim(directory.path()).unwrap();

@@ -1,12 +1,12 @@
-//! How much the directory has put on record, noted beside the shards' own files: a part that was set back to an earlier
-//! moment, file by file in place, holds less than that.
+//! The rollback marker: a file with the directory's record count, kept apart from the shards' files. State files that
+//! were rolled back in place hold fewer records than the marker says.
 //!
-//! The note names the very file that it is in, as the identity does, and is replaced by another file each time, about once a
-//! second while there is news. So a copy of the whole directory is known, too, even if it is written over the files that
-//! were there: it brings a note that speaks of another file.
+//! Like the identity file, the marker contains its own inode and creation time. Each update, about once a second while
+//! the count changes, replaces it with a new file. A copy of the whole directory is therefore detected even if it
+//! overwrites the existing files, because its marker names a different file.
 //!
-//! It is synced at a start alone. A process that dies leaves it; a power cut may bring an older one back, which is true, too:
-//! what it counts was on stable storage before.
+//! The marker is fsynced only at startup. It survives a process crash. A power failure may restore an older marker,
+//! which is still valid, because the records that it counts were already durable.
 
 use super::file::Birth;
 use super::{Identity, IdentityError, checked_line, io_error};
@@ -16,19 +16,19 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What the last process left.
+/// The marker that the previous process left, with its record count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Note {
-    /// It is not there.
+    /// The file does not exist.
     Missing,
-    /// It is corrupt, or the power failed before it was on the disk.
+    /// The file is corrupt, or the power failed before it reached the disk.
     Unreadable,
-    /// It was copied from somewhere.
+    /// The file is a copy.
     Copied(u64),
     Own(u64),
 }
 
-/// Reads the note of the last process. `is_certain`: whether this version has left one there.
+/// Reads the previous process's marker. `is_certain` says that the marker was written in the current format.
 pub(super) fn read(directory: &Path, is_certain: bool) -> Result<Note, IdentityError> {
     let path = directory.join(NAME);
     let read = File::open(&path).and_then(|file| Ok((Birth::of(&file)?, io::read_to_string(file)?)));
@@ -47,13 +47,13 @@ pub(super) fn read(directory: &Path, is_certain: bool) -> Result<Note, IdentityE
             let born = words.next().unwrap_or_default().to_owned();
             birth.is(&Birth { inode: inode.to_owned(), born })
         }
-        // As a version before this one wrote it.
+        // Earlier versions wrote only the count.
         None => !is_certain,
     };
     Ok(if is_own { Note::Own(recorded) } else { Note::Copied(recorded) })
 }
 
-/// Replaces the note.
+/// Replaces the marker with a new file.
 pub(super) fn write(directory: &Path, recorded: u64, is_synced: bool) -> io::Result<()> {
     let aside = directory.join(format!("{NAME}.new"));
     let mut file = File::create(&aside)?;
@@ -65,7 +65,7 @@ pub(super) fn write(directory: &Path, recorded: u64, is_synced: bool) -> io::Res
     std::fs::rename(aside, directory.join(NAME))
 }
 
-/// Keeps the note true for as long as the process runs.
+/// Updates the marker whenever the record count has changed, for as long as the process runs.
 pub(crate) async fn keep(identity: Arc<Identity>) {
     let mut looks = tokio::time::interval(limits::RECORDED_NOTE_INTERVAL);
     let mut noted = None;
@@ -79,14 +79,14 @@ pub(crate) async fn keep(identity: Arc<Identity>) {
         let written = tokio::task::spawn_blocking(move || own.witness()).await;
         match written {
             Ok(Ok(())) => noted = Some(recorded),
-            Ok(Err(error)) => tracing::debug!(%error, "how much is on record could not be noted"),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to write the rollback marker"),
             Err(_) => return,
         }
     }
 }
 
-/// Returns once the identity file has gone. Somebody has emptied the directory or put it elsewhere, and what is written from now on is lost
-/// with the process.
+/// Returns when the identity file has disappeared. The directory was then emptied or moved, and further writes would be
+/// lost when the process exits.
 pub(crate) async fn until_gone(identity: &Identity) -> IdentityError {
     let mut looks = tokio::time::interval(limits::LISTING_INTERVAL);
     loop {
@@ -99,12 +99,12 @@ pub(crate) async fn until_gone(identity: &Identity) -> IdentityError {
 }
 
 impl Identity {
-    /// Notes how much is on record now.
+    /// Writes the current record count to the marker.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Fails on an I/O error.
     pub(crate) fn witness(&self) -> io::Result<()> {
-        // Whoever has the directory next writes it then.
+        // After the release, the marker belongs to the directory's next owner.
         let lock = self.lock.lock();
         if lock.is_none() {
             return Ok(());

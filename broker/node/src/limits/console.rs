@@ -1,61 +1,62 @@
-//! What the console may cost a broker.
+//! Limits on the work that the web console may cause in a broker.
 
 use std::time::Duration;
 
-/// Pages that are kept up to date at once. The last quarter is for those who may describe the cluster.
+/// The maximum pages with live updates. The last quarter is reserved for users who may describe the cluster.
 pub const STREAMS_MAX: usize = 64;
 
-/// So many of them may have the same login.
+/// The maximum pages with live updates for one login.
 pub const STREAMS_PER_USER_MAX: usize = 16;
 
-/// How often such a page is made anew. It is sent if it has changed.
+/// How often a live page is rebuilt. It is sent only if it has changed.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What one page has asked of other brokers serves other pages for so long: less than an interval, so none sees it twice.
+/// How long other brokers' answers are shared between pages. It is below the refresh interval, so no page sees one
+/// twice.
 pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
 
-/// Rows of a list in one answer.
+/// The maximum rows of a list in one response.
 pub const ROWS_MAX: usize = 100;
 
-/// For another broker's answer: one that hangs is to show as down within three seconds.
+/// The timeout for another broker's answer. A hung broker must show as down within three seconds.
 pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
 
-/// Whether a broker is safe to stop takes a look at every replica of the cluster. While no leader, replica or broker comes or goes,
-/// the verdict is kept for so long.
+/// How long the verdict on whether a broker is safe to stop is cached, unless a leader, replica or broker changes.
+/// Computing it examines every replica of the cluster.
 pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The message browser reads so many partitions for one answer.
+/// The maximum partitions that the message browser reads for one response.
 pub const BROWSED_PARTITIONS_MAX: usize = 32;
 
-/// A leader answers for so many of them at once.
+/// The maximum partitions that one leader reads for one request of the message browser.
 pub const EXCERPTS_MAX: usize = 8;
 
-/// What is read at first for each record that is to be shown.
+/// The initial estimate of the bytes to read per displayed record.
 pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
 
-/// Once so much is read, no further batch of that partition is, and no further partition for that question.
+/// The bytes after which the browser reads no further batch of a partition, and no further partition for a request.
 pub const BROWSED_BYTES: u64 = 256 << 10;
 
-/// Uncompressed batches up to this size together are read in place: a change of threads would cost more.
+/// Uncompressed batches up to this total size are scanned inline, because a thread switch would cost more.
 pub const SCANNED_IN_PLACE_BYTES_MAX: usize = 16 << 10;
 
-/// The pause for each partition that has records, about ten times what the longest reading takes: a search does not get a whole processor.
+/// The pause per non-empty partition, about ten times the longest read, so that a search cannot occupy a whole core.
 pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);
 
-/// Shown of a value; of a key and of each header a sixty-fourth.
+/// The maximum displayed bytes of a value. A key and each header get a sixty-fourth of this.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// Later ones of a record are not shown.
+/// The maximum displayed headers of a record.
 pub const HEADERS_MAX: usize = 32;
 
-/// Of keys, values and headers in one answer, beyond one record of each partition.
+/// The maximum bytes of keys, values and headers in one response, beyond one record per partition.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// From a login to the next one, unless sessions or the token are shorter.
+/// How long a console login lasts, unless the session limit or the token's lifetime is shorter.
 pub const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 
-/// One more ends that user's oldest.
+/// The maximum sessions per user. A further login ends that user's oldest session.
 pub const SESSIONS_PER_USER_MAX: usize = 16;
 
-/// One more ends the oldest, whoever has it.
+/// The maximum sessions of all users. A further login ends the oldest session.
 pub const SESSIONS_MAX: usize = 1024;

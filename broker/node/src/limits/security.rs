@@ -1,79 +1,83 @@
-//! Bounds on what strangers can cost, and on what rights, quotas and the audit log keep in memory.
+//! Limits on the cost of unauthenticated clients, and on the memory for ACLs, quotas and the audit log.
 
 use std::time::Duration;
 
-/// Read from a connection before its client has proved who it is.
+/// The maximum bytes read from a connection before it has authenticated.
 pub const UNPROVEN_BYTES_MAX: usize = 128 << 10;
-/// Connections of one address to one listener that have proved nothing yet; `--max-connections-per-address` may say otherwise,
+/// The default limit on unauthenticated connections per address and listener. `--max-connections-per-address` overrides
+/// it.
 pub const UNPROVEN_CONNECTIONS_MAX: u32 = 128;
-/// but a broker has to be able to make all of its own at once.
+/// The lowest value of that limit. A broker must be able to open all of its own connections at once.
 pub const UNPROVEN_CONNECTIONS_MIN: u32 = 16;
-/// A request of gRPC that is decoded to see which rights it needs, but for a produce. Decoded it may take forty times as much.
+/// The maximum size of a gRPC request, other than a produce, that must be decoded to be authorised. Decoding can take
+/// forty times this memory.
 pub const NAMING_REQUEST_BYTES_MAX: usize = 4 << 20;
-/// One message of a login; tokens with many groups have some 10 KiB.
+/// The maximum size of one authentication message. Tokens with many groups have about 10 KiB.
 pub const LOGIN_MESSAGE_BYTES_MAX: u32 = 48 << 10;
-/// Requests of a Kafka client before it is logged in: ApiVersions twice, the handshake, two of SCRAM, and some to spare.
+/// The maximum Kafka requests before authentication: two ApiVersions, the handshake, two SCRAM steps, and some spare.
 pub const LOGIN_REQUESTS_MAX: u32 = 8;
-/// Threads that run PBKDF2 at once.
+/// The number of threads that run PBKDF2 concurrently.
 pub const PASSWORD_LANES: usize = 1;
-/// Passwords that are known to be right without PBKDF2.
+/// The maximum verified passwords that are cached to avoid PBKDF2.
 pub const PASSWORDS_CACHED_MAX: usize = 10_000;
-/// Addresses share so many counts of failures, by a hash that they cannot know.
+/// The number of login failure counters. Addresses share them through a hash that clients cannot predict.
 pub const LOGIN_QUEUES: usize = 4096;
-/// The first failure of an address is answered after so long, each further one after twice as long,
+/// The response delay after an address's first failed login. It doubles with each further failure.
 pub const LOGIN_DELAY_MIN: Duration = Duration::from_millis(100);
-/// up to this, which clients still wait for.
+/// The longest such delay, which is still within clients' timeouts.
 pub const LOGIN_DELAY_MAX: Duration = Duration::from_secs(1);
-/// After a failure nothing from that address is judged for so long: ten guesses a second, however many connections it has.
+/// The pause after a failure before the address's next login is checked. This allows ten guesses per second, however
+/// many connections the address has.
 pub const LOGIN_PAUSE: Duration = Duration::from_millis(100);
-/// So long after the last one.
+/// How long after its last failure an address's failure count is reset.
 pub const LOGIN_FAILURES_FORGOTTEN: Duration = Duration::from_secs(60);
-/// A login that is not judged by then is told to try again.
+/// A login that has waited this long to be checked gets a retriable error.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
-/// For how long the native API takes what it gave for an exchange of SCRAM, unless sessions are shorter.
+/// How long the native API accepts the ticket that it issued after a SCRAM exchange, unless the session limit is
+/// shorter.
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Certificates, and keys for tokens that are in a file.
+/// How often certificate files and JWKS files are reread.
 pub const FILES_READ_EVERY: Duration = Duration::from_secs(2);
-/// Health warns so long before a certificate expires.
+/// The number of days before a certificate's expiry at which the health check warns.
 pub const CERTIFICATE_WARNING_DAYS: i64 = 14;
-/// So long a key that its issuer has withdrawn is still taken.
+/// How often the JWKS is downloaded. A key that its issuer has withdrawn is accepted for up to this long.
 pub const JWKS_FETCH_EVERY: Duration = Duration::from_secs(300);
-/// Strangers cannot have the issuer asked more often.
+/// The minimum time between JWKS downloads, so that unauthenticated clients cannot flood the issuer.
 pub const JWKS_FETCH_PAUSE: Duration = Duration::from_secs(1);
-/// From dialling to the last byte.
+/// The timeout of a JWKS download, from connecting to the last byte.
 pub const JWKS_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Redirects that one download follows.
+/// The maximum redirects that one download follows.
 pub const JWKS_REDIRECTS_MAX: usize = 5;
-/// Some thousand keys.
+/// The maximum size of a JWKS, enough for a few thousand keys.
 pub const JWKS_BYTES_MAX: usize = 1 << 20;
 
-/// Remembered at a time; when there are more, all are forgotten.
+/// The maximum cached authorisation decisions. A full cache is cleared.
 pub const DECISIONS_MAX: usize = 100_000;
-/// What a client has not used of a quota is kept for so long: 5 % of ten seconds.
+/// How much unused quota a client can save up, as time at its rate: 5 % of ten seconds.
 pub const QUOTA_BURST: Duration = Duration::from_millis(500);
-/// A client is held up for no longer at a time; what it owes stays.
+/// The longest single throttle of a client. Its remaining debt is kept.
 pub const THROTTLE_MAX: Duration = Duration::from_secs(3600);
-/// A Kafka connection that would not be read for longer is closed then. Its client has given up on it.
+/// A Kafka connection that would stay muted for longer is closed after this time, since its client has timed out.
 pub const MUTE_MAX: Duration = Duration::from_secs(60);
-/// Clients whose use is counted one by one; those beyond share one count.
+/// The maximum clients whose quota usage is tracked individually. Further clients share one bucket.
 pub const QUOTA_BUCKETS_MAX: usize = 100_000;
-/// A connection that would wait longer for its rate is closed (KIP-612).
+/// A connection that the connection rate limit would delay for longer is closed (KIP-612).
 pub const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Events that wait for the audit topic. Refusals and failures may take a quarter of the places.
+/// The maximum events queued for the audit topic. Denials and failures may take a quarter of the queue.
 pub const AUDIT_QUEUE_MAX: usize = 10_000;
-/// Of an event's details; what is longer is cut.
+/// The size at which an audit event's details are truncated.
 pub const AUDIT_DETAILS_BYTES_MAX: usize = 8 << 10;
-/// Events that are appended at once.
+/// The maximum audit events in one append.
 pub const AUDIT_BATCH_MAX: usize = 100;
-/// The answer to a change waits so long for its event to be committed.
+/// How long the response to a change waits for its audit event to commit.
 pub const AUDIT_WAIT: Duration = Duration::from_secs(1);
-/// So that those come to be written, too, that others have crowded out.
+/// The minimum time between identical denials in the audit log, so that repeats cannot crowd out other denials.
 pub const SAME_REFUSAL_EVERY: Duration = Duration::from_secs(600);
-/// Written in a minute for one principal at one address.
+/// The maximum denials audited per minute for one principal at one address.
 pub const REFUSALS_OF_ONE_MAX: usize = 10;
-/// The same of changes that were allowed, and have failed.
+/// The same limit for changes that were allowed but failed.
 pub const FAILURES_OF_ONE_MAX: usize = 50;
-/// Of all together, so many times that are written.
+/// The limit for all clients together, as a multiple of the limit for one.
 pub const REFUSAL_SHARES: usize = 10;

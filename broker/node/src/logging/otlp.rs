@@ -1,4 +1,5 @@
-//! Spans go to a collector of OpenTelemetry, in batches from a bounded queue: one that is down costs spans, and nothing else.
+//! Exports spans to an OpenTelemetry collector, in batches from a bounded queue. If the collector is down, only spans
+//! are lost.
 
 use crate::config::Config;
 use hyper_util::rt::TokioIo;
@@ -32,7 +33,7 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
     let layer = tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("raftline"))
         .with_tracked_inactivity(false);
-    // The exporter's own spans would be exported, and so on.
+    // Export only request spans. Exporting the exporter's own spans would create a loop.
     Some(layer.with_filter(Targets::new().with_target(super::SPAN_TARGET, LevelFilter::INFO)))
 }
 

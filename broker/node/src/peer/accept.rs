@@ -1,4 +1,4 @@
-//! The incoming connections: handshake, then batches, checked and handed to the shards.
+//! Incoming peer connections: performs the handshake, then validates batches and delivers their messages to the shards.
 
 use super::SharedPeers;
 use super::convert::{self, Cost, Inbound};
@@ -37,7 +37,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// The service of `peer.proto`.
+/// The server side of peer connections, and of the `Peer` service in `peer.proto`.
 #[derive(Clone)]
 pub struct PeerService {
     shared: Arc<SharedPeers>,
@@ -47,31 +47,32 @@ pub struct PeerService {
     clock: Clock,
     coordinator: Coordinator,
     stop: CancellationToken,
-    /// The stream in use for each peer and class: a new one ends the old one, whose peer has given it up.
+    /// The cancellation token of the current connection for each peer and class. A new connection ends the previous
+    /// one, which the peer has abandoned.
     streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), CancellationToken>>>,
-    /// What refused callers were told.
+    /// The rate limit for logging refusals.
     refused: Arc<OnceEach>,
 }
 
-/// What the connection says about who has dialled.
+/// The evidence that a connection gives of the calling broker's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerProof {
-    /// Its certificate is that of this node.
+    /// The caller presented this node's certificate.
     Node(NodeId),
-    /// Nothing, and brokers are taken at their word.
+    /// There is no certificate, and the configuration requires none.
     NotNeeded,
     Missing,
 }
 
 impl PeerProof {
     pub(crate) const MISSING: &str =
-        "it shows no certificate of a node of this cluster: start both brokers with --peer-tls required";
+        "it presented no certificate of a node of this cluster: start both brokers with --peer-tls required";
 
-    /// Why the caller is not believed to be that node.
+    /// Returns the reason why the caller cannot be the node `claimed`, if there is one.
     fn against(self, claimed: NodeId) -> Option<String> {
         match self {
             Self::Node(certified) if certified != claimed => {
-                Some(format!("its certificate is that of node {certified}"))
+                Some(format!("its certificate belongs to node {certified}"))
             }
             Self::Missing => Some(Self::MISSING.to_owned()),
             Self::Node(_) | Self::NotNeeded => None,
@@ -94,10 +95,10 @@ impl PeerService {
         Self { shared, shards, pulse, view, clock, coordinator, stop, streams, refused }
     }
 
-    /// Serves a connection of frames until it ends. `is_allowed` is asked with the name of its class.
+    /// Serves a frame connection until it ends. `is_allowed` authorises the connection, given the name of its class.
     ///
     /// # Errors
-    /// Why it has ended, unless this side has ended it.
+    /// Returns the reason why the connection ended, unless this side closed it.
     pub(crate) async fn serve_frames(
         &self,
         socket: impl AsyncRead + AsyncWrite + Send + 'static,
@@ -107,7 +108,7 @@ impl PeerService {
         let (from, mut to) = tokio::io::split(socket);
         let mut reader = FrameReader::new(from);
         let class = timeout(limits::PEER_HANDSHAKE_TIMEOUT, reader.preface()).await??;
-        // A caller that gets no preface asks over gRPC for the reason.
+        // A caller that receives no preface sends a gRPC request to learn the reason.
         if !is_allowed(class.method()) {
             return Ok(());
         }
@@ -126,7 +127,8 @@ impl PeerService {
         }
     }
 
-    /// Judges the hello, and has the rest read for as long as somebody takes the verdicts.
+    /// Checks the hello. If it is accepted, spawns a task that reads the connection until the returned receiver is
+    /// dropped.
     async fn serve(
         &self,
         class: ConnectionClass,
@@ -162,14 +164,14 @@ impl PeerService {
         Ok(verdicts)
     }
 
-    /// A refused peer dials twice a second, for ever: the same words are logged again only now and then.
+    /// Logs a refusal with a rate limit, because a refused peer reconnects twice a second indefinitely.
     fn log_refusal(&self, address: Option<SocketAddr>, refusal: &Refusal) {
         if !self.refused.admit(&refusal.message, self.clock.monotonic()) {
             return;
         }
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         if refusal.reason() == RefusalReason::UnknownNode {
-            // As each broker that joins is, for a moment.
+            // Only a warning, since every joining broker is briefly unknown.
             tracing::warn!(%address, reason = %refusal.message, "peer's connection refused");
         } else {
             tracing::error!(%address, reason = %refusal.message, "peer's connection refused");
@@ -185,11 +187,11 @@ impl PeerService {
         let (shared, uptime) = (Arc::clone(&self.shared), self.clock.monotonic().since(Monotonic::ZERO));
         let judge =
             move || shared.local.judge(&hello).inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime));
-        // The first meeting is written to the disk.
+        // The first handshake with a disk writes the identity file.
         Ok(tokio::task::spawn_blocking(judge).await?)
     }
 
-    /// Ends the earlier stream of the peer and class.
+    /// Cancels the previous connection of this peer and class, and returns the token for the new one.
     fn replace(&self, node: NodeId, class: ConnectionClass) -> CancellationToken {
         let token = self.stop.child_token();
         if let Some(old) = self.streams.lock().insert((node, class), token.clone()) {
@@ -203,7 +205,8 @@ impl PeerService {
         self.shared.local.identity.check_cluster(&request.cluster_name).map_err(refused)?;
         let command = coordinate::command(request)
             .ok_or_else(|| refused("a broker of another version sent an unknown request".to_owned()))?;
-        // It is dialled there at once: without it there may be no majority that could register it.
+        // Use a known broker's new address immediately. Without that broker, there may be no majority to commit its
+        // registration.
         if let CoordinatorCommand::RegisterBroker(broker) = &command
             && self.shared.local.identity.peer(broker.node) == Some(broker.incarnation)
             && self.shared.known.get(broker.node).is_some()
@@ -232,7 +235,7 @@ async fn next_frame(reader: &mut FrameReader) -> Result<Option<PeerFrame>, Strin
     }
 }
 
-/// One stream that was let in.
+/// An accepted incoming connection.
 struct Inflow {
     service: PeerService,
     remote: Remote,
@@ -244,7 +247,7 @@ struct Inflow {
 impl Inflow {
     async fn run(mut self, ends: CancellationToken) {
         let peer = self.remote.node;
-        // Whoever came in may have been removed since.
+        // The peer may have been removed since the handshake.
         let gone = self.service.shared.known.get(peer).map(|peer| peer.gone.clone());
         let (queue, handing_over) = InflowQueue::new(&self.service.shards, self.class);
         let receiving = receive(&self.service, self.remote, &mut self.frames, queue);
@@ -271,14 +274,14 @@ impl Inflow {
     }
 }
 
-/// Waits until the peer is none any more.
+/// Waits until the peer is removed.
 async fn ended(gone: Option<CancellationToken>) {
     if let Some(gone) = gone {
         gone.cancelled().await;
     }
 }
 
-/// Reads batches until the stream ends or the peer breaks the rules, which is the error.
+/// Reads batches until the connection ends. Fails if the peer violates the protocol.
 async fn receive(
     service: &PeerService,
     remote: Remote,
@@ -374,7 +377,7 @@ async fn receive(
     }
 }
 
-/// Votes and acknowledgements count between the two disks of the handshake only.
+/// Checks that a batch names the two disks of the handshake. Votes and acknowledgements are valid only between those.
 fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> Result<(), String> {
     let ours = service.shared.local.identity.incarnation();
     let pair = (Incarnation(batch.from_incarnation), Incarnation(batch.to_incarnation));

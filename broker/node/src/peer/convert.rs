@@ -1,4 +1,4 @@
-//! Between the engine's messages and their protobuf form, with every bound checked on the way in.
+//! Converts peer messages between the engine's types and protobuf, and checks every bound when decoding.
 
 mod side;
 
@@ -17,37 +17,37 @@ use raftline_shard::pulse::{Echo, Sign};
 use raftline_shard::types::{Condition, SideMessage};
 use std::time::Duration;
 
-/// A peer's message, decoded and checked.
+/// A decoded and validated peer message.
 #[derive(Clone, Debug)]
 pub(super) enum Inbound {
-    /// The node-level sign of life.
+    /// A node's heartbeat.
     Alive { boot: BootId, sign: Sign },
-    /// What the sender knows of who leads a group.
+    /// The leader of a group, as far as the sender knows.
     Leads { group: GroupId, news: LeaderNews },
-    /// Every replica of the sender that is closed.
+    /// All of the sender's closed replicas.
     Closed { groups: Vec<GroupId> },
-    /// The sender's doors know the metadata through this entry.
+    /// The sender's APIs see the metadata up to and including this entry.
     Applied { index: Index },
-    /// To a replica, beside Raft.
+    /// A message between replicas outside the Raft protocol.
     Side { group: GroupId, message: SideMessage, payload: Option<Bytes> },
-    /// To a group.
+    /// A Raft message.
     Raft { group: GroupId, message: Message, entries: Vec<EntryInfo>, payload: Option<Bytes> },
 }
 
-/// Why a peer's message cannot be what a peer sends.
+/// The reason why a peer's message is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Malformed {
-    #[error("group {group}: a message without a body, or of a kind not known here")]
+    #[error("group {group}: a message without a body, or of an unknown kind")]
     NoBody { group: GroupId },
     #[error("group {group}: field `{field}` is missing")]
     Missing { group: GroupId, field: &'static str },
     #[error("group {group}: field `{field}` is {found}, past its bound of {max}")]
     OutOfRange { group: GroupId, field: &'static str, found: u64, max: u64 },
-    #[error("group {group}: a membership cannot be understood here: {error}")]
+    #[error("group {group}: failed to decode a membership: {error}")]
     Membership { group: GroupId, error: PayloadError },
     #[error("group {group}: entries do not decode: {error}")]
     Entries { group: GroupId, error: EntryError },
-    #[error("group {group}: an entry is whole and cannot be understood here: {error}")]
+    #[error("group {group}: an entry is intact, but this version cannot decode it: {error}")]
     NotUnderstood { group: GroupId, error: EntryError },
     #[error("group {group}: entry {found} is addressed to group {addressed}")]
     Misdirected { group: GroupId, found: EntryId, addressed: GroupId },
@@ -56,7 +56,7 @@ pub(super) enum Malformed {
 }
 
 impl Malformed {
-    /// What it costs. What is wrong with one entry is no other group's business.
+    /// Returns how much the error affects. A bad entry never affects other groups.
     pub(super) const fn cost(&self) -> Cost {
         match *self {
             Self::NoBody { .. }
@@ -69,19 +69,19 @@ impl Malformed {
     }
 }
 
-/// What a malformed message costs.
+/// The part that is given up because of a malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cost {
-    /// The message: as good as lost on the way. The sender has read its entries from its disk and found them sound, and
-    /// reads them again when no answer comes.
+    /// The message is dropped, as if the network had lost it. The sender verified the entries when it read them, and
+    /// rereads them when no reply arrives.
     Message,
-    /// This node's replica of the group: what its log would have to hold means nothing here.
+    /// This node's replica of the group is closed, because its log would have to hold an entry that it cannot decode.
     Replica(GroupId),
-    /// The connection: the sender does not speak this protocol.
+    /// The connection is closed, because the sender violates the protocol.
     Connection,
 }
 
-/// The form that travels.
+/// Converts a message to protobuf.
 pub(super) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
     let group = message.group.0;
     let message = match message.body {
@@ -161,7 +161,7 @@ fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
             Body::Vouched(pb::Vouched { term: term.0, entry: Some(entry_id(entry)) })
         }
         Message::Reset { term, start, membership, commit } => Body::Reset(pb::Reset {
-            // One that its log holds.
+            // The membership comes from the log, so it can always be encoded.
             membership: membership
                 .and_then(|membership| encode_membership(&membership).ok())
                 .unwrap_or_default()
@@ -174,7 +174,7 @@ fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
     }
 }
 
-/// One run of bytes. Several parts occur only where entries lie in several segments.
+/// Concatenates the parts. There are several only if the entries span segments.
 fn joined(mut parts: Vec<Bytes>) -> Bytes {
     match parts.len() {
         0 => Bytes::new(),
@@ -189,7 +189,7 @@ fn joined(mut parts: Vec<Bytes>) -> Bytes {
     }
 }
 
-/// Decodes and checks one message. Verifies the checksums of its entries, so it is work for a socket's thread.
+/// Decodes and validates one message. It verifies the entries' checksums, so it should run on a network thread.
 pub(super) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
     let group = GroupId(message.group);
     let fields = Fields { group };
@@ -294,7 +294,7 @@ pub(super) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
     })
 }
 
-/// Reads the fields of one group's message.
+/// A validating reader for the fields of one group's message.
 struct Fields {
     group: GroupId,
 }
@@ -349,7 +349,7 @@ impl Fields {
     }
 }
 
-/// Which of the two it is: bytes that were damaged on the way, or an entry that another version has written.
+/// Classifies a decoding error: either the bytes were corrupted in transit, or another version wrote an intact entry.
 fn not_decoded(group: GroupId, entries: &[u8], error: EntryError) -> Malformed {
     let mut rest = entries;
     while let Ok(header) = EntryHeader::decode(rest)
@@ -371,7 +371,7 @@ const fn entry_id(id: EntryId) -> pb::EntryId {
     pb::EntryId { term: id.term.0, index: id.index.0 }
 }
 
-/// No index or offset comes near it, so that "one further on" never overflows on a hostile value.
+/// The largest accepted index or offset. No real value comes near it, and incrementing a hostile value cannot overflow.
 const COORDINATE_MAX: u64 = i64::MAX.cast_unsigned() - 1;
 
 #[cfg(test)]
@@ -397,14 +397,14 @@ mod tests {
         Message::Append { term: Term(5), previous, commit: Index(2), ack: AckWanted::Memory, round: Round(7) }
     }
 
-    /// Encodes, puts through the wire's bytes, and decodes.
+    /// Encodes a message to bytes and decodes it again.
     fn through_the_wire(message: Message, entries: Vec<Bytes>) -> Result<Inbound, Malformed> {
         let sent = encode(PeerMessage { group: GROUP, body: PeerBody::Raft { message, entries } }, BOOT);
         decode(pb::GroupMessage::decode(sent.encode_to_vec().as_slice()).unwrap())
     }
 
     #[test]
-    fn every_message_comes_back_as_it_was() {
+    fn every_peer_message_round_trips() {
         let matched =
             AppendResult::Matched { durable: Index(4), received: Index(6), commit: Index(3), joining: false };
         let rejected = AppendResult::Rejected { previous: Index(9), hint: id(2, 4) };
@@ -442,7 +442,7 @@ mod tests {
             let Inbound::Raft { group, message, entries, payload } =
                 through_the_wire(sent.clone(), Vec::new()).unwrap()
             else {
-                panic!("{sent:?} came back as a sign of life")
+                panic!("{sent:?} was not decoded as a Raft message")
             };
             assert_eq!((group, message), (GROUP, sent));
             assert!(entries.is_empty() && payload.is_none());
@@ -464,13 +464,13 @@ mod tests {
         let body = PeerBody::Alive(sign.clone());
         let alive = encode(PeerMessage { group: GroupId::COORDINATOR, body }, BOOT);
         let Inbound::Alive { boot: BOOT, sign: come } = decode(alive).unwrap() else {
-            panic!("no sign of life")
+            panic!("not a heartbeat")
         };
         assert_eq!(come, sign);
     }
 
     #[test]
-    fn entries_travel_whole_over_several_parts() {
+    fn entries_in_several_parts_arrive_concatenated() {
         let parts = vec![no_op(GROUP, id(4, 10)), no_op(GROUP, id(5, 11))];
         let Inbound::Raft { entries, payload, .. } =
             through_the_wire(append(id(4, 9)), parts.clone()).unwrap()
@@ -482,12 +482,12 @@ mod tests {
     }
 
     #[test]
-    fn damaged_misdirected_and_unordered_entries_are_named() {
+    fn corrupt_misdirected_and_unordered_entries_drop_the_message() {
         let mut damaged = no_op(GROUP, id(4, 10)).to_vec();
         damaged[20] ^= 1;
         let cases = [
             (Bytes::from(damaged), "checksum mismatch"),
-            (Bytes::from_static(b"short"), "cut short"),
+            (Bytes::from_static(b"short"), "truncated entry"),
             (no_op(GroupId(8), id(4, 10)), "addressed to group 8"),
             (no_op(GROUP, id(4, 11)), "does not follow entry 4.9"),
             (no_op(GROUP, id(3, 10)), "does not follow entry 4.9"),
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_entry_that_is_not_understood_is_told_from_a_damaged_one() {
+    fn an_intact_unknown_entry_is_distinguished_from_a_corrupt_one() {
         let sealed = |mut entry: Vec<u8>| {
             let crc = crc32fast::hash(&entry[4..]);
             entry[..4].copy_from_slice(&crc.to_le_bytes());
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_fields_are_named() {
+    fn invalid_fields_are_named_in_the_error() {
         let decode_body = |body| {
             let message = pb::GroupMessage { group: GROUP.0, message: body };
             decode(message).unwrap_err().to_string()

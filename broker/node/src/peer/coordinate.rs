@@ -1,4 +1,4 @@
-//! What brokers ask the leader of the coordinator group, in protobuf and back.
+//! Converts controller commands and their replies to and from protobuf.
 
 mod schemas;
 
@@ -15,7 +15,7 @@ use raftline_shard::types::{
 };
 use std::collections::BTreeMap;
 
-/// A broker as it registers.
+/// Converts a broker's registration to protobuf.
 pub(crate) fn registration(broker: BrokerRecord) -> pb::RegisterBroker {
     pb::RegisterBroker {
         node: broker.node.0,
@@ -56,7 +56,7 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
         CoordinatorCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
         CoordinatorCommand::ChangeAccess(changes) => {
             let records: Vec<_> = changes.into_iter().map(MetadataRecord::Access).collect();
-            // What has no encoding is refused there, as it would be here.
+            // A change that cannot be encoded is sent empty, and the controller rejects it.
             Command::ChangeAccess(encode_metadata(&records).unwrap_or_default().into())
         }
         CoordinatorCommand::CountVoters { wanted } => Command::CountVoters(pb::CountVoters { wanted }),
@@ -132,7 +132,7 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
     pb::CoordinateRequest { cluster_name, command: Some(command) }
 }
 
-/// `None` if it is no command that this version knows.
+/// Decodes a command. Returns `None` if it is invalid or unknown to this version.
 pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand> {
     Some(match asked.command? {
         Command::RegisterBroker(broker) => CoordinatorCommand::RegisterBroker(registered(broker)),
@@ -248,7 +248,7 @@ pub(super) fn reply(decided: Result<CoordinatorReply, Refused>) -> pb::Coordinat
     pb::CoordinateReply { outcome: Some(outcome) }
 }
 
-/// `None` if it is no answer that this version knows.
+/// Decodes a reply. Returns `None` if it is invalid or unknown to this version.
 pub(super) fn decided(reply: pb::CoordinateReply) -> Option<Result<CoordinatorReply, Refused>> {
     Some(Ok(match reply.outcome? {
         Outcome::Done(_) => CoordinatorReply::Done,
@@ -338,7 +338,7 @@ mod tests {
     use raftline_shard::types::CoordinatorError;
 
     #[test]
-    fn commands_arrive_as_they_were_sent() {
+    fn controller_commands_round_trip() {
         let configs = BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]);
         let assignment = vec![vec![NodeId(1), NodeId(3)], vec![NodeId(2), NodeId(1)]];
         let name = || "orders".to_owned();
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_arrive_as_they_were_given() {
+    fn controller_replies_round_trip() {
         let refusals = [
             CoordinatorError::NotLeader { leader: Some(NodeId(3)) },
             CoordinatorError::OutcomeUnknown,
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_no_command() {
+    fn unknown_or_invalid_messages_decode_to_none() {
         assert_eq!(command(pb::CoordinateRequest::default()), None);
         let short = pb::DeleteTopic { name: "t".into(), id: bytes::Bytes::from_static(&[1, 2]) };
         let asked =

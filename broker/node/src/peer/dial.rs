@@ -1,4 +1,5 @@
-//! The outgoing connections to one peer: kept up, made anew when they break, and reported to the pulse.
+//! The outgoing connections to one peer: opens them, reconnects when they break, and reports their state to the
+//! heartbeat thread.
 
 mod line;
 
@@ -27,17 +28,17 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::Stream;
 
-/// Keeps the connections to one peer.
+/// The task that maintains the connections to one peer.
 pub(super) struct Dialler {
     shared: Arc<SharedPeers>,
     peer: NodeId,
-    /// Where it was dialled last.
+    /// The address of the latest attempt.
     address: String,
     pulse: PulseLine,
     clock: Clock,
-    /// What the pulse was told last.
+    /// The state that was last reported to the heartbeat thread.
     told: ReportedLink,
-    /// What was logged since the peer was reached last.
+    /// The errors logged since the last successful connection.
     logged: OnceEach,
     reach: Reach,
     began: Monotonic,
@@ -51,45 +52,45 @@ enum ReportedLink {
     ProcessGone,
 }
 
-/// Whether the peer was ever reached.
+/// Whether the peer has ever been reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
-    /// Nobody knows yet.
+    /// Not reached so far, and not yet logged as unreachable.
     Never,
-    /// It was not, and the log says so.
+    /// Never reached, and logged as unreachable.
     Missed,
-    /// It was.
+    /// Reached at least once.
     Was,
 }
 
-/// Why there is no connection.
+/// The reason why a connection attempt failed or a connection ended.
 #[derive(Debug)]
 enum Ended {
-    /// Nobody was reached.
+    /// No peer answered.
     NotReached { error: String, found: Found },
-    /// The peer refuses this node.
+    /// The peer rejected this node.
     Refused(Refusal),
-    /// This node refuses the peer.
+    /// This node rejected the peer.
     Unfit(String),
-    /// It stood, and broke.
+    /// An established connection broke.
     Broke(String),
 }
 
-/// What there is at an address where no peer was reached.
+/// The finding at an address where no peer answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     /// No host answers.
     Nothing,
-    /// The host answered that nothing listens there.
+    /// The host refused the connection.
     ClosedPort,
-    /// Something takes connections, and says nothing that makes sense.
+    /// A process accepts connections, but sends no valid reply.
     Listener,
-    /// Something has answered a connection of frames with other bytes, or closed it: an older broker, perhaps.
+    /// A process closed the frame connection or replied with other bytes. It may be an older broker.
     NoFrames,
 }
 
 impl Ended {
-    /// Whether the peer has to be looked for elsewhere.
+    /// Returns whether the peer is not at this address, so that its other address should be tried.
     fn is_vacant(&self) -> bool {
         match self {
             Self::NotReached { found, .. } => matches!(found, Found::Nothing | Found::ClosedPort),
@@ -115,7 +116,7 @@ impl Dialler {
         }
     }
 
-    /// Until the peer is none any more.
+    /// Maintains the connections until the peer is removed.
     pub(super) async fn run(mut self, known: Arc<KnownPeer>) {
         if known.gone.run_until_cancelled(Box::pin(self.keep_connected(&known))).await.is_none() {
             self.tell(ReportedLink::ProcessGone);
@@ -133,7 +134,8 @@ impl Dialler {
             let ended = self.session_where_it_is(known).await;
             let lived = self.clock.monotonic().since(began);
             self.report(&ended);
-            // A connection that stood a while is tried again at once: the answer tells whether the process is gone.
+            // Retry immediately after a long-lived connection breaks. The result shows whether the peer's process has
+            // exited.
             backoff = match ended {
                 Ended::Broke(_) if lived > limits::PEER_BACKOFF_MAX => Duration::ZERO,
                 _ => (backoff * 2).clamp(limits::PEER_BACKOFF_MIN, limits::PEER_BACKOFF_MAX),
@@ -141,7 +143,7 @@ impl Dialler {
         }
     }
 
-    /// A session at the address that did last, or else at the other one.
+    /// Runs a session at the address that last worked, and falls back to the peer's other address.
     async fn session_where_it_is(&mut self, known: &KnownPeer) -> Ended {
         self.address = known.address();
         let first = self.session().await;
@@ -149,7 +151,7 @@ impl Dialler {
             return first;
         }
         if self.reach == Reach::Was {
-            // It was there: that is news which cannot wait for an address that may be mute.
+            // Report the loss now. An attempt at the other address may take until its timeout.
             self.report(&first);
         }
         let before = std::mem::replace(&mut self.address, known.address());
@@ -162,7 +164,7 @@ impl Dialler {
         first
     }
 
-    /// Connects, introduces itself, and returns when it is over.
+    /// Opens both connections, performs the handshakes, and returns when either connection ends.
     async fn session(&mut self) -> Ended {
         let (mut control, mut bulk) = match self.links().await {
             Ok(links) => links,
@@ -195,7 +197,7 @@ impl Dialler {
         }
     }
 
-    /// The connection for control and that for bulk, both welcomed.
+    /// Opens the control and bulk connections and completes both handshakes.
     async fn links(&self) -> Result<(Link, Link), Ended> {
         let connect = || line::connect(&self.shared.connector, self.peer, &self.address);
         let (bulk, control) = tokio::try_join!(connect(), connect())?;
@@ -205,7 +207,7 @@ impl Dialler {
         )
     }
 
-    /// Says hello on a new connection and waits for the verdict.
+    /// Sends the hello on a new connection, and checks the peer's verdict.
     async fn introduce(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, Ended> {
         let queue = self.shared.known.lend(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| Ended::Unfit("it is not a peer of this node".to_owned()))?;
@@ -220,7 +222,7 @@ impl Dialler {
         };
         let Ok(called) = timeout(limits::PEER_HANDSHAKE_TIMEOUT, Line::call(socket, class, frames)).await
         else {
-            let error = "no answer to the handshake in time".to_owned();
+            let error = "the handshake timed out".to_owned();
             return Err(Ended::NotReached { error, found: Found::Listener });
         };
         let (line, verdict) = called?;
@@ -234,14 +236,14 @@ impl Dialler {
         };
         let shared = Arc::clone(&self.shared);
         let peer = self.peer;
-        // The first meeting is written to the disk.
+        // The first handshake with a disk writes the identity file.
         let judged = tokio::task::spawn_blocking(move || shared.local.judge_welcome(peer, &welcome)).await;
         let judged = judged.unwrap_or_else(|error| Err(error.to_string()));
         let met = judged.map_err(Ended::Unfit)?;
         Ok(Link { guard, line, remote: met, frames_remote: remote })
     }
 
-    /// Tells the shards, the log and the status page.
+    /// Reports a failure to the heartbeat thread, the log and the peer's status. Also handles a rejection of this node.
     fn report(&mut self, ended: &Ended) {
         let (text, told) = match ended {
             Ended::NotReached { error, found: Found::ClosedPort } => {
@@ -255,7 +257,7 @@ impl Dialler {
         self.shared.update(self.peer, |state| {
             state.connected = false;
             state.last_error.clone_from(&text);
-            // That the network is mute says nothing of the process.
+            // A timeout says nothing about the process, so it does not clear the flag.
             state.process_gone |= told == ReportedLink::ProcessGone;
         });
         self.tell(told);
@@ -264,7 +266,7 @@ impl Dialler {
             let identity = &self.shared.local.identity;
             let own_fault = match refusal.reason() {
                 RefusalReason::OtherCluster | RefusalReason::SenderIncarnation => true,
-                // Of one that joined later a peer may not have heard yet, or not again since its start.
+                // A peer may not know a broker that joined later, either not yet or not since its own restart.
                 RefusalReason::UnknownNode => identity.members().contains(&identity.node()),
                 _ => false,
             };
@@ -277,20 +279,20 @@ impl Dialler {
         }
     }
 
-    /// The same line again only now and then.
+    /// Logs a failure, with a rate limit for identical messages.
     fn log(&mut self, ended: &Ended, text: String) {
         let (peer, address) = (self.peer, &self.address);
         let now = self.clock.monotonic();
         let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
         if matches!(ended, Ended::NotReached { .. }) && self.reach == Reach::Never && is_starting {
-            tracing::debug!(%peer, %address, error = %text, "peer is not there yet");
+            tracing::debug!(%peer, %address, error = %text, "peer is not reachable yet");
             return;
         }
         if !self.logged.admit(&text, now) {
             return;
         }
         match ended {
-            // Once for as long as it lasts, whatever the reasons. Of one that was there the pulse says that it is down.
+            // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
             Ended::NotReached { .. } if self.reach == Reach::Never => {
                 tracing::warn!(%peer, %address, error = %text, "peer cannot be reached: retrying");
                 self.reach = Reach::Missed;
@@ -298,7 +300,7 @@ impl Dialler {
             Ended::NotReached { .. } => {
                 tracing::debug!(%peer, %address, error = %text, "peer cannot be reached");
             }
-            // If that lasts, this broker ends and says why.
+            // If the rejection persists, this broker stops and logs the reason.
             Ended::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
                 tracing::warn!(%peer, %address, reason = %text, "refused by peer")
             }
@@ -309,7 +311,7 @@ impl Dialler {
     }
 
     fn tell(&mut self, told: ReportedLink) {
-        // A process that is gone stays gone while nobody answers; that the network is mute is no news then.
+        // A peer whose process has exited keeps that state until it reconnects. Later timeouts are not reported.
         let news = match (self.told, told) {
             (_, ReportedLink::Connected) => true,
             (ReportedLink::Connected, _) | (_, ReportedLink::ProcessGone) => self.told != told,
@@ -329,7 +331,7 @@ impl Dialler {
     }
 }
 
-/// One welcomed connection.
+/// A connection whose handshake succeeded.
 struct Link {
     guard: QueueGuard,
     line: Line,
@@ -338,13 +340,13 @@ struct Link {
 }
 
 impl Link {
-    /// Lets messages flow: from now on the other side's disk is known.
+    /// Opens the send queue, now that the peer's disk is known.
     fn open(&self, remote: Remote) {
         let _ = self.frames_remote.set(remote);
         self.guard.queue.open(self.guard.connection);
     }
 
-    /// Waits for the end.
+    /// Drives the connection until it ends.
     async fn over(&mut self) -> Ended {
         match self.line.verdict().await {
             Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => Ended::Refused(refusal),
@@ -354,7 +356,7 @@ impl Link {
     }
 }
 
-/// Closes the queue however the session ends.
+/// A guard that closes the queue however the session ends.
 struct QueueGuard {
     queue: Arc<PeerQueue>,
     connection: u64,
@@ -366,13 +368,13 @@ impl Drop for QueueGuard {
     }
 }
 
-/// What a connection sends: the hello, then batches out of its queue.
+/// The stream of frames that a connection sends: the hello, then batches from its queue.
 struct Frames {
     hello: Option<Hello>,
     shared: Arc<SharedPeers>,
     queue: Arc<PeerQueue>,
     connection: u64,
-    /// Set before the queue opens.
+    /// The peer's identity, which is set before the queue opens.
     remote: Arc<std::sync::OnceLock<Remote>>,
 }
 

@@ -1,5 +1,5 @@
-//! What this broker has another one do for a client of its own, over a connection to it: the asking side of the service
-//! `Forwarding`, and of `Coordinate`.
+//! The gRPC client with which a broker sends requests to another broker: the `Forwarding` service and
+//! `Peer.Coordinate`.
 
 use super::{coordinate, group_requests};
 use crate::engine::coordinator::Refused;
@@ -27,21 +27,21 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-/// What a broker says of a group that it may coordinate.
+/// A broker's response to a consumer group request.
 pub(crate) struct GroupAnswer {
     pub(crate) answer: Answer,
-    /// Who coordinates the group as far as that broker knows, if it does not.
+    /// The group's coordinator as far as that broker knows, if it is another broker.
     pub(crate) coordinator: Option<NodeId>,
 }
 
-/// Why a broker that seems to coordinate a group says nothing of it.
+/// The reason why a group's presumed coordinator gave no response.
 #[derive(Debug)]
 pub(crate) enum NoAnswer {
-    /// It is of a version that cannot be asked this.
+    /// The broker's version does not support the request.
     Unsupported,
-    /// It refuses to be asked, and says why: nothing was done.
+    /// The broker rejected the request, with this reason, and did nothing.
     Refused(String),
-    /// It fell silent: what was asked may be done.
+    /// The call failed. The request may have been executed.
     Silent(Status),
 }
 
@@ -55,52 +55,53 @@ impl From<Status> for NoAnswer {
     }
 }
 
-/// The groups that a broker coordinates.
+/// The consumer groups that a broker coordinates.
 #[derive(Debug, Default)]
 pub(crate) struct CoordinatedGroups {
     pub(crate) groups: Vec<GroupListing>,
-    /// The partitions of the internal topic that they belong to.
+    /// The partitions of the internal topic that hold those groups.
     pub(crate) partitions: Vec<u32>,
 }
 
-/// What a broker has to know that is about to join.
+/// The facts about a cluster that a joining broker needs.
 #[derive(Debug)]
 pub(crate) struct Members {
-    /// The brokers that the cluster began with.
+    /// The cluster's initial brokers.
     pub(crate) founders: BTreeSet<NodeId>,
-    /// Those that there are.
+    /// The current brokers.
     pub(crate) brokers: Vec<BrokerRecord>,
-    /// What the cluster may write.
+    /// The cluster's feature level.
     pub(crate) feature_level: u32,
-    /// If the node was part of the cluster before.
+    /// Set if the joining node id was in the cluster before.
     pub(crate) joined: Option<Joined>,
 }
 
-/// How a hand-over of a leadership began.
+/// The outcome of a request to start a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandOver {
     Begun,
-    /// No other replica that could lead is up.
+    /// No other eligible replica is up.
     Nobody,
-    /// The partition is led by another node, or by none.
+    /// This broker does not lead the partition.
     NotLeader,
-    /// Too much waits: nothing was done.
+    /// The broker is overloaded, and did nothing.
     Busy,
 }
 
-/// Another broker, connected.
+/// A gRPC connection to another broker.
 #[derive(Clone)]
 pub(crate) struct OtherBroker {
     channel: Channel,
-    /// This broker's own: one of another cluster refuses to do anything.
+    /// This broker's cluster name. A broker of another cluster rejects every request.
     cluster_name: String,
 }
 
 impl OtherBroker {
-    /// Connects before anything is asked: a call that fails afterwards may have been heard.
+    /// Connects eagerly. A failure here means that no request was sent, whereas a call that fails later may have been
+    /// executed.
     ///
     /// # Errors
-    /// Nobody answers at the address, or it is none.
+    /// Fails if the address is invalid or unreachable.
     pub(super) async fn connect(
         connector: &PeerConnector,
         address: &str,
@@ -111,10 +112,10 @@ impl OtherBroker {
         Ok(Self { channel, cluster_name })
     }
 
-    /// Has it decide, if it leads the coordinator group.
+    /// Sends a command to the broker, which executes it if it is the controller.
     ///
     /// # Errors
-    /// It did not answer: whether it was done is unknown.
+    /// Fails if there is no response. The outcome is then unknown.
     pub(crate) async fn coordinate(
         self,
         command: CoordinatorCommand,
@@ -125,10 +126,10 @@ impl OtherBroker {
         coordinate::decided(reply).ok_or_else(unknown)
     }
 
-    /// Asks it about a group that it seems to coordinate.
+    /// Sends a consumer group request to the group's presumed coordinator.
     ///
     /// # Errors
-    /// [`NoAnswer`] says whether it may be done.
+    /// [`NoAnswer`] says whether the request may have been executed.
     pub(crate) async fn ask_group(self, request: GroupRequest) -> Result<GroupAnswer, NoAnswer> {
         let Some(request) = group_requests::request(self.cluster_name, request) else {
             return Ok(GroupAnswer { answer: Err(GroupError::NotCoordinator), coordinator: None });
@@ -139,23 +140,23 @@ impl OtherBroker {
         Ok(GroupAnswer { answer, coordinator })
     }
 
-    /// Has it append a batch to the audit topic, which it seems to lead.
+    /// Appends a batch to the audit topic on its presumed leader.
     pub(crate) async fn append_audit(self, batch: bytes::Bytes) -> Result<(), Status> {
         let request = pb::AppendAuditRequest { cluster_name: self.cluster_name, batch };
         client(self.channel).append_audit(timed(request)).await.map(drop)
     }
 
-    /// Asks it for what the console shows, in JSON both ways.
+    /// Requests data for the console. The inquiry and the answer are JSON.
     pub(crate) async fn inspect(self, inquiry: String) -> Result<(String, Vec<bytes::Bytes>), Status> {
         let request = pb::InspectRequest { cluster_name: self.cluster_name, inquiry };
         let reply = client(self.channel).inspect(timed(request)).await?.into_inner();
         Ok((reply.answer, reply.batches))
     }
 
-    /// Asks it which groups it coordinates.
+    /// Lists the consumer groups that the broker coordinates.
     ///
     /// # Errors
-    /// It did not answer.
+    /// Fails if there is no response.
     pub(crate) async fn list_groups(self, list: ListGroups) -> Result<CoordinatedGroups, Status> {
         let Self { channel, cluster_name } = self;
         let ListGroups { states, types } = list;
@@ -171,10 +172,10 @@ impl OtherBroker {
         Ok(CoordinatedGroups { groups, partitions: reply.partitions })
     }
 
-    /// Has it hand a leadership over.
+    /// Asks the broker to transfer its leadership of a group.
     ///
     /// # Errors
-    /// It did not answer: it may have begun.
+    /// Fails if there is no response. The transfer may have started.
     pub(crate) async fn transfer_leadership(
         self,
         group: GroupId,
@@ -191,10 +192,10 @@ impl OtherBroker {
         })
     }
 
-    /// Asks it how far partitions are committed. Those that have no open replica there are left out.
+    /// Returns the high watermarks of partitions, omitting those without an open replica on that broker.
     ///
     /// # Errors
-    /// It did not answer.
+    /// Fails if there is no response.
     pub(crate) async fn read_ends(self, partitions: &[GroupId]) -> Result<Vec<(GroupId, Offset)>, Status> {
         let groups = partitions.iter().map(|group| group.0).collect();
         let request = pb::ReadEndsRequest { cluster_name: self.cluster_name, groups };
@@ -202,7 +203,7 @@ impl OtherBroker {
         Ok(reply.ends.into_iter().map(|end| (GroupId(end.group), Offset(end.high_watermark))).collect())
     }
 
-    /// The terms of its replicas, by metadata that are at least that far.
+    /// Returns the terms of the broker's replicas, once it has applied the metadata through `applied`.
     pub(crate) async fn read_terms(self, applied: Index) -> Result<ReplicaTerms, Status> {
         let request = pb::ReadTermsRequest { cluster_name: self.cluster_name, applied: applied.0 };
         let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
@@ -229,10 +230,10 @@ impl OtherBroker {
         })
     }
 
-    /// Asks it for what this node has to know that is about to join.
+    /// Returns the facts that `node` needs to join the cluster.
     ///
     /// # Errors
-    /// It did not answer, or nobody can join yet (FAILED_PRECONDITION).
+    /// Fails if there is no response, or with `FAILED_PRECONDITION` if the cluster does not accept new brokers yet.
     pub(crate) async fn describe_members(self, node: NodeId) -> Result<Members, Status> {
         let request = pb::DescribeMembersRequest { cluster_name: self.cluster_name, node: node.0 };
         let reply = client(self.channel).describe_members(timed(request)).await?.into_inner();
@@ -244,10 +245,10 @@ impl OtherBroker {
         })
     }
 
-    /// Reads the cluster's metadata as it knows it: all parts of a snapshot, and the last entry that is in it.
+    /// Returns the broker's metadata as the parts of a snapshot, with the index of the last entry that it includes.
     ///
     /// # Errors
-    /// It did not answer, or what it says cannot be read.
+    /// Fails if there is no response, or the snapshot is invalid or incomplete.
     pub(crate) async fn read_metadata(self) -> Result<(Index, Vec<SnapshotPart>), Status> {
         let request = pb::ReadMetadataRequest { cluster_name: self.cluster_name };
         let mut told = client(self.channel).read_metadata(timed(request)).await?.into_inner();
@@ -257,7 +258,7 @@ impl OtherBroker {
             parts.push(SnapshotPart::decode(&part.part).map_err(|error| Status::unknown(error.to_string()))?);
         }
         if parts.last().is_none_or(|last| !last.is_last) {
-            return Err(Status::data_loss("the end is missing"));
+            return Err(Status::data_loss("the metadata snapshot is incomplete"));
         }
         Ok((applied, parts))
     }
@@ -275,8 +276,8 @@ pub(crate) async fn runs_first_release(address: &str, cluster_name: String) -> b
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same of a broker that does not know the service, for as long as a cluster is upgraded: by the public API, marked so that
-/// it does not ask others in turn.
+/// Lists the groups of an older broker that lacks the forwarding call, during an upgrade. Uses the public API, with a
+/// header that stops the broker from querying other brokers.
 async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<CoordinatedGroups, Status> {
     let ListGroups { states, types } = list;
     let mut request = timed(ListConsumerGroupsRequest { states, types });
@@ -297,13 +298,13 @@ async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<Coord
     Ok(CoordinatedGroups { groups: groups.collect(), partitions: reply.partitions })
 }
 
-/// Marks a request of the public API that an older broker passed on, or is to answer from what it has itself.
+/// The header of a public API request that another broker forwarded. The receiver answers it from its own state.
 pub(crate) const PASSED_ON: &str = "raftline-passed-on";
 
-/// Beside [`PASSED_ON`]: the host that the client itself connected from.
+/// The header that accompanies [`PASSED_ON`] with the original client's host.
 pub(crate) const CLIENT_HOST: &str = "raftline-client-host";
 
-/// How a hand-over began, as it goes back.
+/// Converts the outcome of a leadership transfer request to its reply.
 pub(crate) fn hand_over(done: HandOver) -> pb::TransferLeadershipReply {
     let outcome = match done {
         HandOver::Begun => Outcome::Begun(pb::Done {}),
@@ -327,5 +328,5 @@ fn timed<T>(request: T) -> Request<T> {
 }
 
 fn unknown() -> Status {
-    Status::unknown("an answer that this version does not know")
+    Status::unknown("the other broker sent a response that this version cannot decode")
 }

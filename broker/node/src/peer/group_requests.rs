@@ -1,4 +1,4 @@
-//! What brokers ask each other's group coordinators, in protobuf and back.
+//! Converts forwarded consumer group requests and their responses to and from protobuf.
 
 use raftline_machines::consumer_groups::record::Assignment;
 use raftline_machines::consumer_groups::types::{
@@ -14,7 +14,8 @@ use raftline_proto::peer::consumer_group_request::Request;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// `None` of what is not passed on: Kafka's members find their coordinator themselves, and lists are gathered otherwise.
+/// Encodes a request. Returns `None` for requests that are never forwarded: classic members find their coordinator
+/// themselves, and listing has its own call.
 pub(super) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::ConsumerGroupRequest> {
     let request = match asked {
         GroupRequest::ConsumerHeartbeat(beat) => Request::ConsumerHeartbeat(pb::ConsumerHeartbeat {
@@ -68,7 +69,7 @@ pub(super) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::C
     Some(pb::ConsumerGroupRequest { cluster_name, request: Some(request) })
 }
 
-/// `None` if it is no request that this version knows.
+/// Decodes a request. Returns `None` if it is invalid or unknown to this version.
 ///
 /// `topic_filter` builds the filter of the client whose heartbeat was forwarded.
 pub(crate) fn asked(
@@ -120,7 +121,8 @@ pub(crate) fn asked(
     })
 }
 
-/// The answer, and who coordinates the group if that is somebody else. `None` of answers to what is not passed on.
+/// Encodes a response, with the group's coordinator if that is another broker. Returns `None` for responses to requests
+/// that are never forwarded.
 pub(crate) fn reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::ConsumerGroupReply> {
     let reply = match answer {
         Err(error) => Reply::Refused(refusal(error)),
@@ -173,7 +175,7 @@ pub(crate) fn reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::C
     Some(pb::ConsumerGroupReply { reply: Some(reply), coordinator: coordinator.map(|node| node.0) })
 }
 
-/// `None` if it is no answer that this version knows.
+/// Decodes a response. Returns `None` if it is invalid or unknown to this version.
 pub(super) fn answer(reply: pb::ConsumerGroupReply) -> Option<Answer> {
     let response = match reply.reply? {
         Reply::Refused(refused) => return Some(Err(error(refused)?)),
@@ -328,7 +330,7 @@ fn each<A, B>(items: Vec<A>, convert: impl FnMut(A) -> B) -> Vec<B> {
     items.into_iter().map(convert).collect()
 }
 
-/// `None` if one of them makes no sense.
+/// Converts all items. Returns `None` if any of them is invalid.
 fn each_of<A, B>(items: Vec<A>, convert: impl FnMut(A) -> Option<B>) -> Option<Vec<B>> {
     items.into_iter().map(convert).collect()
 }
@@ -337,7 +339,7 @@ fn refusal(error: GroupError) -> pb::ConsumerGroupRefusal {
     pb::ConsumerGroupRefusal { code: error.code().into(), text: error.detail().to_owned() }
 }
 
-/// `None` if this version does not know the number.
+/// Decodes an error. Returns `None` if this version does not know its code.
 fn error(refused: pb::ConsumerGroupRefusal) -> Option<GroupError> {
     GroupError::of_code(i16::try_from(refused.code).ok()?, refused.text)
 }
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_arrive_as_they_were_sent() {
+    fn group_requests_round_trip() {
         let bare = ConsumerHeartbeat {
             group: name("g"),
             member_id: name("m"),
@@ -425,7 +427,7 @@ mod tests {
             GroupRequest::ConsumerDescribe { group: name("g") },
         ];
         for sent in requests {
-            let passed = request(name("test"), sent.clone()).expect("is passed on");
+            let passed = request(name("test"), sent.clone()).expect("the request can be forwarded");
             assert_eq!(
                 (passed.cluster_name.as_str(), asked(passed.clone(), filter_of)),
                 ("test", Some(sent))
@@ -435,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_arrive_as_they_were_given() {
+    fn group_responses_round_trip() {
         let refusals = [GroupError::MemberIdRequired { member_id: name("m") }, GroupError::NotCoordinator];
         let outcome = |error| PartitionOutcome { topic_partition: place(1), error };
         let heartbeat = |assignment| {
@@ -491,7 +493,7 @@ mod tests {
             }),
         ];
         for given in responses.into_iter().map(Ok).chain(refusals.map(Err)) {
-            let told = reply(given.clone(), Some(NodeId(2))).expect("is an answer to what is passed on");
+            let told = reply(given.clone(), Some(NodeId(2))).expect("the response can be encoded");
             assert_eq!((told.coordinator, answer(told.clone())), (Some(2), Some(given)));
         }
         assert_eq!(answer(pb::ConsumerGroupReply::default()), None);

@@ -1,8 +1,8 @@
-//! Who may talk to whom: the first words on every connection between brokers (docs/decisions/0013).
+//! The handshake that opens every connection between brokers (docs/decisions/0013).
 //!
-//! The caller says who it is and whom it means; the answer is a welcome that says the same of the other side, or a
-//! refusal that names both sides and says what to do. A disk is trusted when it is first met, and has to be the
-//! same ever after.
+//! The caller's hello identifies the caller and the node that it expects. The reply is either a welcome, which
+//! identifies the receiver, or a refusal, which names both sides and the remedy. A node's disk is trusted on first use,
+//! and must be the same in every later handshake.
 
 use super::known::KnownPeers;
 use crate::identity::{Identity, Meeting, Outdated, Start};
@@ -12,30 +12,30 @@ use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The versions of the protocol in `peer.proto` that this broker speaks. Two brokers speak the newest that both know.
+/// The versions of the protocol in `peer.proto` that this broker supports. Two brokers use the newest common version.
 const PROTOCOL_VERSIONS: RangeInclusive<u32> = 6..=6;
 
-/// This node, as it introduces itself.
+/// This node's side of a handshake.
 #[derive(Clone, Debug)]
 pub(super) struct Local {
     pub(super) identity: Arc<Identity>,
     pub(super) boot: BootId,
-    /// Who may connect.
+    /// The peers that may connect.
     pub(super) members: Arc<KnownPeers>,
 }
 
-/// The other side of a connection that was let in.
+/// The identity of the other side of an accepted connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Remote {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) boot: BootId,
-    /// The version of the protocol that both speak.
+    /// The negotiated protocol version.
     pub(super) protocol: u32,
 }
 
 impl Local {
-    /// The first frame to `to`.
+    /// Builds the first frame of a connection to `to`.
     pub(super) fn hello(&self, to: NodeId) -> Hello {
         let start = self.identity.start(self.boot);
         Hello {
@@ -54,7 +54,7 @@ impl Local {
         }
     }
 
-    /// What a caller hears that was let in and speaks this version.
+    /// Builds the reply to an accepted caller, with the negotiated protocol version.
     pub(super) fn welcome(&self, protocol_version: u32) -> Welcome {
         let start = self.identity.start(self.boot);
         Welcome {
@@ -69,8 +69,7 @@ impl Local {
         }
     }
 
-    /// Judges a caller; its disk is remembered, on stable storage, if it is the first under its node id. Blocks on
-    /// the disk then.
+    /// Checks a caller's hello. Blocks on the disk to record a new disk or start of the caller durably.
     pub(super) fn judge(&self, hello: &Hello) -> Result<Remote, Refusal> {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = spoken_by_both(&theirs) else {
@@ -90,14 +89,14 @@ impl Local {
         self.judge_sender(hello, protocol)
     }
 
-    /// Says so if a node does not know what the cluster may write by now.
+    /// Returns an error message if the node does not support the cluster's feature level.
     fn outdated(&self, node: NodeId, feature_level_max: u32) -> Option<String> {
-        // Versions that tell none know the first.
+        // Versions that report no level support level 1.
         let (known, level) = (feature_level_max.max(1), self.identity.feature_level());
         (known < level).then(|| {
             format!(
-                "node {node} knows feature levels up to {known}, and this cluster is at {level} since its upgrade was \
-                 finalized: run a newer raftlined as node {node}"
+                "node {node} supports feature levels up to {known}, but this cluster is at {level} since its \
+                 upgrade was finalized: run a newer raftlined as node {node}"
             )
         })
     }
@@ -106,8 +105,8 @@ impl Local {
         let ours = self.identity.cluster_name();
         if hello.cluster_name != ours {
             let text = format!(
-                "it belongs to cluster `{}`, but this node belongs to cluster `{ours}`: correct --cluster or --peer on the side \
-                 that is wrong",
+                "it belongs to cluster `{}`, but this node belongs to cluster `{ours}`: correct --cluster or \
+                 --peer on the misconfigured broker",
                 printable(&hello.cluster_name)
             );
             return Err(self.refusal(RefusalReason::OtherCluster, hello, text));
@@ -122,8 +121,8 @@ impl Local {
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 let text = format!(
-                    "its data belongs to cluster {theirs}, this node's to cluster {ours}, though both are named `{}`: \
-                     two clusters were mixed up; correct --peer or --data-dir on the side that is wrong",
+                    "its data belongs to cluster {theirs}, but this node's data belongs to cluster {ours}. Both \
+                     clusters are named `{}`: correct --peer or --data-dir on the misconfigured broker",
                     hello.cluster_name
                 );
                 Err(self.refusal(RefusalReason::OtherCluster, hello, text))
@@ -144,8 +143,8 @@ impl Local {
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
-                "it knows node {node} by the disk {}, but this node has the disk {ours}: node {node}'s data \
-                 directory was emptied or swapped; put the right one back",
+                "it expects node {node} to have disk {}, but this node has disk {ours}: node {node}'s data \
+                 directory was emptied or swapped; restore the original directory",
                 Incarnation(hello.to_incarnation)
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
@@ -158,7 +157,7 @@ impl Local {
         let found = Incarnation(hello.from_incarnation);
         if from == self.identity.node() {
             let text = format!(
-                "both brokers are configured as node {from}: give every broker a --node-id of its own, and correct --peer"
+                "both brokers are configured as node {from}: give each broker a unique --node-id, and correct --peer"
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
@@ -180,7 +179,9 @@ impl Local {
         let start = Start { number: hello.from_starts, boot, recorded: hello.from_recorded };
         match self.identity.meet(from, found, start) {
             Ok(Meeting::Known) => {}
-            Ok(Meeting::First) => tracing::info!(peer = %from, incarnation = %found, "met a peer's disk"),
+            Ok(Meeting::First) => {
+                tracing::info!(peer = %from, incarnation = %found, "recorded a new peer's disk id")
+            }
             Ok(Meeting::Other { known }) => {
                 let text = other_disk(from, known, found);
                 return Err(self.refusal(RefusalReason::SenderIncarnation, hello, text));
@@ -207,7 +208,7 @@ impl Local {
         Refusal { reason: reason.into(), message }
     }
 
-    /// Judges the answer of the node that was dialled; its disk is remembered like a caller's.
+    /// Checks the welcome of the node that was dialled, and records its disk like a caller's.
     pub(super) fn judge_welcome(&self, dialled: NodeId, welcome: &Welcome) -> Result<Remote, String> {
         let node = NodeId(welcome.node);
         let found = Incarnation(welcome.incarnation);
@@ -228,21 +229,23 @@ impl Local {
             return Err(text);
         }
         let protocol = match welcome.protocol_version {
-            // One that knows no other than it was asked for.
+            // An older broker reports no version, and supports only the oldest one.
             0 => *PROTOCOL_VERSIONS.start(),
             told => told,
         };
         if !PROTOCOL_VERSIONS.contains(&protocol) {
             let ours = shown(&PROTOCOL_VERSIONS);
             return Err(format!(
-                "node {node} wants to speak protocol version {protocol}, this node speaks {ours}"
+                "node {node} chose protocol version {protocol}, but this node supports {ours}"
             ));
         }
         let boot = BootId(welcome.boot);
         let start = Start { number: welcome.starts, boot, recorded: welcome.recorded };
         match self.identity.meet(node, found, start) {
             Ok(Meeting::Known) => {}
-            Ok(Meeting::First) => tracing::info!(peer = %node, incarnation = %found, "met a peer's disk"),
+            Ok(Meeting::First) => {
+                tracing::info!(peer = %node, incarnation = %found, "recorded a new peer's disk id")
+            }
             Ok(Meeting::Other { known }) => return Err(other_disk(node, known, found)),
             Ok(Meeting::Older(outdated)) => return Err(old_copy(node, outdated)),
             Err(error) => return Err(format!("could not record the disk id of node {node}: {error}")),
@@ -254,7 +257,7 @@ impl Local {
     }
 }
 
-/// The newest version of the protocol that is among these and this broker's.
+/// Returns the newest protocol version that both brokers support.
 fn spoken_by_both(theirs: &RangeInclusive<u32>) -> Option<u32> {
     let newest = *theirs.end().min(PROTOCOL_VERSIONS.end());
     (theirs.contains(&newest) && PROTOCOL_VERSIONS.contains(&newest)).then_some(newest)
@@ -265,7 +268,7 @@ fn shown(versions: &RangeInclusive<u32>) -> String {
     if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
 }
 
-/// What a broker is told whose disk is no part of the cluster any more.
+/// Returns the message for a broker whose disk was removed from the cluster.
 pub(super) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
     format!(
         "node {node} was removed from the cluster with its disk {disk}, and the cluster no longer uses its \
@@ -276,23 +279,24 @@ pub(super) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
 
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     format!(
-        "node {node} is known by the disk {known}, but comes with the disk {found}: its data directory was emptied or \
-         swapped; put the right one back (a node with an empty disk cannot reuse its former identity). If that is lost, run `raftline \
-         cluster replace {node}` against any other broker, and start node {node} again"
+        "node {node} is registered with disk {known}, but connected with disk {found}: its data directory was \
+         emptied or swapped, and an empty disk cannot reuse the node's identity. Restore the original directory. \
+         If it is lost, run `raftline cluster replace {node}` against any other broker, and start node {node} \
+         again"
     )
 }
 
 fn old_copy(node: NodeId, outdated: Outdated) -> String {
     match outdated {
         Outdated::Started { known, found } => format!(
-            "node {node} previously reported start count {known} for its data directory, but now reports {found}: that directory \
-             is an old copy, or a second process has one; put the right one back (what the node has acknowledged since is \
-             not in a copy)"
+            "node {node} previously reported start count {known} for its data directory, but now reports {found}: \
+             that directory is an old copy, or a second process runs on a copy of it. A copy lacks the writes that \
+             the node has acknowledged since: restore the original directory"
         ),
         Outdated::Recorded { known, found } => format!(
             "node {node} previously reported {known} changes of its state in its data directory, but reconnected \
-             with {found} now: that directory is an old copy, or its disk was set back to a snapshot; put the right one back \
-             (what the node has acknowledged since is not in it)"
+             with {found} now: that directory is an old copy, or its disk was rolled back to a snapshot. It lacks \
+             the writes that the node has acknowledged since: restore the original directory"
         ),
     }
 }
@@ -301,7 +305,7 @@ fn cluster_bytes(id: Option<ClusterId>) -> bytes::Bytes {
     id.map_or_else(bytes::Bytes::new, |id| bytes::Bytes::copy_from_slice(&id.0.to_be_bytes()))
 }
 
-/// `None` if empty; the length if it is neither empty nor an id.
+/// Decodes a cluster id; `None` if it is empty. The error is the invalid length.
 fn cluster_id(bytes: &[u8]) -> Result<Option<ClusterId>, usize> {
     if bytes.is_empty() {
         return Ok(None);
@@ -310,7 +314,7 @@ fn cluster_id(bytes: &[u8]) -> Result<Option<ClusterId>, usize> {
     Ok(Some(ClusterId(u128::from_be_bytes(bytes))))
 }
 
-/// A stranger's text, fit for a log line.
+/// Truncates and escapes untrusted text for a log line.
 fn printable(text: &str) -> String {
     text.chars().take(64).flat_map(char::escape_default).collect()
 }
@@ -329,7 +333,7 @@ mod tests {
         (directory, Local { identity: Arc::new(identity), boot: BootId(u64::from(node)), members })
     }
 
-    /// What node 1 (disk 0xa1 of cluster `c`) says to a changed hello of node 2 (disk 0xa2).
+    /// Returns the refusal that node 1 (disk 0xa1, cluster `c`) gives to a modified hello of node 2 (disk 0xa2).
     fn refusal(change: impl FnOnce(&mut Hello)) -> (RefusalReason, String) {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
@@ -340,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_meet_and_know_each_other_afterwards() {
+    fn first_handshake_records_both_disks() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         let hello = two.hello(NodeId(1));
@@ -358,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_both_sides_and_what_to_do() {
+    fn refusals_name_both_sides_and_the_remedy() {
         let newest = *PROTOCOL_VERSIONS.end();
         let (reason, text) = refusal(|hello| hello.protocol_version = newest + 1);
         assert_eq!(reason, RefusalReason::ProtocolVersion);
@@ -390,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_of_two_versions_speak_the_newest_that_both_know() {
+    fn brokers_negotiate_the_newest_common_version() {
         let (oldest, newest) = (*PROTOCOL_VERSIONS.start(), *PROTOCOL_VERSIONS.end());
         assert_eq!(spoken_by_both(&(oldest..=newest + 3)), Some(newest));
         assert_eq!(spoken_by_both(&(oldest - 1..=oldest)), Some(oldest));
@@ -399,17 +403,17 @@ mod tests {
 
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
-        // One of the version before these fields were there.
+        // Simulate a version that predates these fields.
         let hello = Hello { protocol_version_max: 0, feature_level_max: 0, ..two.hello(NodeId(1)) };
         assert_eq!(one.judge(&hello).unwrap().protocol, oldest);
         let welcome = Welcome { protocol_version: 0, feature_level_max: 0, ..one.welcome(newest) };
         assert_eq!(two.judge_welcome(NodeId(1), &welcome).unwrap().protocol, oldest);
         let welcome = one.welcome(newest + 1);
-        assert!(two.judge_welcome(NodeId(1), &welcome).unwrap_err().contains("wants to speak"));
+        assert!(two.judge_welcome(NodeId(1), &welcome).unwrap_err().contains("chose protocol version"));
     }
 
     #[test]
-    fn who_does_not_know_the_clusters_feature_level_is_refused_by_name() {
+    fn a_peer_below_the_clusters_feature_level_is_rejected() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         let hello = Hello { feature_level_max: 0, ..two.hello(NodeId(1)) };
@@ -417,7 +421,7 @@ mod tests {
         one.identity.learn_feature_level(2).unwrap();
         let refusal = one.judge(&hello).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::ProtocolVersion);
-        let told = "node 2 knows feature levels up to 1, and this cluster is at 2";
+        let told = "node 2 supports feature levels up to 1, but this cluster is at 2";
         assert!(refusal.message.contains(told), "{}", refusal.message);
         let welcome = Welcome { feature_level_max: 1, ..two.welcome(6) };
         assert!(one.judge_welcome(NodeId(2), &welcome).unwrap_err().contains(told));
@@ -425,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn an_emptied_disk_may_not_come_back_under_its_old_name() {
+    fn an_emptied_disk_cannot_reuse_its_node_id() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         one.judge(&two.hello(NodeId(1))).unwrap();
@@ -439,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_copy_of_a_directory_may_not_come_back() {
+    fn an_old_copy_of_a_directory_is_rejected() {
         let (_one, one) = local(1, "c", 0xa1);
         let (directory, two) = local(2, "c", 0xa2);
         one.judge(&two.hello(NodeId(1))).unwrap();
@@ -448,7 +452,7 @@ mod tests {
         let next = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
         let next = Local { identity: Arc::new(next), boot: BootId(0x22), members: Arc::clone(&one.members) };
         one.judge(&next.hello(NodeId(1))).unwrap();
-        // A directory as it was before that start, whoever runs on it.
+        // The directory's state before that start is rejected, whichever process runs on it.
         for boot in [2, 0x33] {
             let refusal = one.judge(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
@@ -463,16 +467,16 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_was_set_back_while_it_ran_may_not_come_back() {
+    fn a_disk_rolled_back_within_one_start_is_rejected() {
         let (_one, one) = local(1, "c", 0xa1);
         let (directory, two) = local(2, "c", 0xa2);
         two.identity.recorded().raise(377);
         one.judge(&two.hello(NodeId(1))).unwrap();
-        // Start 1 goes on, and says so; its disk is set back to what it was at the handshake, and started once more.
+        // Start 1 reports a higher count. Its disk is then rolled back to the time of the handshake, and restarted.
         one.identity.heard(NodeId(2), Incarnation(0xa2), 812);
         drop(two);
         let claim = || Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
-        // Nobody is in reach at first, and it puts more on record.
+        // No peer is reachable at first, and the node writes more records.
         claim().note_shards(vec![2], 377).unwrap();
         let back = claim();
         back.recorded().raise(900);
@@ -482,7 +486,7 @@ mod tests {
         assert_eq!(refusal.reason(), RefusalReason::OldCopy);
         let text = refusal.message;
         assert!(
-            text.contains("812 changes") && text.contains("377 now") && text.contains("put the right"),
+            text.contains("812 changes") && text.contains("377 now") && text.contains("restore the original"),
             "{text}"
         );
         assert!(one.judge_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 changes"));
@@ -491,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn clusters_of_one_name_are_told_apart_by_id() {
+    fn clusters_with_the_same_name_are_distinguished_by_id() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         one.identity.learn_cluster(ClusterId(0x11)).unwrap();

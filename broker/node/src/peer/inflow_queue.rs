@@ -1,7 +1,7 @@
-//! Where the messages of a control connection wait while a shard's inbox is full.
+//! The queue in which a control connection's messages wait while a shard's inbox is full.
 //!
-//! Signs of life travel on that connection. If it were not read on, a shard that is merely behind would have this node take all its peers for
-//! down, and the elections that follow would put it further behind.
+//! Heartbeats use the same connection, so it must still be read. Otherwise a shard that is merely behind would make
+//! this node consider all peers down, and the resulting elections would put it further behind.
 
 use super::outbox::ConnectionClass;
 use crate::engine::handle::{Busy, Shards};
@@ -11,17 +11,18 @@ use raftline_shard::types::Event;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// One connection's way to the shards.
+/// The path from one incoming connection to the shards.
 pub(super) struct InflowQueue<'a> {
     shards: &'a Shards,
     class: ConnectionClass,
-    /// A message holds one until it is in its inbox.
+    /// The queue's capacity. A message holds a permit until it is in its inbox.
     places: Arc<Semaphore>,
     waiting: mpsc::UnboundedSender<(Event<Payload>, OwnedSemaphorePermit)>,
 }
 
 impl<'a> InflowQueue<'a> {
-    /// The future hands over what waits. It ends once the queue is dropped and empty, or the process stops.
+    /// Returns the queue and a future that delivers its messages. The future ends when the queue is dropped and empty,
+    /// or when the process stops.
     pub(super) fn new(shards: &'a Shards, class: ConnectionClass) -> (Self, impl Future<Output = ()>) {
         let (waiting, mut queued) = mpsc::unbounded_channel();
         let handing_over = async move {
@@ -35,7 +36,8 @@ impl<'a> InflowQueue<'a> {
         (Self { shards, class, places, waiting }, handing_over)
     }
 
-    /// Control messages keep their order, and wait only if this queue is full, too. Entries wait for the inbox: that holds their sender back.
+    /// Delivers an event. Control messages keep their order, and wait only if this queue is also full. Entries wait for
+    /// the inbox, which applies backpressure to their sender.
     ///
     /// # Errors
     /// [`Busy`] if the process is stopping.
@@ -67,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded_is_not_overtaken_and_outlasts_its_connection() {
+    fn queue_is_bounded_keeps_order_and_drains_after_its_connection_ends() {
         let (sender, mut shard) = inbox(InboxBounds::default());
         let shards = Shards::new(vec![sender]);
         let (queue, handing_over) = InflowQueue::new(&shards, ConnectionClass::Control);

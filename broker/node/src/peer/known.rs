@@ -1,4 +1,4 @@
-//! The other brokers: those that this one was configured with, and those that have joined the cluster since.
+//! The set of other brokers: the configured ones, and those that have joined the cluster since.
 
 use super::PeerState;
 use super::outbox::PeerQueues;
@@ -12,33 +12,34 @@ use tokio_util::sync::CancellationToken;
 
 type Map = BTreeMap<NodeId, Arc<KnownPeer>>;
 
-/// All of them. Whoever sends looks here without a lock.
+/// All known peers. Senders read the set without a lock.
 #[derive(Debug)]
 pub(super) struct KnownPeers {
     own: NodeId,
     peers: ArcSwap<Map>,
-    /// Disks that were part of the cluster and are not any more.
+    /// The disks that were removed from the cluster.
     removed: ArcSwap<BTreeSet<(NodeId, Incarnation)>>,
 }
 
-/// One, and what waits to leave for it.
+/// One peer, with its addresses and send queues.
 #[derive(Debug)]
 pub(super) struct KnownPeer {
     places: Mutex<Places>,
     pub(super) queues: PeerQueues,
     pub(super) state: Mutex<PeerState>,
-    /// Rung when it dials in: whoever waits to dial it again need not wait any longer.
+    /// Notified when the peer connects or changes its address, which ends the reconnection backoff.
     pub(super) bell: Notify,
-    /// It is no peer any more: its connections end.
+    /// Cancelled when the peer is removed, which closes its connections.
     pub(super) gone: CancellationToken,
 }
 
-/// Where a peer may be. Either address may be out of date: the configuration's if the peer has moved, the registered one if all have.
+/// A peer's two possible addresses. The configured one is stale if the peer has moved, and the registered one if all
+/// brokers have.
 #[derive(Debug)]
 struct Places {
     configured: Option<String>,
     registered: String,
-    /// Whether nobody was found at the configured one, when that was tried last.
+    /// Whether the last attempt at the configured address did not find the peer.
     is_elsewhere: bool,
 }
 
@@ -53,13 +54,13 @@ impl KnownPeer {
         })
     }
 
-    /// Where it is dialled.
+    /// Returns the address to dial next.
     pub(super) fn address(&self) -> String {
         let places = self.places.lock();
         places.configured.as_ref().filter(|_| !places.is_elsewhere).unwrap_or(&places.registered).clone()
     }
 
-    /// It is not there: from now on it is dialled at its other address. Says whether it has one.
+    /// Switches to the peer's other address. Returns whether it has one.
     pub(super) fn turn_to_other_address(&self) -> bool {
         let mut places = self.places.lock();
         let has_other = places.configured.as_ref().is_some_and(|configured| *configured != places.registered);
@@ -69,7 +70,7 @@ impl KnownPeer {
 }
 
 impl KnownPeers {
-    /// Those that are configured, at these addresses; this node's own is skipped.
+    /// Creates the set from the configured addresses, skipping this node.
     pub(super) fn new(own: NodeId, addresses: &BTreeMap<NodeId, String>) -> Arc<Self> {
         let others = addresses.iter().filter(|(node, _)| **node != own);
         let peers: Map =
@@ -77,12 +78,12 @@ impl KnownPeers {
         Arc::new(Self { own, peers: ArcSwap::from_pointee(peers), removed: ArcSwap::default() })
     }
 
-    /// Whether the configuration has it at this address.
+    /// Returns whether the configuration lists the node at this address.
     pub(super) fn is_configured_at(&self, node: NodeId, address: &str) -> bool {
         self.lend(node, |peer| peer.places.lock().configured.as_deref() == Some(address)).unwrap_or(false)
     }
 
-    /// A broker has registered at this address. Says whether it was not known.
+    /// Records a broker's registered address. Returns whether the broker was unknown.
     pub(super) fn add(&self, node: NodeId, address: &str) -> bool {
         if node == self.own {
             return false;
@@ -101,7 +102,7 @@ impl KnownPeers {
         !before.contains_key(&node)
     }
 
-    /// A broker is no peer any more, or comes back with another disk.
+    /// Removes a broker that has left the cluster or whose disk was replaced, and closes its connections.
     pub(super) fn remove(&self, node: NodeId) {
         let before = self.peers.rcu(|peers| {
             let mut peers = Map::clone(peers);
@@ -113,12 +114,12 @@ impl KnownPeers {
         }
     }
 
-    /// Takes in which disks were removed from the cluster.
+    /// Replaces the set of disks that were removed from the cluster.
     pub(super) fn set_removed(&self, removed: &Arc<BTreeSet<(NodeId, Incarnation)>>) {
         self.removed.store(Arc::clone(removed));
     }
 
-    /// Whether this disk of the node was.
+    /// Returns whether this disk of the node was removed from the cluster.
     pub(super) fn was_removed(&self, node: NodeId, disk: Incarnation) -> bool {
         self.removed.load().contains(&(node, disk))
     }
@@ -127,7 +128,7 @@ impl KnownPeers {
         self.peers.load().get(&node).cloned()
     }
 
-    /// Lets `with` have a peer, without a count for who has it.
+    /// Calls `with` on a peer without cloning its `Arc`.
     pub(super) fn lend<T>(&self, node: NodeId, with: impl FnOnce(&KnownPeer) -> T) -> Option<T> {
         self.peers.load().get(&node).map(|peer| with(peer))
     }
@@ -136,7 +137,7 @@ impl KnownPeers {
         self.peers.load_full()
     }
 
-    /// All brokers of the cluster, this one among them, as far as is known.
+    /// Returns all known brokers, including this one, in order.
     pub(super) fn members(&self) -> Vec<NodeId> {
         let mut members: Vec<NodeId> = self.peers.load().keys().copied().chain([self.own]).collect();
         members.sort_unstable();
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_registers_is_known_and_who_is_configured_is_looked_for_there_first() {
+    fn registered_peers_are_added_and_configured_addresses_are_tried_first() {
         let addresses = BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:1".to_owned())]);
         let known = KnownPeers::new(NodeId(1), &addresses);
         assert!(!known.add(NodeId(1), "x:1") && !known.add(NodeId(2), "x:1"));

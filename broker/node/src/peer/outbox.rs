@@ -1,5 +1,5 @@
-//! The way out: per peer two bounded queues that shard threads put messages into without ever waiting, and the stream
-//! that a connection takes them out of, a whole turn's worth at a time.
+//! The send queues. Each peer has two bounded queues, which shard threads fill without blocking. A connection takes
+//! messages out in batches, a whole turn's worth at a time.
 
 use super::known::KnownPeers;
 use crate::engine::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
@@ -16,17 +16,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// What travels on which connection, so that a vote never waits behind megabytes.
+/// The two kinds of peer connection. They are separate so that a vote never waits behind megabytes of entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ConnectionClass {
-    /// Appends and log resets, in the order sent: a commit notice that overtook its entries would be rejected.
+    /// Appends and log resets, in order. A commit notice that overtook its entries would be rejected.
     Bulk,
-    /// Votes, replies, signs of life.
+    /// Votes, replies and heartbeats.
     Control,
 }
 
 impl ConnectionClass {
-    /// A ping waits behind all that is on its way. That a host has gone silent shows on the other connection, too, which ends both.
+    /// Returns the ping timeout. On the bulk connection a ping waits behind all data in flight. A silent host also
+    /// times out the control connection, which closes both.
     pub(super) const fn ping_timeout(self) -> Duration {
         match self {
             Self::Bulk => PEER_BULK_PING_TIMEOUT,
@@ -56,7 +57,7 @@ impl ConnectionClass {
     }
 }
 
-/// One for entries, one for what must not wait behind them.
+/// A peer's bulk and control queues.
 #[derive(Debug)]
 pub(super) struct PeerQueues {
     bulk: Arc<PeerQueue>,
@@ -69,12 +70,12 @@ impl PeerQueues {
         Self { bulk: queue(PEER_BULK_BYTES_MAX), control: queue(PEER_CONTROL_BYTES_MAX) }
     }
 
-    /// How many messages found no room in a queue since this process began.
+    /// Returns the number of messages dropped because a queue was full.
     pub(super) fn dropped(&self) -> u64 {
         [&self.bulk, &self.control].iter().map(|queue| queue.state.lock().dropped).sum()
     }
 
-    /// What waits in both.
+    /// Returns the bytes in both queues.
     pub(super) fn bytes(&self) -> u64 {
         [&self.bulk, &self.control].iter().map(|queue| queue.bytes()).sum()
     }
@@ -96,16 +97,16 @@ pub(super) struct PeerQueue {
 
 #[derive(Debug, Default)]
 struct QueueState {
-    /// Which connection may take messages out: an old one that still lingers gets nothing any more.
+    /// The number of the connection that may take messages. A lingering older connection gets none.
     connection: u64,
-    /// Whether that connection was welcomed. Closed queues take nothing in: what is queued for a peer that is away
-    /// would be stale when it comes back.
+    /// Whether that connection's handshake succeeded. A closed queue accepts nothing, because messages for a
+    /// disconnected peer would be stale when it reconnects.
     open: bool,
     queue: VecDeque<PeerMessage>,
-    /// Invariant: the weight of all that is queued.
+    /// Invariant: the total weight of the queued messages.
     bytes: u64,
     waker: Option<Waker>,
-    /// How many messages found no room.
+    /// The number of messages dropped because the queue was full.
     dropped: u64,
 }
 
@@ -119,7 +120,7 @@ impl QueueState {
 }
 
 impl PeerQueue {
-    /// A new connection takes over; returns its number. The queue stays closed until [`PeerQueue::open`].
+    /// Assigns the queue to a new connection, and returns its number. The queue stays closed until [`PeerQueue::open`].
     pub(super) fn attach(&self) -> u64 {
         let mut state = self.state.lock();
         let waker = state.clear();
@@ -130,7 +131,7 @@ impl PeerQueue {
         connection
     }
 
-    /// The peer has welcomed the connection: messages flow.
+    /// Starts accepting messages, after the connection's handshake has succeeded.
     pub(super) fn open(&self, connection: u64) {
         let mut state = self.state.lock();
         if state.connection == connection {
@@ -138,7 +139,7 @@ impl PeerQueue {
         }
     }
 
-    /// The connection is gone, and what was queued for it.
+    /// Closes the queue and discards its messages, unless a newer connection has taken over.
     pub(super) fn close(&self, connection: u64) {
         let mut state = self.state.lock();
         if state.connection == connection {
@@ -149,7 +150,7 @@ impl PeerQueue {
         }
     }
 
-    /// How much waits.
+    /// Returns the queued bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.state.lock().bytes
     }
@@ -174,7 +175,7 @@ impl PeerQueue {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// Takes out what fits one batch, at least one message; `None` once another connection has taken over.
+    /// Takes the messages for one batch, at least one. Returns `None` once another connection has taken over.
     pub(super) fn poll_batch(
         &self,
         connection: u64,
@@ -209,16 +210,16 @@ fn weight(message: &PeerMessage) -> u64 {
     message.entry_bytes() + PEER_MESSAGE_OVERHEAD_BYTES
 }
 
-/// A queue that grew past this in a burst is given back when it runs empty.
+/// A queue whose capacity grew beyond this in a burst is deallocated when it becomes empty.
 const QUEUE_KEPT: usize = 1024;
 
-/// One shard thread's hand on all queues.
+/// One shard thread's handle to the send queues of all peers.
 #[derive(Debug)]
 pub struct Outbox {
     peers: Arc<KnownPeers>,
-    /// The queues that got something in this turn.
+    /// The queues that received a message in this turn.
     touched: Vec<Lane>,
-    /// Those that have unhurried messages alone, and when the first of each is due.
+    /// The queues that hold only delayable messages, each with the deadline of its first message.
     waiting: BTreeMap<Lane, Monotonic>,
 }
 
@@ -229,7 +230,7 @@ impl Outbox {
         Self { peers, touched: Vec::new(), waiting: BTreeMap::new() }
     }
 
-    /// The queue that has taken it.
+    /// Queues a message. Returns the queue's key if the message was accepted.
     fn push(&self, to: NodeId, message: PeerMessage) -> Option<Lane> {
         let class = ConnectionClass::of(&message.body);
         let outcome = self.peers.lend(to, |peer| peer.queues.queue(class).push(message));
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_queued_for_a_peer_that_is_away() {
+    fn nothing_is_queued_for_a_disconnected_peer() {
         let (mut outbox, peer) = outbox();
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy);
         assert_eq!(outbox.send(NodeId(9), alive()), SendOutcome::Busy);
@@ -322,7 +323,7 @@ mod tests {
         let second = queue.attach();
         queue.open(second);
         assert_eq!(taken(queue, first), None, "the old connection ends");
-        assert_eq!(taken(queue, second), Some(0), "and what it had is gone");
+        assert_eq!(taken(queue, second), Some(0), "its messages were discarded");
         queue.close(first);
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Sent, "a late close changes nothing");
         queue.close(second);
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unhurried_leaves_with_the_next_message_of_its_connection_or_when_it_is_due() {
+    fn a_delayable_message_is_sent_with_the_next_one_or_at_its_deadline() {
         struct Woken(std::sync::mpsc::Sender<()>);
         impl std::task::Wake for Woken {
             fn wake(self: Arc<Self>) {
@@ -366,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_leaves_in_batches_and_the_lane_is_bounded() {
+    fn messages_leave_in_batches_and_the_queue_is_bounded() {
         let (mut outbox, peer) = outbox();
         let queue = peer.queues.queue(ConnectionClass::Bulk);
         let connection = queue.attach();

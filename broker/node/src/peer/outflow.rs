@@ -1,5 +1,5 @@
-//! The writing side of a connection of frames. Whoever has queued little writes it at once, on its own thread: waking the
-//! connection's task for that would cost more than the write.
+//! The writing side of a frame connection. A thread that has queued only a little data writes it itself, because waking
+//! the connection's task would cost more than the write.
 
 use super::outbox::PeerQueue;
 use super::wire::Outgoing;
@@ -13,11 +13,11 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use tokio::io::AsyncWrite;
 use tokio_stream::Stream;
 
-/// Carries frames from a queue to a stream. As a [`Waker`] it is what the queue wakes; the stream wakes the task.
+/// Moves frames from a queue to a socket. The queue wakes this type as a [`Waker`], and the socket wakes the task.
 pub(super) struct Outflow {
     queue: Arc<PeerQueue>,
     writing: Mutex<Writing>,
-    /// Of the task that runs it.
+    /// The waker of the connection's task.
     task: Mutex<Waker>,
 }
 
@@ -25,12 +25,12 @@ struct Writing {
     frames: Pin<Box<dyn Stream<Item = PeerFrame> + Send>>,
     outgoing: Outgoing,
     to: Box<dyn AsyncWrite + Send + Unpin>,
-    /// Why it has ended, until the task has heard that.
+    /// The error of an inline write, until the task has taken it.
     failure: Option<io::Error>,
 }
 
 impl Outflow {
-    /// `frames` come out of `queue`, and follow what is `outgoing`.
+    /// Creates a writer that sends the bytes already in `outgoing`, and then `frames`, which come from `queue`.
     pub(super) fn new(
         queue: Arc<PeerQueue>,
         frames: impl Stream<Item = PeerFrame> + Send + 'static,
@@ -41,7 +41,7 @@ impl Outflow {
         Arc::new(Self { queue, writing: Mutex::new(writing), task: Mutex::new(Waker::noop().clone()) })
     }
 
-    /// Writes until that fails, or the queue has another connection.
+    /// Writes until a write fails or another connection takes over the queue.
     pub(super) async fn run(self: &Arc<Self>) -> io::Error {
         let own = Waker::from(Arc::clone(self));
         std::future::poll_fn(|context| {
@@ -59,7 +59,7 @@ impl Outflow {
         .await
     }
 
-    /// Has the other side hear something, unless something is on its way.
+    /// Sends a keep-alive, unless other data is already being written.
     pub(super) fn keep_alive(&self) {
         let mut writing = self.writing.lock();
         if writing.outgoing.is_empty() {
@@ -76,7 +76,8 @@ impl Wake for Outflow {
             && let Some(mut writing) = self.writing.try_lock()
             && writing.failure.is_none()
         {
-            // One step takes a batch, and the next one writes it. What has come meanwhile is for the task.
+            // The first step takes a batch, and the second writes it. Messages that arrive meanwhile are left to the
+            // task.
             let own = Waker::from(Arc::clone(&self));
             for _ in 0..2 {
                 match writing.poll_step(&task, &own) {
@@ -94,11 +95,12 @@ impl Wake for Outflow {
 }
 
 impl Writing {
-    /// Writes what waits, and then takes the next frame: so a slow stream leaves the rest in the queue, which is bounded.
+    /// Writes the buffered bytes, and only then takes the next frame. A slow socket thus leaves the rest in the bounded
+    /// queue.
     fn poll_step(&mut self, of_stream: &Waker, of_queue: &Waker) -> Poll<io::Result<()>> {
         ready!(self.outgoing.poll_write(&mut self.to, &mut Context::from_waker(of_stream)))?;
         let frame = ready!(self.frames.as_mut().poll_next(&mut Context::from_waker(of_queue)));
-        self.outgoing.push_frame(frame.ok_or_else(|| io::Error::other("given up for another connection"))?);
+        self.outgoing.push_frame(frame.ok_or_else(|| io::Error::other("replaced by a newer connection"))?);
         Poll::Ready(Ok(()))
     }
 }

@@ -1,6 +1,8 @@
-//! Detects a broker that was started with an empty disk and founded a new cluster, while its old cluster is still running.
+//! Detects a broker that was started with an empty disk and founded a new cluster, while its old cluster is still
+//! running.
 //!
-//! Such a broker dials nobody who could refuse it. But the members of the old cluster dial it, and their hello names the lost disk.
+//! Such a broker dials no peer that could reject it. But the members of the old cluster dial it, and their hello names
+//! the lost disk.
 
 use super::{SharedPeers, Unwanted};
 use raftline_proto::ids::Incarnation;
@@ -24,9 +26,10 @@ impl SharedPeers {
             return;
         }
         let reason = format!(
-            "This broker started a second cluster named `{name}`: node {other} of the existing one knows node {node} by the disk {expected}, \
-             but this data directory is another. Restore the original directory. If it is lost, run `raftline cluster replace {node}` against \
-             node {other}, empty this directory, and start with --join and the address of node {other}.",
+            "This broker started a second cluster named `{name}`: node {other} of the existing one expects node \
+             {node} to have disk {expected}, but this data directory is a different one. Restore the original \
+             directory. If it is lost, run `raftline cluster replace {node}` against node {other}, empty this \
+             directory, and start with --join and the address of node {other}.",
             name = hello.cluster_name,
             other = hello.from_node,
         );

@@ -1,4 +1,4 @@
-//! Brokers' transports against each other, and against callers who break the rules, over real loopback sockets.
+//! Tests of the peer transport over loopback sockets, between brokers and against callers that violate the protocol.
 
 use super::*;
 use crate::engine::handle::Submission;
@@ -23,17 +23,17 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::Server;
 
-/// Nothing here takes long; a test that waits for this has failed.
+/// The timeout after which a waiting test fails.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What a node's shard or pulse is told.
+/// An event delivered to a node's shard or heartbeat thread.
 #[derive(Debug)]
 enum Heard {
     Shard(Event<Payload>),
     Pulse(PulseEvent),
 }
 
-/// One node's transport, its shard and its pulse replaced by a queue.
+/// One node's transport, with a channel in place of its shard and heartbeat thread.
 struct Node {
     peers: Peers,
     /// While it is set, the shard takes nothing from its inbox.
@@ -47,7 +47,7 @@ struct Node {
 
 type Addresses = BTreeMap<NodeId, String>;
 
-/// Free ports for nodes 1 and 2, and who listens there.
+/// Binds listeners on free ports for nodes 1 and 2.
 async fn listeners() -> (Addresses, TcpListener, TcpListener) {
     let one = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let two = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -56,7 +56,7 @@ async fn listeners() -> (Addresses, TcpListener, TcpListener) {
     (addresses, one, two)
 }
 
-/// Shards and a pulse that hand all they are told to a channel.
+/// Returns shard and heartbeat handles that forward all their events to a channel.
 fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedReceiver<Heard>) {
     let (sender, mut receiver) = inbox(InboxBounds::default());
     let (events, events_here) = mpsc::unbounded_channel();
@@ -91,7 +91,7 @@ fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedRece
     (Shards::new(vec![sender]), pulse, events_here)
 }
 
-/// As a broker's listener does it.
+/// Routes each connection to the frame service or to gRPC by its first byte, as a broker's listener does.
 async fn sort(
     listener: TcpListener,
     service: PeerService,
@@ -147,7 +147,7 @@ impl Node {
         Self { peers, is_behind, events, stop, tasks, view, directory: Some(directory) }
     }
 
-    /// The next event of interest.
+    /// Returns the next event that satisfies `wanted`.
     async fn event(&mut self, wanted: impl Fn(&Heard) -> bool) -> Heard {
         let next = async {
             loop {
@@ -164,7 +164,7 @@ impl Node {
         self.event(|told| matches!(told, Heard::Pulse(PulseEvent::Connected { .. }))).await;
     }
 
-    /// Stops as a process that dies: sockets close, the directory stays.
+    /// Stops the node like a crashed process: its sockets close, and its directory remains.
     async fn die(mut self) -> tempfile::TempDir {
         self.stop.cancel();
         self.tasks.shutdown().await;
@@ -187,7 +187,7 @@ impl Node {
     }
 }
 
-/// A sign of life.
+/// Returns a heartbeat message.
 fn alive() -> PeerMessage {
     PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(Sign::default()) }
 }
@@ -211,7 +211,7 @@ fn entry(group: u64, index: u64) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_meet_and_messages_arrive_whole() {
+async fn nodes_connect_and_messages_arrive_intact() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let mut two = Node::start(2, "c", &addresses, two);
@@ -249,7 +249,7 @@ async fn nodes_meet_and_messages_arrive_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sign_of_life_is_heard_behind_more_replies_than_the_inbox_holds() {
+async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let mut two = Node::start(2, "c", &addresses, two);
@@ -272,7 +272,7 @@ async fn a_sign_of_life_is_heard_behind_more_replies_than_the_inbox_holds() {
     }
 }
 
-/// Small turns are written by who queues them and large ones by the task; from time to time the socket is full.
+/// The sending thread writes small turns and the task writes large ones. The socket is sometimes full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_of_all_sizes_arrive_in_order() {
     let (addresses, one, two) = listeners().await;
@@ -323,7 +323,7 @@ async fn a_denied_broker_reports_the_peers_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frame_that_is_none_is_refused_in_words() {
+async fn an_oversized_frame_is_refused_with_a_message() {
     let (addresses, one, _two) = listeners().await;
     let _one = Node::start(1, "c", &addresses, one);
     let directory = tempfile::tempdir().unwrap();
@@ -337,7 +337,7 @@ async fn a_frame_that_is_none_is_refused_in_words() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_process_is_told_from_a_mute_network_and_comes_back() {
+async fn a_stopped_process_is_detected_and_can_reconnect() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let mut two = Node::start(2, "c", &addresses, two);
@@ -360,7 +360,7 @@ async fn a_dead_process_is_told_from_a_mute_network_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_another_cluster_is_refused_by_name_and_told_to_stop() {
+async fn a_node_of_another_cluster_is_rejected_and_stops() {
     let (addresses, one, two) = listeners().await;
     let _one = Node::start(1, "payments", &addresses, one);
     let two = Node::start(2, "orders", &addresses, two);
@@ -372,7 +372,7 @@ async fn a_node_of_another_cluster_is_refused_by_name_and_told_to_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_directory_is_refused_by_both_disks_names() {
+async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let mut two = Node::start(2, "c", &addresses, two);
@@ -394,9 +394,9 @@ async fn an_emptied_directory_is_refused_by_both_disks_names() {
     assert!(text.contains(&known.to_string()) && text.contains(&found.to_string()), "{text}");
 }
 
-/// One entry of one group is no other group's business: the connection carries them all.
+/// A bad entry must not affect the other groups that share the connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_that_is_refused_costs_its_group_alone() {
+async fn a_rejected_entry_affects_only_its_group() {
     let (addresses, one, _two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let directory = tempfile::tempdir().unwrap();
@@ -434,7 +434,7 @@ async fn an_entry_that_is_refused_costs_its_group_alone() {
     assert_eq!(one.view.drops.damaged(), 1);
 }
 
-/// A caller that says what it likes, for node 2, to a lone node 1.
+/// A client that sends arbitrary frames to node 1 while posing as node 2.
 struct Caller {
     reader: wire::FrameReader,
     writer: tokio::net::tcp::OwnedWriteHalf,
@@ -473,10 +473,10 @@ impl Caller {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rule_breakers_are_cut_off_by_name_and_the_broker_goes_on() {
+async fn protocol_violations_close_only_the_offending_connection() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
-    // Node 2's identity, used by hand.
+    // The test builds node 2's frames itself from this identity.
     let directory = tempfile::tempdir().unwrap();
     let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
     let caller = Peers::new(Arc::new(identity), BootId(5), &addresses);

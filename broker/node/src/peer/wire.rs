@@ -1,5 +1,5 @@
-//! Frames on a plain byte stream (docs/decisions/0029): the messages of `peer.proto`, with their entries behind them, so that those leave
-//! as slices of the log and arrive in one buffer. Knows no socket: whatever reads and writes bytes will do.
+//! The framing of peer connections (docs/decisions/0029). A frame is a message of `peer.proto` followed by its entries,
+//! so that entries are sent as slices of the log and received into one buffer. Works on any byte stream.
 
 use super::outbox::ConnectionClass;
 use crate::limits;
@@ -18,10 +18,10 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-/// How a connection of frames begins. No gRPC, HTTP, TLS or Kafka client sends this first.
+/// The first byte of a frame connection. No gRPC, HTTP, TLS or Kafka client starts with it.
 pub(crate) const FIRST_BYTE: u8 = 0xb7;
 
-/// What both sides send first.
+/// Returns the bytes that both sides send first.
 const fn preface(class: ConnectionClass) -> &'static [u8; 8] {
     match class {
         ConnectionClass::Bulk => b"\xb7RAFTL1B",
@@ -29,14 +29,14 @@ const fn preface(class: ConnectionClass) -> &'static [u8; 8] {
     }
 }
 
-/// What waits to be written.
+/// The encoded bytes that wait to be written.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     parts: VecDeque<Bytes>,
 }
 
 impl Outgoing {
-    /// The beginning of a connection.
+    /// Creates a buffer that holds the connection's preface.
     pub(super) fn beginning(class: ConnectionClass) -> Self {
         Self { parts: [Bytes::from_static(preface(class))].into() }
     }
@@ -45,7 +45,7 @@ impl Outgoing {
         self.parts.is_empty()
     }
 
-    /// An empty frame, which says that the sender is there.
+    /// Queues an empty frame, which shows that the sender is alive.
     pub(super) fn push_keep_alive(&mut self) {
         self.parts.push_back(Bytes::from_static(&[0; SIZE_BYTES]));
     }
@@ -69,7 +69,7 @@ impl Outgoing {
         let mut small = BytesMut::with_capacity(SIZE_BYTES + listed + copied);
         put_size(&mut small, listed + sizes().sum::<usize>());
         put_size(&mut small, head_bytes);
-        // Into a slice: prost writes a byte at a time, and for each `BytesMut` calls `memcpy`.
+        // Encode into a slice: prost writes one byte at a time, and `BytesMut` would call `memcpy` for each.
         small.put_bytes(0, head_bytes);
         head.encode(&mut &mut small[2 * SIZE_BYTES..]).expect("it is as long as it says");
         for (number, entries) in entries {
@@ -84,7 +84,7 @@ impl Outgoing {
         self.parts.extend(Some(small.freeze()).filter(|rest| !rest.is_empty()));
     }
 
-    /// Writes all of it, in as few calls as the stream allows.
+    /// Writes and flushes all buffered bytes, in as few calls as the stream allows.
     pub(super) fn poll_write(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),
@@ -106,11 +106,13 @@ impl Outgoing {
     }
 }
 
-/// The reading side of a connection. What cannot be a frame is an error of the kind `InvalidData`; the end is one, too.
+/// The reading side of a connection. An invalid frame is an `InvalidData` error, and the end of the stream is an
+/// `UnexpectedEof` error.
 pub(super) struct FrameReader {
     from: Box<dyn AsyncRead + Send + Unpin>,
     buffer: BytesMut,
-    /// Small until the handshake's first frame has come: a stranger is given no memory.
+    /// The maximum frame size. It is small until the first frame has arrived, so that an unidentified caller cannot
+    /// claim memory.
     bytes_max: usize,
     silence: Arc<Silence>,
 }
@@ -121,11 +123,11 @@ impl FrameReader {
         Self { from: Box::new(from), buffer, bytes_max: limits::PEER_HANDSHAKE_BYTES_MAX, silence }
     }
 
-    /// A watch on this reader, for a connection of that class.
+    /// Creates the keep-alive timer for this reader, with the timeout of `class`.
     pub(super) fn watch(&self, class: ConnectionClass) -> Watch {
         let every = limits::PEER_PING_INTERVAL;
         let mut ticks = tokio::time::interval_at(Instant::now() + every, every);
-        // A pause of this process is one tick, and no silence of the other.
+        // A pause of this process counts as one tick, so that it is not mistaken for the peer's silence.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Watch { ticks, class, silence: Arc::clone(&self.silence) }
     }
@@ -135,7 +137,9 @@ impl FrameReader {
         self.fill(bytes).await?;
         let found = self.buffer.split_to(bytes);
         let mut classes = [ConnectionClass::Bulk, ConnectionClass::Control].into_iter();
-        classes.find(|class| found == preface(*class)[..]).ok_or_else(|| invalid("no broker's preface"))
+        classes
+            .find(|class| found == preface(*class)[..])
+            .ok_or_else(|| invalid("the connection does not start with a broker's preface"))
     }
 
     pub(super) async fn verdict(&mut self) -> io::Result<PeerVerdict> {
@@ -149,12 +153,13 @@ impl FrameReader {
         while !bytes.is_empty() {
             let (number, entries) = (take_size(&mut bytes)?, take_sized(&mut bytes)?);
             let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
-            *place.ok_or_else(|| invalid("entries for a message that takes none"))? = entries;
+            *place.ok_or_else(|| invalid("a frame has entries for a message that cannot carry any"))? =
+                entries;
         }
         Ok(frame)
     }
 
-    /// The next frame that is not empty, without its size.
+    /// Returns the next non-empty frame, without its size prefix.
     async fn next(&mut self) -> io::Result<Bytes> {
         let mut size = 0;
         while size == 0 {
@@ -162,13 +167,13 @@ impl FrameReader {
             size = self.buffer.get_u32_le() as usize;
         }
         if size > self.bytes_max {
-            return Err(invalid(format!("a frame of {size} bytes, where {} are taken", self.bytes_max)));
+            return Err(invalid(format!("a frame of {size} bytes exceeds the limit of {}", self.bytes_max)));
         }
         if size <= BUFFER_BYTES.max(self.buffer.len()) {
             self.fill(size).await?;
             return Ok(self.buffer.split_to(size).freeze());
         }
-        // A buffer of its own, which goes with it.
+        // A large frame gets its own buffer, which is freed with it.
         let mut own = BytesMut::with_capacity(size);
         own.extend_from_slice(&self.buffer);
         self.buffer.clear();
@@ -197,7 +202,7 @@ async fn read_some(
     silence.0.store(1, Ordering::Relaxed);
     let read = from.read_buf(into).await;
     silence.0.store(0, Ordering::Relaxed);
-    // TLS has words of its own for an end without leave.
+    // TLS reports a close without `close_notify` as an error. Treat it like a normal close.
     match read
         .or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(0) } else { Err(error) })?
     {
@@ -206,11 +211,13 @@ async fn read_some(
     }
 }
 
-/// Zero unless a reader waits for bytes; else one more than the ticks of that wait. A reader that is held up by a full inbox blames nobody.
+/// Zero unless the reader is waiting for bytes, and then one more than the ticks of that wait. Time in which a full
+/// inbox blocks the reader does not count against the peer.
 #[derive(Debug, Default)]
 struct Silence(AtomicU32);
 
-/// Says when a keep-alive is due, and when the other side has sent nothing for too long: the network may have swallowed the connection.
+/// A timer that signals when a keep-alive is due, and fails when the peer has been silent for too long. The network may
+/// have dropped such a connection.
 pub(super) struct Watch {
     ticks: Interval,
     class: ConnectionClass,
@@ -218,7 +225,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Waits until the next keep-alive is due.
+    /// Waits until the next keep-alive is due. Fails if the peer has timed out.
     pub(super) async fn tick(&mut self) -> io::Result<()> {
         self.ticks.tick().await;
         self.count_tick()
@@ -228,7 +235,7 @@ impl Watch {
         let more = |ticks| (ticks > 0).then(|| ticks + 1);
         let ticks = self.silence.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).unwrap_or(0);
         match limits::PEER_PING_INTERVAL * ticks.saturating_sub(1) > self.class.ping_timeout() {
-            true => Err(io::Error::new(io::ErrorKind::TimedOut, "the peer has gone silent")),
+            true => Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for data from the peer")),
             false => Ok(()),
         }
     }
@@ -249,13 +256,15 @@ fn entries_of(message: &mut GroupMessage) -> Option<&mut Bytes> {
     }
 }
 
-/// One that does not fit is past every bound of the reader, too.
+/// Writes a size. One that does not fit into 32 bits is saturated, which exceeds every limit of the reader.
 fn put_size(into: &mut BytesMut, size: usize) {
     into.put_u32_le(u32::try_from(size).unwrap_or(u32::MAX));
 }
 
 fn take_size(from: &mut Bytes) -> io::Result<usize> {
-    from.try_get_u32_le().map(|size| size as usize).map_err(|_| invalid("a frame ends within a number"))
+    from.try_get_u32_le()
+        .map(|size| size as usize)
+        .map_err(|_| invalid("a frame ends in the middle of a size field"))
 }
 
 fn take_sized(from: &mut Bytes) -> io::Result<Bytes> {
@@ -274,11 +283,11 @@ fn invalid(what: impl Into<String>) -> io::Error {
 }
 
 const SIZE_BYTES: usize = 4;
-/// Entries up to this size are copied behind their head: a slice more would cost as much.
+/// Entries up to this size are copied after the frame's head, because an extra slice would cost as much.
 const COPIED_BYTES_MAX: usize = 512;
-/// What Linux takes in one call.
+/// The maximum slices in one vectored write on Linux.
 const SLICES_MAX: usize = 1024;
-/// Frames up to this size share a buffer, so that one read brings many.
+/// Frames up to this size share a buffer, so that one read can receive many.
 const BUFFER_BYTES: usize = 32 << 10;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! This broker's certificates and the authorities that it trusts, as their files are now. Connections keep what they began with.
+//! This broker's certificates and trusted CAs, which are reloaded when their files change. Open connections are not
+//! affected.
 
 use super::peer_tls::{PeerCredentials, PeerProtocol};
 use super::{PeerTls, ReloadTrouble, TlsFiles};
@@ -28,7 +29,7 @@ pub(crate) struct Certificates {
     trouble: ReloadTrouble,
 }
 
-/// What a listener wants of those who dial it.
+/// Whether a listener requests a certificate from its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientCertificate {
     NotAsked,
@@ -38,13 +39,13 @@ pub(crate) enum ClientCertificate {
 
 #[derive(Debug)]
 pub(super) struct LoadedFiles {
-    /// Of what the files held just before they were read.
+    /// The hash of the files' contents just before they were loaded.
     digest: [u8; 32],
-    /// In the order of [`ClientCertificate`].
+    /// One configuration per [`ClientCertificate`] variant, in order.
     for_clients: [ServerConfig; 3],
     for_peers: Option<ServerConfig>,
     pub(super) to_peers: Option<PeerCredentials>,
-    /// Of each file what it is for, and when the first of its certificates expires.
+    /// Each file's role and path, and the earliest expiry of its certificates.
     expiries: Vec<(&'static str, PathBuf, Timestamp)>,
 }
 
@@ -66,21 +67,22 @@ impl Certificates {
         })
     }
 
-    /// With the protocol that is named by ALPN, if there is one.
+    /// Returns the TLS configuration for a client connection, with an optional ALPN protocol.
     pub(crate) fn for_client(&self, wanted: ClientCertificate, protocol: Option<&[u8]>) -> Arc<ServerConfig> {
         let mut config = self.loaded.load().for_clients[wanted as usize].clone();
         config.alpn_protocols.extend(protocol.map(<[u8]>::to_vec));
         Arc::new(config)
     }
 
-    /// `None` where brokers speak plain text. One without a certificate gets through, to be refused by name.
+    /// Returns the TLS configuration for a broker's connection, or `None` if brokers use plaintext. A caller without a
+    /// certificate passes TLS, so that the peer handshake can reject it with a clear message.
     pub(crate) fn for_peer(&self, protocol: PeerProtocol) -> Option<Arc<ServerConfig>> {
         let mut config = self.loaded.load().for_peers.clone()?;
         config.alpn_protocols.push(protocol.name().to_vec());
         Some(Arc::new(config))
     }
 
-    /// By what each file is for.
+    /// Returns the role and the earliest expiry of each certificate file.
     pub(crate) fn expiries(&self) -> Vec<(&'static str, Timestamp)> {
         self.loaded.load().expiries.iter().map(|(role, _, at)| (*role, *at)).collect()
     }
@@ -104,7 +106,8 @@ impl Certificates {
         warnings
     }
 
-    /// Compares what the files hold: that also notices a link that was turned, as Kubernetes renews secrets.
+    /// Reloads the files on SIGHUP and when they change. Comparing contents also detects a replaced symlink, which is
+    /// how Kubernetes renews secrets.
     pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
         loop {
             let is_asked = tokio::time::timeout(FILES_READ_EVERY, hangup.recv()).await.is_ok();
@@ -126,7 +129,7 @@ impl Certificates {
             tracing::info!("certificates reloaded");
         });
         self.trouble.set(read.err().map(|error| {
-            format!("certificates cannot be reloaded, and the former ones stay in use: {error}")
+            format!("failed to reload the certificates, so the former ones stay in use: {error}")
         }));
     }
 }
@@ -150,9 +153,9 @@ impl LoadedFiles {
             let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
             if Holder::of(&own.cert[0]).and_then(|holder| holder.node(cluster)) != Some(node) {
                 let reason = format!(
-                    "other brokers would not take it for node {node}: it needs the alternative name URI:{uri}. \
-                     Reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 \
-                     -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
+                    "other brokers would not accept it as node {node}: it needs the alternative name URI:{uri}. \
+                     Reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 -extfile \
+                     <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
                     uri = node_uri(cluster, node)
                 );
                 return Err(FileError::new(&files.peer.0, reason));
@@ -191,7 +194,7 @@ fn server_config(
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
     config.ignore_client_order = true;
-    // A resumed session would outlive the certificate that it began with.
+    // Disable session resumption: a resumed session could outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 /// An HTTP proxy that tunnels HTTPS with `CONNECT`. It cannot change the keys, because TLS ends at the issuer.
 pub(super) struct Proxy {
-    /// `HOST:PORT`
+    /// The proxy's `HOST:PORT`.
     address: String,
     authorization: Option<String>,
     /// Hosts and domains that are reached directly.

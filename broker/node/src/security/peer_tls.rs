@@ -1,4 +1,5 @@
-//! How one broker dials another. A broker is known by the node that its certificate names, not by its address, which may change.
+//! Connects to other brokers, over mutual TLS if configured. A broker is identified by the node in its certificate,
+//! because its address may change.
 
 use super::{Certificates, PeerTls};
 use hyper_util::rt::TokioIo;
@@ -16,11 +17,12 @@ use std::io;
 use std::sync::Arc;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// Without certificates it dials in plain text.
+/// Opens connections to other brokers. Without certificates, they are plaintext.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerConnector(pub(super) Option<Arc<Certificates>>);
 
-/// What a broker asks for by ALPN. That tells it from the clients of the same port before any certificate is shown.
+/// The protocol that a broker requests by ALPN. It distinguishes brokers from clients on the same port before any
+/// certificate is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerProtocol {
     Frames,
@@ -47,7 +49,7 @@ impl PeerProtocol {
 }
 
 impl PeerConnector {
-    /// To this node, or to any of the cluster. The caller bounds the time.
+    /// Connects to `node`, or with `None` to any node of the cluster. The caller must apply a timeout.
     pub(crate) async fn connect(
         &self,
         address: &str,
@@ -56,18 +58,18 @@ impl PeerConnector {
     ) -> io::Result<Box<dyn Duplex>> {
         let Some(certificates) = &self.0 else { return tls::connect(address, None).await };
         let secured = tls::connect(address, Some(client_config(certificates, node, protocol))).await;
-        // A certificate that is refused is no reason for plain text.
+        // Fall back to plaintext only if the peer does not speak TLS, never after a rejected certificate.
         match (secured.as_ref().is_err_and(tls::is_unspoken), certificates.peers) {
             (false, _) => secured,
             (true, PeerTls::Optional) => tls::connect(address, None).await,
             (true, _) => Err(io::Error::new(
                 io::ErrorKind::ConnectionReset,
-                "it does not answer in TLS: it has ended, or has no --peer-tls",
+                "it does not answer in TLS: it has stopped, or runs without --peer-tls",
             )),
         }
     }
 
-    /// The same for gRPC, which dials again by itself.
+    /// Like `connect`, but returns a gRPC channel, which reconnects automatically.
     pub(crate) async fn channel(
         &self,
         endpoint: Endpoint,
@@ -97,7 +99,7 @@ fn client_config(
     Arc::new(config)
 }
 
-/// Judges as rustls does, with the node in the place of the host's name.
+/// A verifier that works like rustls's own, but checks the node id instead of the host name.
 #[derive(Debug)]
 struct NodeVerifier {
     trusted: Arc<TrustStore>,
@@ -120,7 +122,7 @@ impl ServerCertVerifier for NodeVerifier {
                 Err(Error::General(format!("its certificate names no node of cluster `{}`", self.cluster)))
             }
             (Some(named), Some(wanted)) if named != wanted => {
-                Err(Error::General(format!("its certificate is that of node {named}, not of node {wanted}")))
+                Err(Error::General(format!("its certificate belongs to node {named}, not to node {wanted}")))
             }
             (Some(_), _) => Ok(ServerCertVerified::assertion()),
         }

@@ -1,4 +1,4 @@
-//! What is demanded of those who connect. `docs/security.md` says it for operators.
+//! The security requirements for incoming connections. `docs/security.md` describes them for operators.
 
 use raftline_security::mapping::PrincipalRules;
 use raftline_security::sasl::Mechanism;
@@ -8,48 +8,48 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// By default nothing is demanded.
+/// A broker's security settings. The default requires neither TLS nor authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityConfig {
     pub grpc: ListenerSecurity,
     pub http: ListenerSecurity,
     pub peers: PeerTls,
-    /// There if a listener or the peers have TLS.
+    /// The TLS files. Set if any listener or the peers use TLS.
     pub tls: Option<TlsFiles>,
-    /// `None`: a user is called as the subject of its certificate.
+    /// The rules that map a certificate's subject to a user. With `None`, the subject is the user name.
     pub principal_rules: Option<PrincipalRules>,
-    /// Those that listeners with SASL offer.
+    /// The mechanisms that SASL listeners offer.
     pub mechanisms: Vec<Mechanism>,
     pub oauth: Option<OAuthConfig>,
-    /// After so long a client logs in again (KIP-368); `None`: only when its token expires.
+    /// The time after which a client must reauthenticate (KIP-368). With `None`, only an expiring token requires that.
     pub session_max: Option<Duration>,
-    /// For the TLS handshake and the login together.
+    /// The timeout for the TLS handshake and authentication together.
     pub login_timeout: Duration,
     pub acls: AclMode,
-    /// Principals that no ACL binds.
+    /// The principals that bypass all ACLs.
     pub super_users: Vec<String>,
     /// Kafka's `allow.everyone.if.no.acl.found`.
     pub allows_without_acl: bool,
-    /// Whether there are ACLs, or a listener takes logins or the certificates of clients.
+    /// Whether ACLs are on, or any listener uses SASL or client certificates.
     pub tells_users_apart: bool,
-    /// Whether changes and refusals are written to `__audit`.
+    /// Whether changes and denied requests are written to `__audit`.
     pub audits: bool,
     pub connections: ConnectionLimits,
-    /// Whether a listener that lets strangers in may be bound beyond loopback.
+    /// Whether a listener without authentication may bind an address other than loopback.
     pub insecure_listen: bool,
 }
 
-/// What the scheme of a listener's address says.
+/// The requirements that the scheme of a listener's address sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListenerSecurity {
     pub tls: TlsMode,
-    /// Whether clients log in.
+    /// Whether clients authenticate with SASL.
     pub sasl: bool,
-    /// Whether clients may do without all that: for while they are moved over.
+    /// Whether clients may omit TLS and SASL, for use during a migration.
     pub is_optional: bool,
 }
 
-/// Who shows a certificate.
+/// Which sides of a connection present a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TlsMode {
     #[default]
@@ -58,63 +58,64 @@ pub enum TlsMode {
     Mutual,
 }
 
-/// How brokers connect to each other. Brokers at neighbouring steps work together.
+/// The use of TLS between brokers. Brokers with adjacent settings can connect to each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerTls {
     #[default]
     Plaintext,
-    /// Mutual TLS with those that speak it.
+    /// Mutual TLS with brokers that support it, and plaintext with the others.
     Optional,
     Required,
 }
 
-/// What becomes of a request that no rule allows.
+/// The handling of a request that no ACL allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AclMode {
-    /// Nobody looks.
+    /// ACLs are not checked.
     #[default]
     Off,
-    /// It is logged, counted and audited, and served.
+    /// The request is served, but also logged, counted and audited.
     Log,
     Enforce,
 }
 
-/// All in PEM.
+/// The paths of the TLS files, all in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate and the key that clients are shown.
+    /// The certificate presented to clients, and its key.
     pub server: (PathBuf, PathBuf),
-    /// Those that other brokers are shown.
+    /// The certificate presented to other brokers, and its key.
     pub peer: (PathBuf, PathBuf),
-    /// Who signs the certificates of brokers.
+    /// The CAs that sign brokers' certificates.
     pub authorities: Option<PathBuf>,
-    /// Who signs those of clients.
+    /// The CAs that sign clients' certificates.
     pub client_authorities: Option<PathBuf>,
 }
 
-/// Which bearer tokens are taken.
+/// The settings for validating bearer tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OAuthConfig {
-    /// A path or a URL.
+    /// The path or URL of the issuer's public keys.
     pub jwks: String,
-    /// Who signs the certificate at that URL; `None`: one that the system trusts.
+    /// The CAs for verifying that URL. `None` means the system's CAs.
     pub jwks_authorities: Option<PathBuf>,
     pub rules: TokenRules,
 }
 
-/// By the listener's name; the empty name stands for each listener without a number of its own.
+/// Connection limits by listener name. The empty name applies to every listener without its own limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// At a time.
+    /// The maximum open connections.
     pub count: BTreeMap<String, u32>,
-    /// At a time, from one address.
+    /// The maximum open connections from one address.
     pub count_per_address: BTreeMap<String, u32>,
-    /// New ones a second.
+    /// The maximum new connections per second.
     pub rate: BTreeMap<String, u32>,
 }
 
 impl SecurityConfig {
-    /// Whether anybody who names the cluster is taken for a broker. Brokers may do everything: never where clients of the same port may not.
+    /// Returns whether any caller that names the cluster is accepted as a broker. Brokers have all permissions, so this
+    /// is never the case if clients of the same port are restricted.
     #[must_use]
     pub fn takes_uncertified_peers(&self) -> bool {
         self.peers != PeerTls::Required && self.acls != AclMode::Enforce && !self.grpc.authenticates()
@@ -122,7 +123,7 @@ impl SecurityConfig {
 }
 
 impl ListenerSecurity {
-    /// `[optional+][sasl+]tls|mtls`, `[optional+]sasl`, `plaintext`, or one of Kafka's security protocols.
+    /// Parses `[optional+][sasl+]tls|mtls`, `[optional+]sasl`, `plaintext`, or one of Kafka's security protocols.
     #[must_use]
     pub fn of_scheme(scheme: &str) -> Option<Self> {
         let scheme = scheme.to_ascii_lowercase();
@@ -139,13 +140,13 @@ impl ListenerSecurity {
         Some(Self { tls, sasl, is_optional: optional.is_some() })
     }
 
-    /// Whether nobody comes in without proving who they are.
+    /// Returns whether every client must authenticate.
     #[must_use]
     pub fn authenticates(self) -> bool {
         !self.is_optional && (self.sasl || self.tls == TlsMode::Mutual)
     }
 
-    /// Whether plain text is refused.
+    /// Returns whether plaintext connections are rejected.
     #[must_use]
     pub fn needs_tls(self) -> bool {
         !self.is_optional && self.tls != TlsMode::Off

@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) struct TokenKeys {
     pub(crate) config: OAuthConfig,
-    /// `None` until they have been read once.
+    /// The current keys; `None` until the first successful read.
     keys: watch::Sender<Option<Arc<KeySet>>>,
-    /// Rung for a token of an unknown key, which may be a new one.
+    /// Notified when a token names an unknown key, which the issuer may have just added.
     wanted: Notify,
     pub(super) trouble: ReloadTrouble,
 }
@@ -44,7 +44,7 @@ impl TokenKeys {
         self.keys.borrow().clone()
     }
 
-    /// Has them read again, and waits a moment for that.
+    /// Triggers a reload of the keys, and waits briefly for it.
     pub(crate) async fn refresh(&self) {
         let mut keys = self.keys.subscribe();
         self.wanted.notify_one();
@@ -79,7 +79,7 @@ impl TokenKeys {
         if is_url(&config) {
             return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config)))
                 .await
-                .context("no answer in time")?;
+                .context("the download timed out")?;
         }
         Ok(spawn_blocking(move || read(config.jwks.as_ref())).await??)
     }

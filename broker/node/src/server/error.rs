@@ -6,7 +6,7 @@ use crate::identity::IdentityError;
 use raftline_proto::ids::NodeId;
 use raftline_security::files::FileError;
 
-/// Why a broker did not start, or had to stop.
+/// The reason why a broker did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The data directory is not usable by this broker.
@@ -15,22 +15,22 @@ pub enum ServeError {
     /// The number of shards could not be changed.
     #[error(transparent)]
     Resharding(#[from] ShardDirsError),
-    /// The threads did not start.
+    /// The engine failed to start.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The listener's address is not to be had.
+    /// The gRPC listener's address cannot be bound.
     #[error(
         "cannot listen on {address}: {error}; choose another --grpc address, or stop the process that \
              uses it"
     )]
     Listen { address: String, error: std::io::Error },
-    /// The Kafka listener's address is not to be had.
+    /// A Kafka listener's address cannot be bound.
     #[error(
         "cannot listen for Kafka clients on {address}: {error}; choose another --kafka address, or stop \
          the process that uses it"
     )]
     ListenForKafka { address: String, error: std::io::Error },
-    /// The same of the HTTP listener.
+    /// The HTTP listener's address cannot be bound.
     #[error(
         "cannot listen for HTTP on {address}: {error}; choose another --http address, or stop the process \
          that uses it"
@@ -39,16 +39,16 @@ pub enum ServeError {
     /// A certificate or a key cannot be used.
     #[error(transparent)]
     Security(#[from] FileError),
-    /// A listener would let strangers in, and nobody has said that this is meant.
+    /// A listener without authentication is not on loopback, and `--insecure-listen` is not set.
     #[error(
         "--{key} {address} is not on loopback and has no authentication: prefix it with sasl+tls:// or \
          mtls:// (docs/security.md), or pass --insecure-listen"
     )]
     Exposed { key: &'static str, address: String },
-    /// Nobody could ask this process to stop.
+    /// The signal handlers could not be installed.
     #[error("failed to install signal handlers: {0}")]
     Signals(std::io::Error),
-    /// The cluster's metadata cannot be read here.
+    /// This node's metadata replica cannot be read.
     #[error("this node's copy of the cluster's metadata (group 0) cannot be used: {reason}")]
     Coordinator { reason: String },
     /// The data directory is a copy, which this token would adopt.
@@ -66,18 +66,17 @@ pub enum ServeError {
          its cluster. To upgrade, stop all brokers, then start all of them with this version and their previous --peer options"
     )]
     UnnamedOldPeer { node: NodeId },
-    /// The cluster does not want this node.
+    /// The cluster rejected this node.
     #[error("refused by the cluster: {0}")]
     Unwanted(String),
-    /// The listener failed, or a file beside the data could not be written.
+    /// A listener failed, or a file in the data directory could not be written.
     #[error("{action}: {error}")]
     Io {
-        /// What was under way.
+        /// The operation, as a verb phrase for the message.
         action: &'static str,
-        /// What went wrong.
         error: std::io::Error,
     },
-    /// tonic gave up.
+    /// The gRPC server failed.
     #[error("the gRPC server failed: {0}")]
     Transport(#[from] tonic::transport::Error),
 }

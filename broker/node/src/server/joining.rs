@@ -1,5 +1,5 @@
-//! A broker that joins a cluster which began without it. It asks any of its brokers who the others are, and has itself registered
-//! before it speaks to them: they let in whom the metadata name.
+//! Joins an existing cluster. The new broker asks any broker for the cluster's members, and registers before it
+//! connects to them, because brokers accept only peers that the metadata lists.
 
 use super::ServeError;
 use crate::config::Config;
@@ -20,11 +20,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-/// Learns which brokers the cluster began with: from the data directory, if it is part of the cluster, else as configured, or from any
-/// broker that is. Says whether this one has yet to be registered before it speaks to them.
+/// Determines the cluster's initial brokers: from the data directory if it has already joined, otherwise from the
+/// configuration or a running broker. Returns whether this broker must register before it connects to its peers.
 ///
 /// # Errors
-/// This one does not belong there.
+/// Fails if the cluster rejects this broker, or `--peer` contradicts the data directory.
 pub(super) async fn learn_members(
     config: &Config,
     identity: &Identity,
@@ -33,7 +33,7 @@ pub(super) async fn learn_members(
     let is_part = identity.recall_members();
     let known = match config.join.is_empty() {
         false if is_part && peers.states().is_empty() => {
-            // It has had them from --peer so far. Should it have lost its votes, it needs them now.
+            // Until now the addresses came from --peer. A broker that has lost its votes needs them immediately.
             tokio::time::timeout(FORMER_WAIT, ask(config, identity, peers)).await.ok().transpose()?;
             return Ok(peers.states().is_empty());
         }
@@ -50,13 +50,13 @@ pub(super) async fn learn_members(
             identity.configure_members(config.peers.keys().copied().collect())?;
             Ok(false)
         }
-        // It is part of the cluster, which may need its vote to decide anything: it waits for nobody.
+        // An existing member must not wait for other brokers, because the cluster may need its vote to make progress.
         None => Ok(false),
     }
 }
 
-/// Whether the cluster that this broker is configured to begin with others knows it already, by a disk that is lost. Whoever does not answer
-/// within a moment has not begun either, as far as this goes: it refuses this one later.
+/// Checks whether the cluster in `--peer` already exists and has replaced this node's lost disk. A peer that does not
+/// answer promptly is treated as not started. If it is running, it rejects this broker later.
 async fn find_former_cluster(
     config: &Config,
     identity: &Identity,
@@ -80,7 +80,7 @@ async fn find_former_cluster(
     Ok(None)
 }
 
-/// This broker, as it tells the others where it is without waiting to be dialled.
+/// The state with which this broker registers its address with the cluster, without waiting to be dialled.
 #[derive(Clone, Copy)]
 pub(super) struct Newcomer<'a> {
     pub(super) config: &'a Config,
@@ -91,35 +91,37 @@ pub(super) struct Newcomer<'a> {
 }
 
 impl Newcomer<'_> {
-    /// Has the cluster know this broker, and learns what its clients may ask for. Does not return before that.
+    /// Registers this broker and fetches the metadata for its clients. Retries until both succeed.
     ///
     /// # Errors
-    /// The cluster does not want it.
+    /// Fails if the cluster rejects this broker.
     pub(super) async fn register(self) -> Result<(), ServeError> {
         if self.peers.states().is_empty() {
-            // The directory is part of the cluster, but has lost where the others are.
+            // The directory belongs to the cluster, but has no addresses of the other brokers.
             ask(self.config, self.identity, self.peers).await?;
         }
         loop {
             match read_metadata(self.announce(|_| true).await?, self.view).await {
                 Ok(()) => return Ok(()),
-                Err(error) => tracing::debug!(%error, "what there is was not told"),
+                Err(error) => tracing::debug!(%error, "failed to fetch the metadata"),
             }
             tokio::time::sleep(AGAIN).await;
         }
     }
 
-    /// Tells the cluster where this broker is, while its metadata have it elsewhere: nobody dials it then, so it does not hear who leads.
+    /// Registers this broker's address if the metadata has a different one. Until then no peer dials this broker, so it
+    /// cannot learn of any leader.
     ///
     /// # Errors
-    /// The cluster does not want it.
+    /// Fails if the cluster rejects this broker.
     pub(super) async fn tell_address(self) -> Result<(), ServeError> {
         if self.identity.formatted() && self.config.join.is_empty() {
-            // It begins the cluster, where the others were told to find it.
+            // An initial broker of a new cluster is at the address that the others have in --peer.
             return Ok(());
         }
         let is_here = |known: &BrokerRecord| known.grpc_address == self.addresses.grpc;
-        // Without --join nobody is asked who has not let this one in: it might be taken into a cluster that it was not meant for.
+        // Without --join, ask only peers that have accepted this broker. Otherwise it could register with the wrong
+        // cluster.
         let may_ask = |peer: &PeerState| peer.connected || !self.config.join.is_empty();
         tokio::select! {
             biased;
@@ -128,18 +130,19 @@ impl Newcomer<'_> {
         }
     }
 
-    /// Asks one broker after the other to register this one, until one has: the coordinator's leader.
+    /// Sends the registration to each broker in turn until the controller accepts it. Returns the connection to the
+    /// controller.
     async fn announce(self, may_ask: impl Fn(&PeerState) -> bool) -> Result<OtherBroker, ServeError> {
         let Self { config, identity, peers, addresses, .. } = self;
         let record = addresses.record(identity);
         let mut leader = None;
         loop {
             let known = peers.states();
-            // Whoever is said to lead comes first.
+            // Try the broker that was named as the controller first.
             let first = leader.take().and_then(|leader| known.get(&leader));
             let others = first.into_iter().chain(known.values());
             let others = others.filter(|(_, state)| may_ask(state)).map(|(address, _)| address);
-            // They may be elsewhere, too.
+            // Also try the --join addresses, since the known brokers may have moved.
             for address in others.chain(&config.join) {
                 let Ok(broker) = peers.connect(address).await else {
                     continue;
@@ -148,7 +151,7 @@ impl Newcomer<'_> {
                     Ok(Ok(_)) => return Ok(broker),
                     Ok(Err(refused)) if refused.may_pass() => {
                         leader = refused.leader;
-                        // The leader may be unknown here, or elsewhere by now.
+                        // The controller may be unknown here, or may have a new address.
                         if leader.is_some()
                             && let Ok(members) = broker.describe_members(identity.node()).await
                         {
@@ -170,7 +173,7 @@ impl Newcomer<'_> {
     }
 }
 
-/// Waits until the metadata here name this broker.
+/// Waits until the local metadata lists this broker.
 pub(super) async fn until_known(node: NodeId, view: &NodeView) {
     until_registered(node, view, |_| true).await;
 }
@@ -180,7 +183,8 @@ async fn until_registered(node: NodeId, view: &NodeView, is_so: impl Fn(&BrokerR
     while !view.image().brokers.get(&node).is_some_and(&is_so) && changes.changed().await.is_ok() {}
 }
 
-/// Whoever comes as soon as this broker is known is told what there is, though its own log has yet to arrive.
+/// Installs the metadata of another broker, so that clients get a full view before this broker's own replica has caught
+/// up.
 async fn read_metadata(broker: OtherBroker, view: &NodeView) -> Result<(), Status> {
     let (applied, parts) = broker.read_metadata().await?;
     let told = snapshots::restored(&view.image(), &parts).map_err(Status::unknown)?;
@@ -188,7 +192,7 @@ async fn read_metadata(broker: OtherBroker, view: &NodeView) -> Result<(), Statu
     Ok(())
 }
 
-/// Asks the brokers that are configured, until one answers, where all are.
+/// Asks the `--join` brokers for the cluster's members until one answers.
 async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Members, ServeError> {
     let mut told = BTreeMap::new();
     loop {
@@ -202,8 +206,8 @@ async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Memb
                     check_own(identity, &members.brokers)?;
                     if members.feature_level > FEATURE_LEVEL_MAX {
                         let text = format!(
-                            "the cluster is at feature level {}, and this version knows none above {FEATURE_LEVEL_MAX}: run a newer \
-                             raftlined",
+                            "the cluster is at feature level {}, but this version supports none above \
+                             {FEATURE_LEVEL_MAX}: run a newer raftlined",
                             members.feature_level
                         );
                         return Err(ServeError::Unwanted(text));
@@ -223,7 +227,7 @@ async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Memb
                 }
                 Err(status) => status.message().to_owned(),
             };
-            // Once for each reason.
+            // Log each reason only once.
             if told.insert(address, why.clone()).as_ref() != Some(&why) {
                 tracing::warn!(address, why, "cannot join through this broker yet: retrying");
             }
@@ -232,14 +236,15 @@ async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Memb
     }
 }
 
-/// Nobody else may have this broker's number.
+/// Fails if the cluster has this node id registered with a different disk.
 fn check_own(identity: &Identity, brokers: &[BrokerRecord]) -> Result<(), ServeError> {
     let (node, disk) = (identity.node(), identity.incarnation());
     match brokers.iter().find(|broker| broker.node == node && broker.incarnation != disk) {
         None => Ok(()),
         Some(other) => Err(ServeError::Unwanted(format!(
-            "the cluster has a node {node} already, at {} with the disk {}: give this one another --node-id. If that disk is lost, run \
-             `raftline cluster replace {node}` against another broker, and start this one again",
+            "the cluster already has a node {node}, at {} with disk {}: give this broker another --node-id. If \
+             that disk is lost, run `raftline cluster replace {node}` against another broker, and start this \
+             broker again",
             other.grpc_address, other.incarnation
         ))),
     }
@@ -247,5 +252,5 @@ fn check_own(identity: &Identity, brokers: &[BrokerRecord]) -> Result<(), ServeE
 
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// Brokers that are there answer within a few milliseconds.
+/// The timeout for probing a peer at startup. A running broker answers within a few milliseconds.
 const FORMER_WAIT: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The sockets that clients and peers come in by, and the files that say where they are.
+//! Binds the listeners for clients and peers, and writes their addresses to files in the data directory.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -11,15 +11,15 @@ use crate::config::{Config, KafkaListener};
 use crate::doors::kafka;
 use crate::security::{AclMode, ListenerSecurity, SecurityConfig};
 
-/// The listeners' sockets.
+/// The bound sockets of all listeners.
 pub(super) struct Listeners {
     pub(super) grpc: TcpListener,
-    /// Where gRPC's is bound.
+    /// The bind address of the gRPC listener.
     pub(super) bound: SocketAddr,
-    /// Where clients and peers are told to reach it.
+    /// The advertised address of the gRPC listener.
     advertised: String,
     pub(super) kafka: Vec<kafka::Listener>,
-    /// That of HTTP, and where clients are told to reach it.
+    /// The HTTP listener and its advertised address.
     pub(super) http: Option<(TcpListener, String)>,
 }
 
@@ -31,7 +31,8 @@ impl Listeners {
     }
 }
 
-/// Refuses to let strangers in beyond loopback, unless that is asked for. Says in one line how things stand.
+/// Rejects listeners without authentication beyond loopback, unless `--insecure-listen` is set. Logs a one-line
+/// summary.
 pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let security = &config.security;
     let kafka = config.kafka.iter().map(|listener| ("kafka", &listener.bind, listener.security));
@@ -48,7 +49,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         .chain(http)
         .filter(|(.., listener)| !is_guarded(*listener))
     {
-        // A name that has no address is refused when it is bound.
+        // A name that does not resolve fails later, when it is bound.
         let mut found = Resolver::system().resolve(address).await.into_iter().flatten();
         match found.all(|found| found.ip().to_canonical().is_loopback()) {
             true => local.push(key),
@@ -89,12 +90,12 @@ async fn bind_socket(address: &str) -> std::io::Result<TcpListener> {
     TcpListener::bind(&*Resolver::system().resolve(address).await?).await
 }
 
-/// Binds them all.
+/// Binds all listeners.
 pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let grpc = bind_socket(&config.grpc)
         .await
         .map_err(|error| ServeError::Listen { address: config.grpc.clone(), error })?;
-    let bound = grpc.local_addr().map_err(|error| io("ask the listener for its address", error))?;
+    let bound = grpc.local_addr().map_err(|error| io("get the gRPC listener's address", error))?;
     let advertised = config.advertise_grpc.clone().unwrap_or_else(|| advertised(config, bound));
     let (kafka, http) = (listen_for_kafka(config).await?, listen_for_http(config).await?);
     Ok(Listeners { grpc, bound, advertised, kafka, http })
@@ -105,14 +106,14 @@ async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)
     let socket = bind_socket(bind)
         .await
         .map_err(|error| ServeError::ListenForHttp { address: bind.clone(), error })?;
-    let bound = socket.local_addr().map_err(|error| io("ask the HTTP listener for its address", error))?;
+    let bound = socket.local_addr().map_err(|error| io("get the HTTP listener's address", error))?;
     let advertised = config.advertise_http.clone().unwrap_or_else(|| with_port(bind, bound));
     write_address(&config.data_dir.join(HTTP_ADDRESS_FILE), bound)?;
     tracing::info!(http = %bound, advertised, security = %config.security.http, "listening for HTTP");
     Ok(Some((socket, advertised)))
 }
 
-/// The host of an address as somebody wrote it, with the port that it got.
+/// Returns the configured host with the port that was actually bound.
 fn with_port(bind: &str, bound: SocketAddr) -> String {
     match bind.rsplit_once(':') {
         Some((host, _)) => format!("{host}:{}", bound.port()),
@@ -120,15 +121,13 @@ fn with_port(bind: &str, bound: SocketAddr) -> String {
     }
 }
 
-/// Binds the Kafka listeners.
 async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, ServeError> {
     let mut listeners = Vec::new();
     for KafkaListener { name, bind, advertise, security } in &config.kafka {
         let socket = bind_socket(bind)
             .await
             .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
-        let bound =
-            socket.local_addr().map_err(|error| io("ask the Kafka listener for its address", error))?;
+        let bound = socket.local_addr().map_err(|error| io("get the Kafka listener's address", error))?;
         let advertised = advertise.clone().unwrap_or_else(|| with_port(bind, bound));
         for file in kafka_address_files(config, name) {
             write_address(&file, bound)?;
@@ -139,8 +138,8 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
     Ok(listeners)
 }
 
-/// Where the address of a Kafka listener is left for scripts: that of the first one always at the same place, where there
-/// are several each at one with its name.
+/// Returns the files that hold a Kafka listener's address for scripts. The first listener always has `kafka.addr`. If
+/// there are several, each also has a file with its name.
 fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     if config.kafka.first().is_some_and(|first| first.name == name) {
@@ -152,7 +151,7 @@ fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Removes the files that say where clients of Kafka's protocol and of HTTP are to go.
+/// Removes the address files of the Kafka and HTTP listeners.
 pub(super) fn remove_addresses(config: &Config) {
     drop(std::fs::remove_file(config.data_dir.join(HTTP_ADDRESS_FILE)));
     for listener in &config.kafka {
@@ -162,7 +161,7 @@ pub(super) fn remove_addresses(config: &Config) {
     }
 }
 
-/// How others reach the listener where nothing else is said: as the peers know this node, with the real port.
+/// Returns the default advertised gRPC address: this node's `--peer` entry, or the bind address with the actual port.
 fn advertised(config: &Config, bound: SocketAddr) -> String {
     let port_given = !config.grpc.ends_with(":0");
     match config.peers.get(&config.node) {
@@ -171,8 +170,8 @@ fn advertised(config: &Config, bound: SocketAddr) -> String {
     }
 }
 
-/// Leaves the listener's address beside the data, for scripts that let the system choose the port. Whole or not
-/// there: written aside and renamed. A disk that takes no file keeps nobody from starting.
+/// Writes a listener's address to a file, for scripts that let the system choose the port. A rename makes the write
+/// atomic. A full disk does not prevent the start.
 pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeError> {
     let aside = path.with_extension("tmp");
     let written = std::fs::write(&aside, format!("{bound}\n")).and_then(|()| std::fs::rename(&aside, path));
@@ -181,17 +180,17 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
             tracing::warn!(file = %path.display(), %bound, %error, "failed to write the listener's address to a file");
             Ok(())
         }
-        written => written.map_err(|error| io("write the listener's address beside the data", error)),
+        written => written.map_err(|error| io("write the listener's address to the data directory", error)),
     }
 }
 
-/// In the data directory, while the listener is open: its address.
+/// The file in the data directory that holds the gRPC listener's address while it is open.
 pub const ADDRESS_FILE: &str = "grpc.addr";
 
-/// Beside it: the address of the first Kafka listener, if there is one; of several each has a file `kafka-NAME.addr`, too.
+/// The file with the first Kafka listener's address. If there are several, each also has a file `kafka-NAME.addr`.
 pub const KAFKA_ADDRESS_FILE: &str = "kafka.addr";
 
-/// And the address of the HTTP listener, if there is one.
+/// The file with the HTTP listener's address, if there is such a listener.
 pub const HTTP_ADDRESS_FILE: &str = "http.addr";
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! A broker whose state file is damaged has lost its votes, and comes back without them (docs/decisions/0024).
+//! Readmits a broker that has lost its votes because its state file is corrupt (docs/decisions/0024).
 //!
-//! Whoever got a vote or an acknowledgement from it has that term on stable storage. So it asks the other brokers for their terms, and each of its
-//! replicas begins after the highest. It counts and votes again once it has caught up with a leader that has committed without it.
-//! A replica of which too few others answer stays closed until they do, and holds up nothing else.
+//! Every broker that received a vote or an acknowledgement from it has stored that term durably. The broker therefore
+//! asks the others for their terms, and each of its replicas restarts above the highest. A replica counts and votes
+//! again once it has caught up with a leader that has committed an entry without it. If too few of a replica's peers
+//! answer, it stays closed until they do, without delaying other replicas.
 
 use super::ServeError;
 use super::joining::Newcomer;
@@ -29,11 +30,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// What each shard has yet to learn.
+/// The information that each shard still needs from other brokers.
 pub(super) type Pending = BTreeMap<u32, Unknown>;
 
-/// Replaces the state files that are damaged. That of the first shard has the vote about the metadata: if the others are no majority without
-/// it, all stays as it is, and the engine refuses to start.
+/// Replaces corrupt state files. The first shard's file holds the metadata group's vote. If the other brokers form no
+/// majority without it, nothing is changed and the engine refuses to start.
 pub(super) async fn replace_states(
     config: &Config,
     identity: &Identity,
@@ -46,7 +47,7 @@ pub(super) async fn replace_states(
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(file = %file.display(), "votes are damaged: check the disk. Requesting terms from the other brokers");
-            // Whether its tail was torn does not matter: no replica counts before it is known to hold all that was committed.
+            // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
             open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
@@ -70,13 +71,14 @@ pub(super) async fn replace_states(
     Ok(())
 }
 
-/// Reads the state files of the shards that are about to start. What is wrong with one, the engine says.
+/// Reads from the state files which shards await readmission. Errors are left for the engine to report.
 pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
     let unknown = |shard| Some((shard, Unknown::on_disk(disk, &config.data_dir, shard).ok()??));
     (0..config.shards).filter_map(unknown).collect()
 }
 
-/// Has each replica opened that waits for terms, as soon as enough are told, while the broker serves the others. Returns when none waits.
+/// Opens each replica that waits for terms as soon as enough brokers have answered, while the broker serves its other
+/// replicas. Returns when none is waiting.
 pub(super) async fn readmit_the_rest(
     mut pending: Pending,
     arrival: Newcomer<'_>,
@@ -86,7 +88,7 @@ pub(super) async fn readmit_the_rest(
     let Newcomer { config, identity, peers, addresses, view } = arrival;
     let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
     while !pending.is_empty() {
-        // This broker may lead the coordinator group itself.
+        // Ask this broker too, since it may be the controller.
         let mut asking = pin!(ask_all(identity, peers, Some(&addresses.grpc)));
         let (image, survey) = tokio::select! {
             answers = &mut asking => answers,
@@ -117,7 +119,8 @@ pub(super) async fn readmit_the_rest(
     }
 }
 
-/// Publishes what the logs hold that wait. Reading them takes long, so not for a shard that learns its groups soon.
+/// Publishes the contents of the waiting logs. Reading them is slow, so a shard that may learn its groups soon is
+/// delayed.
 async fn show_waiting_logs(
     pending: &Pending,
     shards: u32,
@@ -148,7 +151,7 @@ async fn show_waiting_logs(
     }
 }
 
-/// Whose logs are in the directory.
+/// Returns the groups that have a log in the data directory.
 fn groups_on(disk: &RealDisk, data_dir: &Path) -> Vec<GroupId> {
     let names = disk.list(&logs_dir(data_dir)).unwrap_or_default();
     names.iter().filter_map(|name| name.parse().ok()).map(GroupId).collect()
@@ -167,8 +170,9 @@ fn say_how_far(shard: u32, unknown: Option<&Unknown>) {
     }
 }
 
-/// The file of a shard's promises that is damaged or missing. Not in a directory that was emptied: that may be the wrong one. Nor beside
-/// floors that are a copy: the logs may be as old, and the engine refuses that.
+/// Returns a shard's state or floors file if it is corrupt or missing. Returns `None` for a directory without logs,
+/// which may be the wrong directory. Also returns `None` if the floors file is a copy, because the logs may be equally
+/// old; the engine rejects that case.
 fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
     let data_dir = &config.data_dir;
     let dir = data_dir.join(format!("shard-{shard}"));
@@ -189,7 +193,8 @@ fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
     (!groups_on(disk, data_dir).is_empty()).then(|| dir.join(name))
 }
 
-/// Waits until a majority confirms the metadata, and asks for all terms. With its `own` address this broker is asked too.
+/// Waits until a majority confirms the metadata, and then collects all brokers' terms. If `own` has this broker's
+/// address, it is asked too.
 async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (MetadataImage, Survey) {
     let others = peers.states().into_iter().map(|(node, (address, _))| (node, address));
     let mut brokers: BTreeMap<NodeId, String> =
@@ -201,7 +206,7 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
             else {
                 continue;
             };
-            // The leader may have joined since this broker ran.
+            // The controller may have joined since this broker last ran.
             for other in image.brokers.values().filter(|broker| broker.node != identity.node()) {
                 brokers.entry(other.node).or_insert_with(|| other.grpc_address.clone());
             }
@@ -213,7 +218,8 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
     }
 }
 
-/// The metadata of the broker there, if it is of this cluster, and whether a majority confirms that it leads the coordinator group.
+/// Returns the metadata of the broker at `address`, if it belongs to this cluster, and whether a majority confirms that
+/// broker as the controller.
 async fn metadata(identity: &Identity, peers: &Peers, address: &str) -> Option<(MetadataImage, bool)> {
     let broker = peers.connect(address).await.ok()?;
     let is_confirmed = broker.clone().coordinate(CoordinatorCommand::ConfirmMetadata).await.ok()?.is_ok();
@@ -222,7 +228,7 @@ async fn metadata(identity: &Identity, peers: &Peers, address: &str) -> Option<(
     (image.cluster.as_ref().map(|(id, _)| *id) == identity.cluster_id()).then_some((image, is_confirmed))
 }
 
-/// What those tell who answer in time; `None` if the coordinator's leader is not among them.
+/// Collects the terms of the brokers that answer in time. Returns `None` if the controller is not among them.
 async fn survey(
     peers: &Peers,
     brokers: &BTreeMap<NodeId, String>,
@@ -246,10 +252,10 @@ async fn read_terms(address: String, peers: Peers, applied: Index) -> Option<Rep
     peers.connect(&address).await.ok()?.read_terms(applied).await.ok()
 }
 
-/// For one broker, which may hang.
+/// The timeout for one broker, which may be hung.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// The others may be starting, too, or electing.
+/// How long startup waits for a majority. The other brokers may also be starting, or holding an election.
 const OTHERS_WAIT: Duration = Duration::from_secs(30);
 const AGAIN: Duration = Duration::from_millis(300);
-/// A survey reads the metadata, and asks every replica.
+/// The pause between surveys, each of which reads the metadata and queries every replica.
 const ASK_EVERY: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The doors, and what else goes on until the broker stops.
+//! Starts and supervises the API servers and the background tasks that run until the broker stops.
 
 use super::listeners::Listeners;
 use super::{Own, ServeError, io};
@@ -28,19 +28,19 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
-/// What goes on until the broker stops.
+/// The tasks of a running broker.
 pub(super) struct Serving {
     grpc: JoinHandle<Result<(), tonic::transport::Error>>,
     kafka: JoinHandle<()>,
     http: JoinHandle<()>,
-    /// Has the HTTP door take nothing new. It goes with the broker's own stop at the latest.
+    /// Makes the HTTP server stop accepting requests. The broker's own stop also cancels it.
     http_closes: CancellationToken,
-    /// Others, which may end, but not fail.
+    /// The background tasks. They may finish, but must not panic.
     pub(super) tasks: JoinSet<()>,
 }
 
 impl Serving {
-    /// Waits until a part of the broker has ended that should go on.
+    /// Waits until a server ends or a background task panics, and returns the error.
     pub(super) async fn failed(&mut self) -> ServeError {
         let unasked = || std::io::Error::other("the listener ended");
         tokio::select! {
@@ -59,16 +59,16 @@ impl Serving {
         }
     }
 
-    /// Closes the HTTP door, once all that is under way there is answered.
+    /// Closes the HTTP listener, and waits until its requests in progress are answered.
     pub(super) async fn finish_http(&mut self) {
         self.http_closes.cancel();
         if !self.http.is_finished() {
-            // Whether it panicked does not matter any more.
+            // A panic no longer matters during shutdown.
             let _ = (&mut self.http).await;
         }
     }
 
-    /// Lets connections end by themselves for a while. They have been told to.
+    /// Gives the connections, which have been signalled to stop, a limited time to finish. Then aborts all tasks.
     pub(super) async fn close(mut self) {
         if !self.grpc.is_finished() && timeout(limits::CLOSE_TIMEOUT, &mut self.grpc).await.is_err() {
             self.grpc.abort();
@@ -82,7 +82,7 @@ impl Serving {
     }
 }
 
-/// Waits until one of the tasks has panicked. That others come to their end is as it should be.
+/// Waits until a task panics. Tasks that finish normally are ignored.
 async fn failure(tasks: &mut JoinSet<()>) -> JoinError {
     loop {
         match tasks.join_next().await {
@@ -93,7 +93,7 @@ async fn failure(tasks: &mut JoinSet<()>) -> JoinError {
     }
 }
 
-/// Opens the doors, and lets the peers know of this node.
+/// Starts the API servers and the background tasks, and then connects to the peers.
 pub(super) fn start(
     config: &Config,
     Own { identity, clock, .. }: Own<'_>,
@@ -126,12 +126,12 @@ pub(super) fn start(
     let mut tasks = JoinSet::new();
     broker.spawn_tasks(&mut tasks);
     tasks.spawn(leader_news::tell(Arc::clone(view), node, peers.outbox()));
-    // Before others count on this node: it can be started again whatever happens to the disk.
+    // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
     if let Err(error) = ballast::keep(&config.data_dir) {
         tracing::warn!(%error, "no disk space is reserved for the next start: free some, or the broker cannot restart on a full \
          disk");
     }
-    // Only now: a peer that hears this node dials back at once.
+    // Dial last, because a peer that sees this node connects back immediately.
     peers.dial(engine.pulse(), view, clock, stop, &mut tasks);
     Serving { grpc: grpc_server, kafka: kafka_server, http: http_server, http_closes, tasks }
 }
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_listener_that_ends_by_itself_is_noticed() {
+    async fn a_listener_that_ends_unexpectedly_is_an_error() {
         let mut serving = Serving {
             grpc: tokio::spawn(std::future::pending()),
             kafka: tokio::spawn(async {}),
@@ -205,13 +205,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_part_of_the_broker_that_panics_is_noticed_and_one_that_is_done_is_none() {
+    async fn a_task_that_panics_is_an_error_but_one_that_finishes_is_not() {
         let mut tasks = JoinSet::new();
         tasks.spawn(async {});
-        tasks.spawn(async { panic!("it should have gone on") });
+        tasks.spawn(async { panic!("a deliberate panic") });
         tasks.spawn(std::future::pending());
         let error = failure(&mut tasks).await;
-        assert!(error.to_string().contains("it should have gone on"), "{error}");
+        assert!(error.to_string().contains("a deliberate panic"), "{error}");
         assert_eq!(tasks.len(), 1);
     }
 }

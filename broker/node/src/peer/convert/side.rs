@@ -1,4 +1,4 @@
-//! Side messages, to protobuf and back.
+//! Converts the messages that replicas exchange outside Raft to and from protobuf.
 
 use super::{Fields, Inbound, Malformed, entry_id, joined};
 use bytes::Bytes;
@@ -31,7 +31,7 @@ pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
     pb::Side { message: Some(body), entries: joined(entries) }
 }
 
-/// The entries are verified by who writes them.
+/// Decodes a side message. Its entries are verified later, when they are written.
 pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malformed> {
     let group = fields.group;
     let get = |range: pb::EntryRange| {
@@ -71,7 +71,7 @@ const fn put_chunk(SegmentChunk { previous, segment, at }: SegmentChunk) -> pb::
     }
 }
 
-/// Its numbers are only ever compared with what is known.
+/// Needs no bounds checks, because a chunk's numbers are only compared with known values.
 const fn get_chunk(pb::SegmentChunk { previous, first, bytes, tag, at }: pb::SegmentChunk) -> SegmentChunk {
     SegmentChunk { previous: Index(previous), segment: SealedSegment { first: Index(first), bytes, tag }, at }
 }

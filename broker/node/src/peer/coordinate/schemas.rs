@@ -1,4 +1,4 @@
-//! Changes of schemas.
+//! Converts schema changes to and from protobuf.
 
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
@@ -47,7 +47,7 @@ pub(super) fn request(judged: BTreeMap<String, SubjectImage>, change: SchemaChan
     pb::ChangeSchemas { judged: judged.into_iter().map(subject).collect(), change: Some(change) }
 }
 
-/// `None` if it is no command that this version knows.
+/// Decodes a schema command. Returns `None` if it is invalid or unknown to this version.
 pub(super) fn command(asked: pb::ChangeSchemas) -> Option<CoordinatorCommand> {
     let change = match asked.change? {
         Change::Register(register) => SchemaChange::Register {
@@ -94,7 +94,7 @@ fn reference(reference: pb::SchemaReference) -> SchemaReference {
 pub(super) mod tests {
     use super::*;
 
-    /// One of each kind.
+    /// Returns one command of each kind.
     pub(in crate::peer::coordinate) fn commands() -> [CoordinatorCommand; 4] {
         let subject = || ":.c:orders-value".to_owned();
         let reference = SchemaReference { name: "User".into(), subject: "user".into(), version: 3 };

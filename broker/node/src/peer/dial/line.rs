@@ -26,7 +26,10 @@ pub(super) async fn connect(
     let connecting = connector.connect(address, Some(node), PeerProtocol::Frames);
     match timeout(limits::PEER_HANDSHAKE_TIMEOUT, connecting).await {
         Ok(connected) => connected.map_err(|error| not_reached(&error)),
-        Err(_) => Err(Ended::NotReached { error: "no answer in time".to_owned(), found: Found::Nothing }),
+        Err(_) => Err(Ended::NotReached {
+            error: "the connection attempt timed out".to_owned(),
+            found: Found::Nothing,
+        }),
     }
 }
 
@@ -98,7 +101,7 @@ impl Line {
                 }
             }
         };
-        // A refusal says more than the broken pipe that follows it.
+        // Read first: a refusal is more informative than the broken pipe that follows it.
         let verdict = tokio::select! {
             biased;
             verdict = reader.verdict() => verdict,
@@ -109,7 +112,7 @@ impl Line {
     }
 }
 
-/// The message with everything that caused it.
+/// Returns the error's message followed by those of all its causes.
 pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
     caused(error.to_string(), error.source())
 }
@@ -126,7 +129,7 @@ fn caused(mut text: String, mut source: Option<&(dyn Error + 'static)>) -> Strin
     text
 }
 
-/// What a connection that failed says of the address.
+/// Classifies the address from the error of a failed connection attempt.
 fn found_by(error: &(dyn Error + 'static)) -> Found {
     let mut causes = std::iter::successors(Some(error), |cause| (*cause).source());
     match causes.find_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind) {

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::task::Waker;
 use tokio::io::{AsyncWriteExt, duplex};
 
-/// A batch with a message without entries, and an append and a side message with so many bytes of them.
+/// Builds a batch with one message without entries, and an append and a side message with `bytes` of entries each.
 fn batch(bytes: usize) -> PeerFrame {
     let entries: Bytes = (0..=250).cycle().take(bytes).collect();
     let bodies = [
@@ -27,7 +27,7 @@ fn encoded(frames: impl IntoIterator<Item = PeerFrame>) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn frames_come_whole_whatever_the_pieces() {
+async fn frames_are_reassembled_from_pieces_of_any_size() {
     let sizes = [0, 1, COPIED_BYTES_MAX, COPIED_BYTES_MAX + 1, BUFFER_BYTES / 2, 3, BUFFER_BYTES * 2, 0];
     for piece_bytes in [1, 7, 4096, 1 << 20] {
         let (mut writing, reading) = duplex(piece_bytes);
@@ -49,7 +49,7 @@ async fn frames_come_whole_whatever_the_pieces() {
 }
 
 #[test]
-fn large_entries_leave_without_a_copy() {
+fn large_entries_are_sent_without_a_copy() {
     let (mut frame, mut outgoing) = (batch(4096), Outgoing::default());
     let place = entries_of(&mut messages_of(&mut frame)[0]).unwrap().as_ptr();
     outgoing.push_frame(frame);
@@ -57,7 +57,7 @@ fn large_entries_leave_without_a_copy() {
 }
 
 #[tokio::test]
-async fn a_stranger_may_send_little_and_a_peer_no_more_than_a_message() {
+async fn frame_size_is_limited_before_and_after_the_handshake() {
     let too_large = u32::try_from(MESSAGE_BYTES_MAX + 1).unwrap().to_le_bytes();
     let stranger = encoded([batch(limits::PEER_HANDSHAKE_BYTES_MAX)]);
     for (bytes, sound) in [(stranger, 0), ([&encoded([hello()])[..], &too_large].concat(), 1)] {
@@ -66,7 +66,7 @@ async fn a_stranger_may_send_little_and_a_peer_no_more_than_a_message() {
             reader.frame().await.unwrap();
         }
         let error = reader.frame().await.unwrap_err();
-        assert!(error.to_string().contains("are taken"), "{error}");
+        assert!(error.to_string().contains("exceeds the limit"), "{error}");
     }
 }
 
@@ -84,7 +84,7 @@ async fn no_altered_byte_makes_the_reader_panic() {
 }
 
 #[tokio::test]
-async fn silence_counts_only_while_somebody_listens() {
+async fn silence_counts_only_while_the_reader_waits() {
     let (mut writing, reading) = duplex(64);
     let mut reader = FrameReader::new(reading);
     let watch = reader.watch(ConnectionClass::Control);
