@@ -1,4 +1,4 @@
-//! Writes well-formed inputs into `proto/fuzz/corpus`, from where the fuzzer takes its first steps:
+//! Writes valid inputs to `proto/fuzz/corpus` as seeds for the fuzzer:
 //! `cargo run -p raftline-proto --features grpc --example fuzz_seeds`
 
 use bytes::Bytes;
@@ -47,7 +47,7 @@ fn write(target: &str, at: usize, bytes: &[u8]) -> io::Result<()> {
     std::fs::write(folder.join(format!("seed-{at}")), bytes)
 }
 
-/// One batch of each codec, the first of an idempotent producer; every kind of key, value and header.
+/// Builds one batch per codec, with every kind of key, value and header. The first batch has an idempotent producer.
 fn batches() -> Vec<Bytes> {
     let value = b"the same again and again ".repeat(8);
     [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd]
@@ -142,7 +142,7 @@ fn bodies() -> Vec<EntryBody> {
     ]
 }
 
-/// Every kind of entry, back to back.
+/// Encodes one entry of every kind, back to back.
 fn run(batches: &[Bytes], bodies: &[EntryBody]) -> Vec<u8> {
     let mut run = Vec::new();
     let data = batches.iter().map(|batch| {

@@ -1,7 +1,7 @@
-//! Makes the gRPC services anew after a change of `proto/*.proto`, with a protobuf compiler in Rust:
+//! Regenerates the gRPC code after a change to `proto/*.proto`, using a protobuf compiler written in Rust:
 //! `cargo run -p raftline-proto --example generate`.
 //!
-//! What it makes is kept in the repository, so that no build waits for the compiler. A test looks whether it is up to date.
+//! The output is checked in, so that builds do not need the compiler. A test checks that it is up to date.
 
 #[path = "../tests/common/generator.rs"]
 mod generator;

@@ -1,4 +1,4 @@
-//! ACLs and quotas as the native API carries them.
+//! Converts ACLs and quotas to and from the messages of the native API.
 
 use crate::access::{Acl, QuotaEntity};
 use crate::api;
@@ -31,8 +31,10 @@ impl api::QuotaEntityPart {
         parts.collect()
     }
 
+    /// Builds a quota entity from its parts.
+    ///
     /// # Errors
-    /// As [`QuotaEntity::from_parts`].
+    /// See [`QuotaEntity::from_parts`].
     pub fn join(parts: &[Self]) -> Result<QuotaEntity, &'static str> {
         QuotaEntity::from_parts(parts.iter().map(|part| (part.entity_type.as_str(), part.name.as_deref())))
     }

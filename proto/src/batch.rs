@@ -1,6 +1,6 @@
-//! The Kafka record batch (v2, magic 2): the payload of every data entry, and what clients send and get.
+//! The Kafka record batch (v2, magic 2): the payload of every data entry, and the unit that clients send and receive.
 //!
-//! A batch is a 61-byte header and its records. All fixed integers are big-endian:
+//! A batch is a 61-byte header followed by its records. All fixed-size integers are big-endian:
 //!
 //! ```text
 //!  0  i64  base offset            stamped by the leader; 0 from a client
@@ -9,23 +9,23 @@
 //! 16  i8   magic                  2
 //! 17  u32  crc                    CRC-32C of bytes 21 to the end
 //! 21  i16  attributes             bits 0-2 codec, 3 log append time, 4 transactional, 5 control
-//! 23  i32  last offset delta      record count - 1, as it was sent
+//! 23  i32  last offset delta      original record count - 1
 //! 27  i64  base timestamp         milliseconds since the epoch
 //! 35  i64  max timestamp
 //! 43  i64  producer id            -1: none
 //! 51  i16  producer epoch
 //! 53  i32  base sequence
-//! 57  i32  record count           may be less in a compacted log, even 0
-//! 61       records                as one compressed run if a codec is named
+//! 57  i32  record count           may be lower in a compacted log, even 0
+//! 61       records                compressed together if a codec is set
 //! ```
 //!
-//! The fields that the leader stamps are not under the checksum, so a batch goes from the client's socket to the
-//! disks of all replicas and on to consumers without being copied or summed again ([`stamped`]). Only a topic that takes
-//! the broker's time of append pays for a new checksum, once, on the leader.
+//! The checksum does not cover the fields that the leader stamps. A batch therefore travels from the client's socket to
+//! every replica's disk and on to consumers without being copied or getting a new checksum ([`stamped`]). Only a topic
+//! with log append time needs a new checksum, which the leader computes once.
 //!
-//! In reading order: this file ([`BatchHeader`], stamping, splitting), [`error`], [`record`] (the records of an
-//! unpacked batch), and with feature `std` `validate` and `scan` (what a broker accepts), `append_time`, `view`, `builder`,
-//! [`compact`] (what compaction leaves of a batch), `compression`.
+//! In reading order: this file ([`BatchHeader`], stamping, splitting), [`error`], and [`record`] (the records of a
+//! decompressed batch). The feature `std` adds `validate` and `scan` (the broker's checks), `append_time`, `view`,
+//! `builder`, [`compact`] (rewriting for compaction) and `compression`.
 
 use crate::cursor::Reader;
 use crate::entry::{BatchInfo, ProducerBatch};
@@ -65,65 +65,66 @@ pub use validate::{check_crc, validate};
 #[cfg(feature = "std")]
 pub use view::BatchView;
 
-/// The size of a batch header, and so of the smallest thing that may be a batch.
+/// The size of a batch header, which is also the smallest possible batch.
 pub const HEADER_BYTES: usize = 61;
 
-/// The leading bytes that the leader rewrites: base offset, batch length (kept), leader epoch.
+/// The size of the prefix that the leader rewrites: base offset, batch length (unchanged) and leader epoch.
 pub const STAMP_BYTES: usize = 16;
 
-/// Where the bytes under the checksum begin.
+/// The position of the first byte that the checksum covers.
 pub const CRC_FROM: usize = 21;
 
-/// The only record format that is taken.
+/// The only supported record format.
 pub const MAGIC: u8 = 2;
 
-/// The base offset and the batch length come before the bytes that the length counts.
+/// The size of the base offset and batch length fields, which the batch length does not count.
 const LENGTH_COUNTS_FROM: u32 = 12;
 
-/// A batch's header, decoded and range-checked; the checksum was not looked at.
+/// A decoded and range-checked batch header. Decoding does not verify the checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// The first record's offset; 0 before the leader has stamped it.
     pub base_offset: Offset,
-    /// The whole batch's size, from its first byte to its last.
+    /// The size of the whole batch, including the header.
     pub batch_bytes: u32,
-    /// The term of the leader that appended it; -1 from most clients.
+    /// The term of the leader that appended the batch. Most clients send -1.
     pub leader_epoch: i32,
-    /// CRC-32C of everything from [`CRC_FROM`] on, as stored.
+    /// The stored CRC-32C of all bytes from [`CRC_FROM`].
     pub crc: u32,
-    /// Flags and codec.
+    /// The flags and the compression codec.
     pub attributes: Attributes,
-    /// How many offsets it takes: the records that it was sent with. Invariant: 1 to [`BATCH_RECORDS_MAX`].
+    /// The number of offsets that the batch occupies, which is its original record count. Invariant: 1 to
+    /// [`BATCH_RECORDS_MAX`].
     pub offset_count: u32,
-    /// Records in it. Invariant: at most `offset_count`; less only if compaction dropped some.
+    /// The number of records. Invariant: at most `offset_count`, and lower only if compaction removed some.
     pub record_count: u32,
     /// The first record's timestamp.
     pub base_timestamp: Timestamp,
-    /// The greatest timestamp in it, by its producer's word.
+    /// The greatest record timestamp, as the producer reported it.
     pub max_timestamp: Timestamp,
-    /// Who sent it, if that producer is idempotent.
+    /// The producer's id and sequence, if it is idempotent.
     pub producer: Option<ProducerBatch>,
 }
 
-/// How the records are packed, by Kafka's numbers.
+/// The compression codec of a batch, with Kafka's codes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Codec {
-    /// Records stand as they are.
+    /// No compression.
     #[default]
     None = 0,
-    /// RFC 1952.
+    /// The gzip format (RFC 1952).
     Gzip = 1,
     /// Snappy blocks in the framing of xerial's snappy-java.
     Snappy = 2,
     /// The LZ4 frame format.
     Lz4 = 3,
-    /// RFC 8878.
+    /// The Zstandard format (RFC 8878).
     Zstd = 4,
 }
 
 impl Codec {
-    /// The name that people and configs use.
+    /// Returns the codec's name, as used in configs.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -141,22 +142,22 @@ impl Codec {
 pub struct Attributes(u16);
 
 impl Attributes {
-    /// A plain batch packed by `codec`.
+    /// Returns attributes with this codec and no flags.
     #[must_use]
     pub const fn of_codec(codec: Codec) -> Self {
         Self(codec as u16)
     }
 
-    /// The field as it stands in the header.
+    /// Returns the raw field, as it is stored in the header.
     #[must_use]
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// How the records are packed.
+    /// Returns the compression codec.
     ///
     /// # Errors
-    /// [`BatchError::Codec`] for the numbers 5 to 7. A decoded [`BatchHeader`] never has them.
+    /// [`BatchError::Codec`] for the codes 5 to 7, which a decoded [`BatchHeader`] never has.
     pub const fn codec(self) -> Result<Codec, BatchError> {
         match self.0 & 0x7 {
             0 => Ok(Codec::None),
@@ -168,31 +169,32 @@ impl Attributes {
         }
     }
 
-    /// Whether every record's timestamp is the batch's greatest: the broker's time of append, not the client's.
+    /// Returns whether the batch uses log append time. Every record then has the batch's max timestamp, which the
+    /// broker set.
     #[must_use]
     pub const fn is_log_append_time(self) -> bool {
         self.0 & 0x8 != 0
     }
 
-    /// The same, but with the broker's time of append for every record.
+    /// Returns these attributes with the log append time flag set.
     #[must_use]
     pub const fn with_log_append_time(self) -> Self {
         Self(self.0 | 0x8)
     }
 
-    /// The same, but for records that stand as they are.
+    /// Returns these attributes without compression.
     #[cfg(feature = "std")]
     const fn without_codec(self) -> Self {
         Self(self.0 & !0x7)
     }
 
-    /// Whether it belongs to a transaction.
+    /// Returns whether the batch belongs to a transaction.
     #[must_use]
     pub const fn is_transactional(self) -> bool {
         self.0 & 0x10 != 0
     }
 
-    /// Whether it is a transaction's end marker and no data.
+    /// Returns whether the batch is a transaction marker instead of data.
     #[must_use]
     pub const fn is_control(self) -> bool {
         self.0 & 0x20 != 0
@@ -200,10 +202,10 @@ impl Attributes {
 }
 
 impl BatchHeader {
-    /// Decodes the header at the start of `bytes`; what follows it is not looked at.
+    /// Decodes the header at the start of `bytes`, ignoring the rest.
     ///
     /// # Errors
-    /// Says which field is wrong, with the value found and what would be right.
+    /// Names the invalid field and its value.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         let mut reader =
             Reader::new(bytes.get(..HEADER_BYTES).ok_or(BatchError::Truncated {
@@ -245,13 +247,13 @@ impl BatchHeader {
         })
     }
 
-    /// Encodes the header; the mirror image of [`BatchHeader::decode`].
+    /// Encodes the header. This is the inverse of [`BatchHeader::decode`].
     #[must_use]
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let last_offset_delta = self.offset_count.saturating_sub(1);
         let (producer_id, producer_epoch, base_sequence) = match self.producer {
             Some(producer) => (producer.id.0, producer.epoch, producer.base_sequence),
-            // Kafka's -1, field by field.
+            // Kafka's -1 in each field.
             None => (u64::MAX, u16::MAX, u32::MAX),
         };
         let mut bytes = [0; HEADER_BYTES];
@@ -269,7 +271,7 @@ impl BatchHeader {
         bytes
     }
 
-    /// What partitions decide by.
+    /// Returns the fields that a partition needs for its decisions.
     #[must_use]
     pub const fn info(&self) -> BatchInfo {
         BatchInfo {
@@ -281,15 +283,15 @@ impl BatchHeader {
         }
     }
 
-    /// The offset after the last one that the batch takes.
+    /// Returns the offset after the batch's last offset.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.base_offset + u64::from(self.offset_count)
     }
 }
 
-/// The size of the batch at the start of `bytes`, by its own word, checked against the bounds but not against
-/// what is there.
+/// Returns the size that the batch at the start of `bytes` declares. It is checked against the limits, but not against
+/// the available bytes.
 fn batch_bytes(bytes: &[u8]) -> Result<u32, BatchError> {
     let mut reader = Reader::new(bytes);
     reader.bytes(size_of::<i64>())?;
@@ -306,8 +308,8 @@ fn batch_bytes(bytes: &[u8]) -> Result<u32, BatchError> {
     }
 }
 
-/// The counts of records and of offsets. A batch with fewer records than offsets is one that compaction left;
-/// `validate` takes none from a client.
+/// Returns the record count and the offset count. Only compaction produces fewer records than offsets; `validate`
+/// rejects such a batch from a client.
 fn check_counts(record_count: i32, last_offset_delta: i32) -> Result<(u32, u32), BatchError> {
     let records = u32::try_from(record_count)
         .ok()
@@ -321,7 +323,7 @@ fn check_counts(record_count: i32, last_offset_delta: i32) -> Result<(u32, u32),
 }
 
 fn check_producer(id: i64, epoch: i16, base_sequence: i32) -> Result<Option<ProducerBatch>, BatchError> {
-    // Without a producer id the other two say nothing: Kafka's own client sends -1, others 0.
+    // Without a producer id, the other two fields are meaningless: Kafka's own client sends -1, and others send 0.
     if id == -1 {
         return Ok(None);
     }
@@ -333,7 +335,7 @@ fn check_producer(id: i64, epoch: i16, base_sequence: i32) -> Result<Option<Prod
     }
 }
 
-/// The first [`STAMP_BYTES`] of a batch. They are outside the batch's checksum.
+/// Encodes the first [`STAMP_BYTES`] of a batch, which its checksum does not cover.
 fn stamp(base_offset: Offset, leader_epoch: i32, batch_bytes: u32) -> [u8; STAMP_BYTES] {
     let length = batch_bytes - LENGTH_COUNTS_FROM;
     let mut bytes = [0; STAMP_BYTES];
@@ -343,11 +345,11 @@ fn stamp(base_offset: Offset, leader_epoch: i32, batch_bytes: u32) -> [u8; STAMP
     bytes
 }
 
-/// A validated batch as its leader appends it: stamped with its first record's offset and the leader's term, in two
-/// parts that belong back to back. Only the first [`STAMP_BYTES`] are new; the second part is the client's bytes.
+/// Stamps a validated batch with its base offset and the leader's term. Returns two consecutive parts: the new first
+/// [`STAMP_BYTES`], and the client's remaining bytes without a copy.
 ///
 /// # Panics
-/// If `batch` is shorter than a header: the caller has validated it.
+/// Panics if `batch` is shorter than a header, which validation rules out.
 #[must_use]
 pub fn stamped(batch: &Bytes, base_offset: Offset, term: Term) -> [Bytes; 2] {
     assert!(batch.len() >= HEADER_BYTES, "a validated batch has a header");
@@ -356,7 +358,7 @@ pub fn stamped(batch: &Bytes, base_offset: Offset, term: Term) -> [Bytes; 2] {
     [Bytes::copy_from_slice(&stamp), batch.slice(STAMP_BYTES..)]
 }
 
-/// How many records a validated batch says that it has; nothing is checked, and zero is said of what is shorter than a header.
+/// Returns the record count in a validated batch's header, without any checks. Returns zero for less than a header.
 #[must_use]
 pub fn record_count(batch: &[u8]) -> u32 {
     batch.get(57..61).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_be_bytes)
@@ -368,11 +370,11 @@ pub fn is_compressed(batch: &[u8]) -> bool {
     batch.get(22).is_some_and(|attributes| attributes & 0x7 != 0)
 }
 
-/// The first of the batches that stand back to back in `bytes`; advance by its length to find the one after it.
-/// `None` at the end. Nothing but the length is looked at.
+/// Returns the first of the consecutive batches in `bytes`, or `None` at the end. Advance by its length to find the
+/// next one. Only the length field is read.
 ///
 /// # Errors
-/// In place of the batch if the length is out of bounds or the batch is not all there; what follows cannot be found.
+/// Fails if the length is out of bounds or the batch is incomplete. Later batches cannot be found then.
 #[must_use]
 pub fn next(bytes: &Bytes) -> Option<Result<Bytes, BatchError>> {
     if bytes.is_empty() {

@@ -1,15 +1,15 @@
-//! What a group's leader tells all replicas to do with the log itself: the payload of an entry of kind *command*.
+//! The commands with which a leader makes all replicas operate on the log itself: the payloads of *command* entries.
 //!
 //! ```text
 //! u16 version (1), u8 tag and
 //!   1 Compact  u64 through, u64 end offset, u64 tombstones before, u64 start offset
-//!   2 TrimTo   u64 offset: asked for
+//!   2 TrimTo   u64 offset; requested by a client
 //!   3 Producers  see `producers`
 //!   4 TrimTo   u64 offset, u8 reason: 1 age, 2 size
 //!   5 MachineSnapshot  u32 part, u8 1 if it is the last one, and the machine's own bytes; since feature level 3
 //! ```
 //!
-//! Integers are little-endian, and there is one encoding of each command. A new tag or field needs a new version and a
+//! Integers are little-endian, and each command has exactly one encoding. A new tag or field needs a new version and a
 //! feature level that allows it (docs/decisions/0013).
 
 use crate::cursor::{Reader, Writer};
@@ -19,54 +19,53 @@ use crate::producers::{self, ProducerState};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// One order to all replicas of a group, carried out by each once it is committed.
+/// An instruction that every replica of a group executes once it is committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Keep of the records at or below `through` each key's last one (docs/decisions/0007).
+    /// Keeps only the last record of each key among the entries up to and including `through` (docs/decisions/0007).
     Compact {
-        /// The compaction point. It is committed before this is proposed, so it is below this entry.
+        /// The last entry to compact. It is committed before this command is proposed, so it precedes the command.
         through: Index,
         /// The offset after the last record at or below `through`.
         end_offset: Offset,
-        /// Tombstones below go, too. Invariant: never less than in an earlier command of the same log.
+        /// The offset below which tombstones are also removed. Invariant: never lower than in an earlier command of the
+        /// log.
         tombstones_before: Offset,
-        /// The first offset that readers are given, as the leader knew it: so that no `TrimTo` at or below `through`
-        /// has to be kept.
+        /// The log start offset as the leader knew it, so that no `TrimTo` at or below `through` has to be kept.
         start_offset: Offset,
     },
-    /// Records below `offset` are deleted: readers do not see them from here on, and their segments may go.
+    /// Deletes the records below `offset`. Readers no longer see them, and their segments may be deleted.
     TrimTo {
-        /// The first offset that stays. At most the high watermark when this is proposed.
+        /// The first offset to keep. It is at most the high watermark when the command is proposed.
         offset: Offset,
         reason: TrimReason,
     },
-    /// What the log below says of idempotent producers, all of it: what goes from the log below is not forgotten with it
-    /// (docs/decisions/0008). Where the log below is whole it changes nothing.
+    /// A complete snapshot of the idempotent producers' state, so that it survives the deletion of earlier entries
+    /// (docs/decisions/0008). It changes nothing on a replica that has all earlier entries.
     Producers {
-        /// Every producer that is known. Invariant: ascending by id, at most
+        /// All known producers. Invariant: ascending by id, and at most
         /// [`PRODUCERS_MAX`](crate::limits::PRODUCERS_MAX).
         producers: Arc<[ProducerState]>,
     },
-    /// A part of what the log below says to the state machine that rides on it: nothing to whoever else reads it. Since feature
-    /// level 3.
+    /// A part of a snapshot of the state machine that runs on this log. Other readers ignore it. Since feature level 3.
     MachineSnapshot {
-        /// Counts the parts of a snapshot, from 0. Others may stand between them.
+        /// The part's number within its snapshot, from 0. Other entries may lie between the parts.
         part: u32,
-        /// Whether it ends with this one.
+        /// Whether this part completes the snapshot.
         is_last: bool,
-        /// As the machine has it.
+        /// The state, in the machine's own encoding.
         state: Arc<[u8]>,
     },
 }
 
-/// Why records go.
+/// The reason why records are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrimReason {
-    /// A client wanted it (Kafka's DeleteRecords).
+    /// A client requested it (Kafka's DeleteRecords).
     Asked,
-    /// They are older than `retention.ms`.
+    /// The records are older than `retention.ms`.
     Age,
-    /// `retention.bytes` are left without them.
+    /// The log holds at least `retention.bytes` without them.
     Size,
 }
 
@@ -80,11 +79,11 @@ impl core::fmt::Display for TrimReason {
     }
 }
 
-/// The layout described above.
+/// The version of the layout described in the module documentation.
 pub const VERSION: u16 = 1;
 
 impl Command {
-    /// Encodes the command.
+    /// Returns the payload of the command's entry.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new();
@@ -123,9 +122,8 @@ impl Command {
         writer.into_bytes()
     }
 
-    /// Whether no record of the log below may stand in one segment with this command, where the offset is `next_offset`:
-    /// all of them may go because of it. `payload` is a start of its encoding, of [`PREFIX_BYTES`] at least; the rest is
-    /// not looked at.
+    /// Returns whether this command must not share a segment with earlier records, because it may allow all of them to
+    /// be deleted. `next_offset` is the log's next offset. Only the first [`PREFIX_BYTES`] of `payload` are needed.
     #[must_use]
     pub fn stands_before_records(payload: &[u8], next_offset: Offset) -> bool {
         let mut reader = Reader::new(payload);
@@ -139,10 +137,10 @@ impl Command {
         }
     }
 
-    /// Decodes a command; `bytes` holds it and no more.
+    /// Decodes a command that fills `bytes` exactly.
     ///
     /// # Errors
-    /// Says what is malformed or not known here.
+    /// Fails if the command is malformed, or unknown to this version.
     pub fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
         let mut reader = Reader::new(bytes);
         match reader.u16()? {
@@ -184,7 +182,7 @@ impl Command {
     }
 }
 
-/// What of an encoding [`Command::stands_before_records`] looks at, at most.
+/// The maximum bytes of a payload that [`Command::stands_before_records`] reads.
 pub const PREFIX_BYTES: usize = 11;
 
 const TAG_COMPACT: u8 = 1;

@@ -1,50 +1,50 @@
-//! A reader that cannot read past its end, and the writer that is its mirror image.
+//! A bounds-checked byte reader, and the matching writer.
 //!
-//! Raftline's own integers are little-endian ([`Reader::u32`] and its like). Kafka's are big-endian and read
-//! through [`Reader::array`]; its variable-length integers are [`Reader::varint`] and [`Reader::varlong`].
+//! Raftline's own integers are little-endian ([`Reader::u32`] and similar methods). Kafka's are big-endian, and are
+//! read with [`Reader::array`]. Kafka's variable-length integers are [`Reader::varint`] and [`Reader::varlong`].
 //!
-//! No method allocates by a length that it has not checked against the bytes that are there.
+//! No method allocates for a length that it has not checked against the remaining bytes.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// Reads from the front of a byte slice. Every method either advances past a whole value or fails and leaves the
-/// reader where it was; after a failure the input is to be refused as a whole.
+/// A reader of a byte slice. A method never advances past a part of a primitive value. After a failure, the caller must
+/// reject the whole input.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Reads `bytes` from their start.
+    /// Creates a reader at the start of `bytes`.
     #[must_use]
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     #[must_use]
     pub const fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// What is left, without advancing.
+    /// Returns the unread bytes without advancing.
     #[must_use]
     pub const fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// Whether all bytes were read.
+    /// Returns whether all bytes have been read.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The next `count` bytes.
+    /// Reads the next `count` bytes.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`] if fewer are left.
+    /// [`CursorError::Truncated`] if fewer remain.
     pub fn bytes(&mut self, count: usize) -> Result<&'a [u8], CursorError> {
         match self.rest.split_at_checked(count) {
             Some((taken, rest)) => {
@@ -55,10 +55,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next `N` bytes as an array, for `from_be_bytes` and its like.
+    /// Reads the next `N` bytes as an array, for example for `from_be_bytes`.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`] if fewer are left.
+    /// [`CursorError::Truncated`] if fewer remain.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], CursorError> {
         match self.rest.split_first_chunk::<N>() {
             Some((taken, rest)) => {
@@ -69,70 +69,71 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// One byte.
+    /// Reads one byte.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`] at the end.
+    /// [`CursorError::Truncated`] at the end of the input.
     pub fn u8(&mut self) -> Result<u8, CursorError> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    /// A little-endian `u16`.
+    /// Reads a little-endian `u16`.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`] if the bytes end within it.
+    /// [`CursorError::Truncated`] if too few bytes remain.
     pub fn u16(&mut self) -> Result<u16, CursorError> {
         self.array().map(u16::from_le_bytes)
     }
 
-    /// A little-endian `u32`.
+    /// Reads a little-endian `u32`.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`] if the bytes end within it.
+    /// [`CursorError::Truncated`] if too few bytes remain.
     pub fn u32(&mut self) -> Result<u32, CursorError> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// A little-endian `u64`.
+    /// Reads a little-endian `u64`.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`] if the bytes end within it.
+    /// [`CursorError::Truncated`] if too few bytes remain.
     pub fn u64(&mut self) -> Result<u64, CursorError> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A little-endian `u128`.
+    /// Reads a little-endian `u128`.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`] if the bytes end within it.
+    /// [`CursorError::Truncated`] if too few bytes remain.
     pub fn u128(&mut self) -> Result<u128, CursorError> {
         self.array().map(u128::from_le_bytes)
     }
 
-    /// Kafka's signed 32-bit integer in 1 to 5 bytes: zigzag, seven bits a byte, the least significant first.
+    /// Reads Kafka's signed 32-bit varint: 1 to 5 bytes in zigzag encoding, seven bits per byte, least significant
+    /// first.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`], or [`CursorError::Varint`] if it does not fit 32 bits.
+    /// [`CursorError::Truncated`], or [`CursorError::Varint`] if it overflows 32 bits.
     pub fn varint(&mut self) -> Result<i32, CursorError> {
         let raw = self.unsigned_varint(u64::from(u32::MAX))?;
         let raw = u32::try_from(raw).map_err(|_| CursorError::Varint)?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    /// The same for 64 bits, in 1 to 10 bytes.
+    /// Reads Kafka's signed 64-bit varint, of 1 to 10 bytes.
     ///
     /// # Errors
-    /// [`CursorError::Truncated`], or [`CursorError::Varint`] if it does not fit 64 bits.
+    /// [`CursorError::Truncated`], or [`CursorError::Varint`] if it overflows 64 bits.
     pub fn varlong(&mut self) -> Result<i64, CursorError> {
         let raw = self.unsigned_varint(u64::MAX)?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    /// A little-endian `u32` that says how many items follow, each of at least `item_bytes_min` bytes. A count that
-    /// comes back is safe to allocate by: so many items can really be there.
+    /// Reads a little-endian `u32` count of items that each take at least `item_bytes_min` bytes. The result is safe to
+    /// allocate for, because the remaining bytes can hold that many items.
     ///
     /// # Errors
-    /// [`CursorError::Count`] if it is over `max`, [`CursorError::Truncated`] if so many cannot be there.
+    /// [`CursorError::Count`] if the count exceeds `max`, or [`CursorError::Truncated`] if the items cannot fit.
     pub fn count(&mut self, max: usize, item_bytes_min: usize) -> Result<usize, CursorError> {
         let found = self.u32()?;
         let count = usize::try_from(found).unwrap_or(usize::MAX);
@@ -146,10 +147,10 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// UTF-8 text: a little-endian `u16` size, then the bytes.
+    /// Reads UTF-8 text that is prefixed with its size as a little-endian `u16`.
     ///
     /// # Errors
-    /// [`CursorError::Count`] if it has more than `bytes_max` bytes, [`CursorError::Text`] if it is not UTF-8.
+    /// [`CursorError::Count`] if it exceeds `bytes_max`, or [`CursorError::Text`] if it is not UTF-8.
     pub fn text(&mut self, bytes_max: usize) -> Result<String, CursorError> {
         let size = usize::from(self.u16()?);
         if size > bytes_max {
@@ -159,10 +160,10 @@ impl<'a> Reader<'a> {
         core::str::from_utf8(bytes).map(String::from).map_err(|_| CursorError::Text)
     }
 
-    /// Checks that all bytes were read.
+    /// Checks that all bytes have been read.
     ///
     /// # Errors
-    /// [`CursorError::Trailing`] with how many were not.
+    /// [`CursorError::Trailing`] with the number of unread bytes.
     pub const fn finish(&self) -> Result<(), CursorError> {
         if self.rest.is_empty() {
             Ok(())
@@ -194,80 +195,80 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Collects bytes; the mirror image of [`Reader`].
+/// A byte buffer with the inverse operations of [`Reader`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Writer {
     bytes: Vec<u8>,
 }
 
 impl Writer {
-    /// Nothing written yet.
+    /// Creates an empty writer.
     #[must_use]
     pub const fn new() -> Self {
         Self { bytes: Vec::new() }
     }
 
-    /// Goes on after what `bytes` holds.
+    /// Creates a writer that appends to `bytes`.
     #[must_use]
     pub const fn after(bytes: Vec<u8>) -> Self {
         Self { bytes }
     }
 
-    /// What was written.
+    /// Returns the written bytes.
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
 
-    /// How much was written.
+    /// Returns the number of bytes written.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether nothing was written.
+    /// Returns whether nothing has been written.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// Bytes as they are.
+    /// Writes raw bytes, without a size prefix.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// One byte.
+    /// Writes one byte.
     pub fn u8(&mut self, value: u8) {
         self.bytes.push(value);
     }
 
-    /// A little-endian `u16`.
+    /// Writes a little-endian `u16`.
     pub fn u16(&mut self, value: u16) {
         self.bytes(&value.to_le_bytes());
     }
 
-    /// A little-endian `u32`.
+    /// Writes a little-endian `u32`.
     pub fn u32(&mut self, value: u32) {
         self.bytes(&value.to_le_bytes());
     }
 
-    /// A little-endian `u64`.
+    /// Writes a little-endian `u64`.
     pub fn u64(&mut self, value: u64) {
         self.bytes(&value.to_le_bytes());
     }
 
-    /// A little-endian `u128`.
+    /// Writes a little-endian `u128`.
     pub fn u128(&mut self, value: u128) {
         self.bytes(&value.to_le_bytes());
     }
 
-    /// See [`Reader::varint`].
+    /// Writes a varint; see [`Reader::varint`].
     pub fn varint(&mut self, value: i32) {
         let zigzag = (value << 1) ^ (value >> 31);
         self.unsigned_varint(u64::from(zigzag.cast_unsigned()));
     }
 
-    /// See [`Reader::varlong`].
+    /// Writes a varlong; see [`Reader::varlong`].
     pub fn varlong(&mut self, value: i64) {
         let zigzag = (value << 1) ^ (value >> 63);
         self.unsigned_varint(zigzag.cast_unsigned());
@@ -286,23 +287,23 @@ fn low_seven_bits(value: u64) -> u8 {
     u8::try_from(value & 0x7f).expect("seven bits fit a byte")
 }
 
-/// Why bytes could not be read. Carries no position: what is malformed is refused as a whole.
+/// The reason why bytes could not be read. It has no position, because malformed input is rejected as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CursorError {
-    /// The bytes end within a value.
+    /// The input ends in the middle of a value.
     Truncated {
-        /// Bytes that the value takes, as far as known.
+        /// The bytes that the value needs, as far as known.
         needed: u64,
-        /// Bytes that were left.
+        /// The bytes that remained.
         available: u64,
     },
-    /// More items, or a longer text, than the bound.
+    /// A count or a text's size exceeds its limit.
     Count { found: u64, max: u64 },
-    /// A variable-length integer that does not fit its type.
+    /// A variable-length integer overflows its type.
     Varint,
-    /// A text that is not UTF-8.
+    /// A text is not valid UTF-8.
     Text,
-    /// Bytes after the end of the value.
+    /// Bytes remain after the end of the value.
     Trailing { bytes: u64 },
 }
 
@@ -310,14 +311,14 @@ impl fmt::Display for CursorError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "cut short: {needed} bytes needed, {available} there")
+                write!(formatter, "truncated: {needed} bytes needed, {available} available")
             }
             Self::Count { found, max } => {
-                write!(formatter, "a count or size of {found} is over the bound of {max}")
+                write!(formatter, "a count or size of {found} exceeds the limit of {max}")
             }
             Self::Varint => write!(formatter, "a variable-length integer is too long"),
             Self::Text => write!(formatter, "a text is not UTF-8"),
-            Self::Trailing { bytes } => write!(formatter, "{bytes} bytes follow the end"),
+            Self::Trailing { bytes } => write!(formatter, "{bytes} unexpected bytes follow the end"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The log entry: one byte layout for disk and peers (`storage/FORMAT.md`).
+//! The log entry, which has the same byte layout on disk and between peers (`storage/FORMAT.md`).
 //!
 //! An entry is a 48-byte header and a payload. All integers are little-endian:
 //!
@@ -9,13 +9,13 @@
 //!  7  u8   kind           EntryKind, never 0
 //!  8  u64  term
 //! 16  u64  index
-//! 24  u64  base_offset    of the first record; where record_count is 0, the next record's
-//! 32  u32  record_count   the offsets that it takes
+//! 24  u64  base_offset    of the first record, or of the next record if record_count is 0
+//! 32  u32  record_count   the number of offsets that the entry occupies
 //! 36  u32  payload_bytes
-//! 40  u64  group          so that a misdirected write is recognised
+//! 40  u64  group          detects a misdirected write
 //! ```
 //!
-//! The header's first eight bytes are never all zero, so zero-filled space is told from an entry.
+//! The header's first eight bytes are never all zero, which distinguishes an entry from zero-filled space.
 
 use crate::batch::BatchError;
 use crate::command::Command;
@@ -31,60 +31,60 @@ mod info;
 
 pub use info::{begins_whole, decode_run};
 
-/// What an entry is, as the log and the wire see it.
+/// The header of a log entry, as it is stored and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryHeader {
     /// The group whose log this entry belongs to.
     pub group: GroupId,
-    /// Its name for ever.
+    /// The entry's term and index.
     pub id: EntryId,
-    /// What it carries.
+    /// The type of the payload.
     pub kind: EntryKind,
-    /// The offset of its first record; for an entry without records, of the next record.
+    /// The offset of the entry's first record, or of the next record if it has none.
     pub base_offset: Offset,
-    /// How many offsets it takes; after compaction fewer records may be left. Invariant: 0 unless `kind` is
+    /// The number of offsets that the entry occupies; compaction may leave fewer records. Invariant: 0 unless `kind` is
     /// [`EntryKind::Data`] or [`EntryKind::Gap`].
     pub record_count: u32,
-    /// The payload's size. Bound: [`crate::limits::ENTRY_PAYLOAD_BYTES_MAX`].
+    /// The payload's size, at most [`crate::limits::ENTRY_PAYLOAD_BYTES_MAX`].
     pub payload_bytes: u32,
 }
 
-/// What an entry carries.
+/// The type of an entry's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// Nothing: a leader's first entry.
+    /// No payload. A new leader appends this first.
     NoOp = 1,
-    /// Exactly one Kafka record batch (v2), its base offset and leader epoch stamped.
+    /// Exactly one Kafka record batch (v2), stamped with its base offset and leader epoch.
     Data = 2,
     /// A [`Membership`].
     Membership = 3,
-    /// A list of [`MetadataRecord`]s: group 0 only.
+    /// A list of [`MetadataRecord`]s. Only in the metadata group.
     Metadata = 4,
-    /// A [`Command`]: partitions only.
+    /// A [`Command`]. Only in partitions.
     Command = 5,
-    /// In place of entries that compaction dropped: it takes their indexes and offsets and says nothing. Readers see one
-    /// for each index, without a payload; on the disk one may stand for a run of them (see [`gap`]).
+    /// A placeholder that keeps the indexes and offsets of entries removed by compaction. Readers see one per index,
+    /// without a payload. On disk, one may represent a whole run (see [`gap`]).
     Gap = 6,
-    /// A [`SnapshotPart`]: group 0 only. Since feature level 3.
+    /// A [`SnapshotPart`]. Only in the metadata group. Since feature level 3.
     Snapshot = 7,
 }
 
-/// An entry as the thinking parts see it: the header, and of the payload only what decisions need.
+/// An entry as the pure crates see it: the header, and only the parts of the payload that decisions depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryInfo {
-    /// The header as it stands in the log.
+    /// The header, as it is stored in the log.
     pub header: EntryHeader,
-    /// What decisions need of the payload.
+    /// The decoded parts of the payload.
     pub body: EntryBody,
 }
 
-/// The part of a payload that decisions need. Record bytes are never in it.
+/// The parts of a payload that decisions depend on. It never includes record bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryBody {
     /// Kind [`EntryKind::NoOp`].
     NoOp,
-    /// Kind [`EntryKind::Data`]: the batch header's facts.
+    /// Kind [`EntryKind::Data`], with the relevant fields of the batch header.
     Data(BatchInfo),
     /// Kind [`EntryKind::Membership`].
     Membership(Membership),
@@ -94,33 +94,33 @@ pub enum EntryBody {
     Command(Command),
     /// Kind [`EntryKind::Gap`].
     Gap {
-        /// How many offsets the dropped entry took.
+        /// The number of offsets that the removed entry occupied.
         offsets: u32,
     },
     /// Kind [`EntryKind::Snapshot`].
     Snapshot(SnapshotPart),
 }
 
-/// The facts of a validated record batch (v2) that partitions decide by.
+/// The fields of a validated record batch (v2) that a partition needs for its decisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchInfo {
-    /// The whole batch's size, from its base offset field to its last record.
+    /// The size of the whole batch, including its header.
     pub batch_bytes: u32,
-    /// How many offsets it takes, at least 1: the records that its producer sent. After compaction fewer may be left.
+    /// The number of offsets that the batch occupies, at least 1. Compaction may leave fewer records than this.
     pub record_count: u32,
     /// The first record's timestamp.
     pub base_timestamp: Timestamp,
-    /// The greatest timestamp in it.
+    /// The greatest record timestamp.
     pub max_timestamp: Timestamp,
-    /// Who sent it, if that producer is idempotent.
+    /// The producer's id and sequence, if it is idempotent.
     pub producer: Option<ProducerBatch>,
 }
 
-/// An idempotent producer's stamp on a batch (KIP-98).
+/// The fields that an idempotent producer sets on a batch (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerBatch {
     pub id: ProducerId,
-    /// Its epoch; a lower one than the latest seen is fenced.
+    /// The producer's epoch. An epoch below the latest one seen is fenced.
     pub epoch: u16,
     /// The first record's sequence number, 0 to `i32::MAX`, after which it wraps to 0.
     pub base_sequence: u32,
@@ -132,26 +132,26 @@ pub const HEADER_BYTES: usize = 48;
 /// "RL" as a little-endian integer.
 pub const MAGIC: u16 = 0x4c52;
 
-/// The layout described above.
+/// The version of the layout described in the module documentation.
 pub const VERSION: u8 = 1;
 
 impl EntryHeader {
-    /// The size of the whole entry: header and payload.
+    /// Returns the size of the whole entry: header and payload.
     #[must_use]
     pub const fn entry_bytes(&self) -> u64 {
         HEADER_BYTES as u64 + self.payload_bytes as u64
     }
 
-    /// The offset after this entry's last record.
+    /// Returns the offset after this entry's last record.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.base_offset + u64::from(self.record_count)
     }
 
-    /// Encodes the header for a payload given as consecutive `parts`, with the checksum over both.
+    /// Encodes the header for a payload given as consecutive `parts`, with a checksum over both.
     ///
     /// # Panics
-    /// If the parts do not add up to `payload_bytes`: a bug of the caller.
+    /// Panics if the parts do not add up to `payload_bytes`.
     #[must_use]
     pub fn encode(&self, parts: &[&[u8]]) -> [u8; HEADER_BYTES] {
         let total: usize = parts.iter().map(|part| part.len()).sum();
@@ -178,11 +178,11 @@ impl EntryHeader {
         bytes
     }
 
-    /// Decodes and range-checks the header at the start of `bytes`. The checksum is not looked at: see
+    /// Decodes and range-checks the header at the start of `bytes`. It does not verify the checksum; see
     /// [`EntryHeader::verify`].
     ///
     /// # Errors
-    /// Says which field is wrong, and both values where two disagree.
+    /// Names the invalid field and its value.
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
         let bytes: &[u8; HEADER_BYTES] = bytes
             .get(..HEADER_BYTES)
@@ -222,10 +222,10 @@ impl EntryHeader {
         Ok(header)
     }
 
-    /// Checks the checksum of a whole encoded entry, `bytes` being header and payload and no more.
+    /// Verifies the checksum of one encoded entry. `bytes` must hold exactly its header and payload.
     ///
     /// # Errors
-    /// [`EntryError::Crc`] with both values, or what [`EntryHeader::decode`] says.
+    /// [`EntryError::Crc`], a size mismatch, or an error of [`EntryHeader::decode`].
     pub fn verify(bytes: &[u8]) -> Result<Self, EntryError> {
         let header = Self::decode(bytes)?;
         if bytes.len() as u64 != header.entry_bytes() {
@@ -265,71 +265,59 @@ impl EntryHeader {
     }
 }
 
-/// Why bytes are not an entry.
+/// The reason why bytes are not a valid entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryError {
-    /// Zero-filled space: the end of what was written.
+    /// Zero-filled space, which marks the end of the written data.
     Empty,
-    /// The bytes end within the entry.
+    /// The input ends in the middle of the entry.
     Truncated {
-        /// Bytes that the entry takes, as far as known.
+        /// The bytes that the entry needs, as far as known.
         needed: u64,
-        /// Bytes that were there.
+        /// The bytes that the input has.
         available: u64,
     },
-    /// Not an entry at all.
-    Magic {
-        /// What stands in its place.
-        found: u16,
-    },
-    /// Written by a newer Raftline.
+    /// The magic number is wrong, so this is not an entry.
+    Magic { found: u16 },
+    /// The entry was written by a newer Raftline.
     Version {
-        /// Its version; ours is [`VERSION`].
+        /// The entry's version. The supported one is [`VERSION`].
         found: u8,
     },
-    /// A kind that this version does not know.
+    /// The entry's kind is unknown to this version.
     Kind { found: u8 },
-    /// Term 0, a term past [`crate::limits::TERM_MAX`], or index 0.
-    Id {
-        /// What stands there.
-        found: EntryId,
-    },
-    /// Past [`crate::limits::ENTRY_PAYLOAD_BYTES_MAX`].
+    /// The term or the index is 0, or the term exceeds [`crate::limits::TERM_MAX`].
+    Id { found: EntryId },
+    /// The payload exceeds [`crate::limits::ENTRY_PAYLOAD_BYTES_MAX`].
     PayloadTooLarge {
-        /// The claimed size.
+        /// The size that the header declares.
         found: u32,
     },
-    /// A data entry that takes no offsets, or another kind with some.
+    /// The record count is invalid for the entry's kind, for example zero in a data entry.
     RecordCount {
-        /// The entry's kind.
         kind: EntryKind,
-        /// The claimed count.
+        /// The count that the header declares.
         found: u32,
     },
-    /// The bytes are not those that were written.
+    /// The checksum does not match.
     Crc {
-        /// What the header says.
+        /// The checksum in the header.
         stored: u32,
-        /// What the bytes give.
+        /// The checksum of the actual bytes.
         computed: u32,
     },
-    /// The payload is not what the kind says.
-    Payload {
-        /// The entry's kind.
-        kind: EntryKind,
-        /// What is wrong with it.
-        reason: PayloadError,
-    },
+    /// The payload is not valid for the entry's kind.
+    Payload { kind: EntryKind, reason: PayloadError },
     /// The payload is not a record batch.
     Batch(BatchError),
-    /// The batch was stamped for another entry, or not at all.
+    /// The batch was stamped for another entry, or was never stamped.
     Stamp {
         id: EntryId,
-        /// Which of the batch's fields does not fit the entry's header.
+        /// The name of the field in which the batch and the entry's header differ.
         what: &'static str,
-        /// The header's value.
+        /// The value in the entry's header.
         header: u64,
-        /// The batch's.
+        /// The value in the batch.
         batch: u64,
     },
 }
@@ -339,20 +327,20 @@ impl core::fmt::Display for EntryError {
         match self {
             Self::Empty => write!(formatter, "no entry: zero-filled space"),
             Self::Truncated { needed, available } => {
-                write!(formatter, "entry cut short: {needed} bytes needed, {available} there")
+                write!(formatter, "truncated entry: {needed} bytes needed, {available} available")
             }
             Self::Magic { found } => write!(formatter, "no entry: magic {found:#06x}, expected {MAGIC:#06x}"),
             Self::Version { found } => write!(
                 formatter,
-                "entry version {found} is newer than version {VERSION} known here: run a newer Raftline"
+                "entry version {found} is newer than the supported version {VERSION}: run a newer Raftline"
             ),
             Self::Kind { found } => {
-                write!(formatter, "entry kind {found} is not known here: run a newer Raftline")
+                write!(formatter, "entry kind {found} is unknown to this version: run a newer Raftline")
             }
             Self::Id { found } => write!(formatter, "entry id {found} is out of range"),
             Self::PayloadTooLarge { found } => write!(
                 formatter,
-                "payload of {found} bytes is over the bound of {}",
+                "payload of {found} bytes exceeds the limit of {}",
                 crate::limits::ENTRY_PAYLOAD_BYTES_MAX
             ),
             Self::RecordCount { kind, found } => {

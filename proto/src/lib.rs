@@ -1,10 +1,10 @@
-//! Raftline's words: ids, units and every byte layout, with no behaviour.
+//! Raftline's shared data types: ids, units and all byte layouts, without any behaviour.
 //!
-//! Without features this crate is `no_std`, takes no clock and does no I/O: the pure crates (`raft`,
-//! `broker/shard`) see it that way. Feature `std` adds compression; feature `grpc` the generated services.
+//! Without features, this crate is `no_std`, reads no clock and does no I/O. The pure crates (`raft`, `broker/shard`)
+//! use it that way. The feature `std` adds compression, and `grpc` adds the generated services.
 //!
-//! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`],
-//! [`payload`], [`command`], [`producers`], [`batch`], `api`, `peer`.
+//! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`], [`payload`],
+//! [`command`], [`producers`], [`batch`], `api`, `peer`.
 #![cfg_attr(not(feature = "std"), no_std)]
 #![forbid(unsafe_code)]
 
@@ -24,10 +24,11 @@ pub mod snapshot;
 
 pub use raftline_model::{access, ids, time};
 
-/// How a broker's words to a client begin that speaks gRPC at Kafka's port: HTTP/2 takes them along as it closes.
+/// The prefix of the message that a broker sends to a gRPC client on a Kafka port, in the HTTP/2 frame that closes the
+/// connection.
 pub const WRONG_DOOR: &str = "a gRPC client came to Kafka's port";
 
-/// The header of gRPC in which a client names itself for quotas and the audit log. Without it the user agent stands for it.
+/// The gRPC header that carries the client id, for quotas and the audit log. Without it, the user agent is used.
 pub const CLIENT_ID_HEADER: &str = "raftline-client-id";
 
 /// The client API, generated from `proto/api.proto`.
@@ -36,7 +37,7 @@ pub const CLIENT_ID_HEADER: &str = "raftline-client-id";
 pub mod api {
     include!("../generated/raftline.api.v1.rs");
 
-    /// The same as Protobuf describes it, for gRPC's reflection.
+    /// The Protobuf descriptors of this API, for gRPC reflection.
     pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/raftline.api.v1.binpb");
 }
 

@@ -1,70 +1,70 @@
-//! The bounds that both ends of a wire and every file must agree on. Bounds of one crate's own queues stand in
+//! The limits on which both ends of a connection and all files must agree. The bounds of a crate's own queues are in
 //! that crate's `limits.rs`.
 
-/// The largest payload of one entry, and so the largest record batch: 16 MiB.
+/// The maximum payload of one entry, which is also the largest record batch: 16 MiB.
 pub const ENTRY_PAYLOAD_BYTES_MAX: u32 = 16 << 20;
 
-/// The largest batch a topic may be configured to take (`max.message.bytes`); the default is 1 MiB.
+/// The largest allowed value of a topic's `max.message.bytes`. The default is 1 MiB.
 pub const BATCH_BYTES_MAX: u32 = ENTRY_PAYLOAD_BYTES_MAX;
 
-/// The largest record count in one batch.
+/// The maximum records in one batch.
 pub const BATCH_RECORDS_MAX: u32 = 1 << 20;
 
-/// What a compressed batch may unpack to: 64 MiB.
+/// The maximum decompressed size of a batch: 64 MiB.
 pub const BATCH_UNPACKED_BYTES_MAX: usize = 64 << 20;
 
-/// The largest header count of one record.
+/// The maximum headers of one record.
 pub const RECORD_HEADERS_MAX: u32 = 1 << 12;
 
-/// Terms fit Kafka's signed 32-bit leader epoch.
+/// The highest term, which still fits Kafka's signed 32-bit leader epoch.
 pub const TERM_MAX: u64 = i32::MAX as u64;
 
-/// Voters of one group.
+/// The maximum voters of one group.
 pub const VOTERS_MAX: usize = 9;
 
-/// Replicas of one group, learners included.
+/// The maximum replicas of one group, including learners.
 pub const REPLICAS_MAX: usize = 250;
 
-/// Kafka's bound on a topic name.
+/// Kafka's limit on the length of a topic name.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
-/// Partitions of one topic.
+/// The maximum partitions of one topic.
 pub const PARTITIONS_MAX: u32 = 10_000;
 
-/// Config entries of one topic.
+/// The maximum configs of one topic.
 pub const TOPIC_CONFIGS_MAX: usize = 64;
 
 pub use raftline_model::TEXT_BYTES_MAX;
 
-/// Kafka listeners of one broker.
+/// The maximum Kafka listeners of one broker.
 pub const KAFKA_LISTENERS_MAX: usize = 16;
 
-/// Brokers of one cluster: each has a copy of the metadata.
+/// The maximum brokers of one cluster. Each holds a replica of the metadata.
 pub const BROKERS_MAX: usize = 240;
 
-/// Metadata records of one coordinator entry.
+/// The maximum metadata records in one entry.
 pub const METADATA_RECORDS_MAX: usize = 20_000;
 
-/// Ranges of groups whose topics were deleted: between two of them there is a group in use.
+/// The maximum ranges of deleted group ids. At least one group in use lies between any two ranges.
 pub const GROUP_RANGES_MAX: usize = 1 << 18;
 
-/// Idempotent producers remembered per partition. The one whose last committed batch is oldest in the log makes room:
-/// the log alone decides, so every replica forgets the same one.
+/// The maximum idempotent producers tracked per partition. The producer whose last committed batch is earliest in the
+/// log is evicted. That depends only on the log, so every replica evicts the same one.
 pub const PRODUCERS_MAX: usize = 2_048;
 
-/// Batches remembered per idempotent producer: what Kafka's clients keep in flight (KIP-98).
+/// The batches remembered per idempotent producer, which is the number that Kafka's clients keep in flight (KIP-98).
 pub const BATCHES_REMEMBERED: usize = 5;
 
-/// The longest text of a schema: 1 MiB.
+/// The maximum size of a schema's text: 1 MiB.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 
-/// What is kept with a schema beside its text: 64 KiB.
+/// The maximum size of the metadata and rules stored with a schema: 64 KiB.
 pub const SCHEMA_DETAILS_BYTES_MAX: usize = 1 << 16;
 
-/// Schemas that one schema names.
+/// The maximum references of one schema.
 pub const SCHEMA_REFERENCES_MAX: usize = 256;
 
-/// One message between peers, or between client and broker, all told: 32 MiB.
+/// The maximum total size of one message between peers, or between a client and a broker: 32 MiB.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 const _: () = assert!(ENTRY_PAYLOAD_BYTES_MAX as usize <= MESSAGE_BYTES_MAX / 2, "two entries fit a message");
@@ -77,5 +77,6 @@ const _: () = assert!(BATCH_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX);
 
 const _: () = assert!(BROKERS_MAX + VOTERS_MAX <= REPLICAS_MAX, "every broker copies the metadata");
 
-/// Rounds of PBKDF2 that a credential may be made with (KIP-554): fewer are guessed too fast, more cost a broker too much.
+/// The allowed PBKDF2 iteration counts of a credential (KIP-554). Fewer make guessing too fast, and more cost the
+/// broker too much CPU time.
 pub const SCRAM_ITERATIONS: core::ops::RangeInclusive<u32> = 4096..=16_384;

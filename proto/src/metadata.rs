@@ -1,4 +1,4 @@
-//! The coordinator's vocabulary: one [`MetadataRecord`] is one committed change of the cluster.
+//! The records of the metadata log. Each [`MetadataRecord`] is one committed change to the cluster.
 
 use crate::access::AccessRecord;
 use crate::ids::{
@@ -10,126 +10,128 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// One committed change. Records of one entry are applied in order, all or none. In a snapshot they tell what there is.
+/// One committed change. The records of an entry are applied in order and atomically. In a snapshot, records describe
+/// the current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataRecord {
-    /// The cluster's first record: its id for ever, its configured name, and the feature level it may write.
+    /// The cluster's first record, with its permanent id, its configured name and its initial feature level.
     Cluster {
-        /// Made by the first leader.
+        /// The id, which the first controller generates.
         id: ClusterId,
-        /// As configured; at most [`crate::limits::TEXT_BYTES_MAX`].
+        /// The configured name, of at most [`crate::limits::TEXT_BYTES_MAX`].
         name: String,
-        /// What may be written (docs/decisions/0013).
+        /// The level that determines which formats may be written (docs/decisions/0013).
         feature_level: u32,
     },
-    /// A broker, as it registered after its start. A later record of the same node replaces its addresses.
+    /// A broker's registration after its start. A later record for the same node replaces its addresses.
     Broker(BrokerRecord),
     /// A new topic with all its partitions.
     TopicCreated {
-        /// Its name for ever.
+        /// The topic's permanent id.
         id: TopicId,
-        /// What people call it.
         name: String,
-        /// In the order of their [`crate::ids::PartitionIndex`].
+        /// The partitions, in the order of their [`crate::ids::PartitionIndex`].
         partitions: Vec<PartitionRecord>,
-        /// Only what differs from the defaults.
+        /// The configs that differ from the defaults.
         configs: BTreeMap<String, String>,
     },
-    /// A topic and its data are gone.
+    /// Deletes a topic and its data.
     TopicDeleted { id: TopicId },
-    /// The topic's config entries from now on, replacing the earlier map.
+    /// Replaces all of a topic's configs.
     TopicConfigured {
         id: TopicId,
-        /// Only what differs from the defaults.
+        /// The configs that differ from the defaults.
         configs: BTreeMap<String, String>,
     },
-    /// More partitions at the end of the topic's list.
+    /// Appends partitions to a topic.
     PartitionsAdded { id: TopicId, partitions: Vec<PartitionRecord> },
-    /// A partition's replicas are to be elsewhere, or have got there. Since level 6.
+    /// Starts or completes a change of a partition's replicas. Since level 6.
     PartitionPlaced {
         id: TopicId,
         index: PartitionIndex,
-        /// In place of what was; the group is the same.
+        /// The record that replaces the previous one. The group id is unchanged.
         partition: PartitionRecord,
     },
-    /// A broker is no part of the cluster any more, nor is its disk ever again. The replicas that it had are lost, and come back to the node
-    /// with its next disk. In snapshots it tells of a disk that went. Since level 6, as the next one.
+    /// Removes a broker, and permanently bans its disk. Its replicas are lost, and are rebuilt when the node returns
+    /// with a new disk. In a snapshot, it records a removed disk. Since level 6.
     BrokerRemoved { node: NodeId, incarnation: Incarnation },
-    /// All that is set for a broker while the cluster runs, from here on. Since level 6, as the next one.
+    /// Replaces all of a broker's dynamic configs. Since level 6.
     BrokerConfigured { node: NodeId, configs: BTreeMap<String, String> },
-    /// A user, an ACL or a quota has changed. Since feature level 10.
+    /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
-    /// Who is to vote in the coordinator group from here on.
+    /// Sets the target voters of the metadata group. Since level 6.
     CoordinatorVoters {
-        /// Ascending; one at least.
+        /// At least one voter, in ascending order.
         voters: Vec<NodeId>,
-        /// How many there shall be; zero if that was never said.
+        /// The configured number of voters, or zero if it was never set.
         wanted: u32,
     },
-    /// The coordinator group has gone on without a majority. Since level 7.
+    /// Records an unsafe recovery of the metadata group, after it lost its majority. Since level 7.
     CoordinatorRecovered {
-        /// How often by now.
+        /// The number of such recoveries so far.
         epoch: u64,
     },
-    /// An operator has chosen the preferred leaders of these partitions, or leaves them to the coordinator again. Since level 8.
+    /// Pins the preferred leaders of partitions as an operator's choice, or returns that choice to the controller.
+    /// Since level 8.
     LeadersPinned {
         id: TopicId,
-        /// Ascending.
+        /// The partitions, in ascending order.
         partitions: Vec<PartitionIndex>,
         is_pinned: bool,
     },
-    /// All brokers know this feature level, and from here on the cluster may write what belongs to it. Since level 2.
+    /// Raises the feature level, which all brokers support. The cluster may then write that level's formats. Since
+    /// level 2.
     FeatureLevel {
-        /// Higher than the last one.
+        /// The new level, which is higher than the previous one.
         level: u32,
     },
-    /// Which groups there may be, all told: in snapshots only. Since level 3.
+    /// The state of group id allocation. Only in snapshots. Since level 3.
     Groups {
-        /// The next one to give out.
+        /// The next group id to allocate.
         next: GroupId,
-        /// Those of deleted topics, as half-open ranges. Invariant: ascending, none empty, none touching another; at most
-        /// [`crate::limits::GROUP_RANGES_MAX`].
+        /// The group ids of deleted topics, as half-open ranges. Invariant: ascending, non-empty, not adjacent, and at
+        /// most [`crate::limits::GROUP_RANGES_MAX`].
         deleted: Vec<(GroupId, GroupId)>,
     },
-    /// Producer ids below this one have been given out.
+    /// Marks all producer ids below `next` as allocated.
     ProducerIds {
-        /// The next id to give out.
+        /// The next id to allocate.
         next: ProducerId,
     },
-    /// A schema, which versions of subjects may be from here on. Since level 5, as all that follows.
+    /// Adds a schema that subject versions can refer to. This and the following records exist since level 5.
     Schema {
-        /// What its id counts in: the part of a subject's name that says it, and empty for the default one.
+        /// The context in which the id is unique, as it appears in subject names. Empty for the default context.
         context: String,
-        /// Not that of another schema of the context.
+        /// The id, which no other schema of the context has.
         id: SchemaId,
         schema: Arc<Schema>,
     },
-    /// A version of a subject is there, or is marked as deleted.
+    /// Adds a version of a subject, or soft-deletes it.
     SubjectVersion {
         subject: String,
-        /// From 1.
+        /// The version number, from 1.
         version: u32,
-        /// Of the subject's context.
+        /// The schema's id in the subject's context.
         id: SchemaId,
         is_deleted: bool,
     },
-    /// A version of a subject is gone for good. A schema goes with the last version that is of it.
+    /// Permanently deletes a version of a subject. A schema is deleted with the last version that uses it.
     SubjectVersionRemoved { subject: String, version: u32 },
-    /// What is set for a subject from now on, in place of what was.
+    /// Replaces all of a subject's configs.
     SubjectConfigured {
-        /// For a context it is what its subjects' names begin with, for all of them the empty name.
+        /// The subject. A context is named by the prefix of its subjects, and the global level by an empty name.
         subject: String,
         configs: BTreeMap<String, String>,
     },
-    /// Which ids of a context may have been given out: in snapshots only.
+    /// The state of schema id allocation in a context. Only in snapshots.
     SchemaIds {
         context: String,
-        /// The next one to give out.
+        /// The next id to allocate.
         next: SchemaId,
     },
 }
 
-/// The name of a Kafka listener that was given none, as in Kafka.
+/// The default name of a Kafka listener, as in Kafka.
 pub const PLAINTEXT: &str = "PLAINTEXT";
 
 /// A broker's registration.
@@ -137,171 +139,174 @@ pub const PLAINTEXT: &str = "PLAINTEXT";
 pub struct BrokerRecord {
     pub node: NodeId,
     pub incarnation: Incarnation,
-    /// `host:port` of its gRPC listener, as clients should dial it.
+    /// The advertised `host:port` of the broker's gRPC listener.
     pub grpc_address: String,
-    /// Its Kafka listeners by their names: `host:port` of each, as clients should dial it. Clients that came in by one are
-    /// told of the brokers' addresses of the same name.
+    /// The advertised `host:port` of each Kafka listener, by name. A client receives each broker's address for the
+    /// listener name through which it connected.
     pub kafka: BTreeMap<String, String>,
-    /// What it may fail together with: a rack, a zone. Since level 6.
+    /// The broker's failure domain, such as a rack or a zone. Since level 6.
     pub rack: Option<String>,
 }
 
 /// A partition's group and replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionRecord {
-    /// Its Raft group, never used before.
+    /// The id of the partition's Raft group, which is never reused.
     pub group: GroupId,
-    /// Where it has replicas, the preferred leader first; those that are to go come last.
+    /// The brokers with a replica. The preferred leader is first, and replicas that are being removed are last.
     pub replicas: Vec<NodeId>,
-    /// What has to be known if they were ever others.
+    /// The reassignment state; `None` if the replicas have never changed.
     pub changes: Option<Box<ReplicaChanges>>,
 }
 
-/// How the replicas of a partition came to be where they are. All lists are without repeats.
+/// The state and history of a partition's replica changes. A group has *settled* when its membership matches the latest
+/// assignment. No list has duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaChanges {
-    /// Who voted when the group began: whoever has a log that says nothing later goes by it.
+    /// The group's initial voters, which apply to any replica whose log has no later membership.
     pub first: Vec<NodeId>,
-    /// Where the replicas were when the group settled last, if they are on their way now; else none.
+    /// During a reassignment, the replicas when the group last settled. Otherwise empty.
     pub before: Vec<NodeId>,
-    /// Of the replicas, those that go as soon as the group has settled without them.
+    /// The replicas that are removed once the group has settled without them.
     pub leaving: Vec<NodeId>,
-    /// Brokers that have lost their replica, and that the group has yet to settle without.
+    /// The brokers that lost their replica, and without which the group has not settled yet.
     pub lost: Vec<NodeId>,
-    /// Where the replicas are to be again, in that order, once brokers that lost theirs are back; none if there is nothing to wait for.
+    /// The replica order to restore once the brokers that lost their replica are back. Empty if none is awaited.
     pub returning: Vec<NodeId>,
-    /// Brokers that ever had a replica and had to let it go.
+    /// The brokers that had a replica in the past and gave it up.
     pub former: Vec<NodeId>,
-    /// The group's term when it settled last.
+    /// The group's term when it last settled.
     pub settled: Term,
-    /// How often they were asked to be elsewhere: who says that the group has settled says by which of these.
+    /// The assignment epoch, which counts the requested changes. A report that the group has settled names its epoch.
     pub wish: u64,
-    /// The last time that the group went on without a majority. Since level 7.
+    /// The most recent unsafe recovery. Since level 7.
     pub recovery: Option<UnsafeRecovery>,
-    /// Brokers whose replica keeps no records, now or whenever they have one again. Ascending. Since level 7.
+    /// The brokers whose current or future replica stores no records, in ascending order. Since level 7.
     pub witnesses: Vec<NodeId>,
 }
 
-/// A partition goes on with the log of one replica (docs/decisions/0026).
+/// A recovery in which a partition continues from the log of one replica (docs/decisions/0026).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnsafeRecovery {
-    /// Counts the partition's recoveries, from 1.
+    /// The number of this recovery of the partition, from 1.
     pub epoch: u32,
-    /// The first term of the epoch, far above all before. A replica in an earlier one is void.
+    /// The first term of this epoch, far above all earlier terms. A replica in an earlier term is invalid.
     pub term: Term,
-    /// Whose replica, until it has reported that it leads.
+    /// The broker whose replica survives, until it has reported that it leads.
     pub survivor: Option<NodeId>,
 }
 
 impl PartitionRecord {
-    /// See [`ReplicaChanges::witnesses`].
+    /// Returns the witnesses; see [`ReplicaChanges::witnesses`].
     #[must_use]
     pub fn witnesses(&self) -> &[NodeId] {
         self.changes.as_ref().map_or(&[], |changes| &changes.witnesses)
     }
 
-    /// See [`ReplicaChanges::recovery`].
+    /// Returns the last unsafe recovery; see [`ReplicaChanges::recovery`].
     #[must_use]
     pub fn recovery(&self) -> Option<UnsafeRecovery> {
         self.changes.as_ref()?.recovery
     }
 
-    /// Where its replicas are to be, the preferred leader first.
+    /// Returns the target replicas, with the preferred leader first.
     pub fn wanted(&self) -> impl Iterator<Item = NodeId> + '_ {
         let goes =
             |node: &NodeId| self.changes.as_ref().is_some_and(|changes| changes.leaving.contains(node));
         self.replicas.iter().copied().filter(move |node| !goes(node))
     }
 
-    /// Where its replicas are to be in the end: as [`Self::wanted`], once all are back that are lost or being rebuilt.
+    /// Returns the final replicas: [`Self::wanted`] once all lost replicas have been rebuilt.
     #[must_use]
     pub fn destination(&self) -> Vec<NodeId> {
         let rebuilt = self.changes.as_ref().filter(|changes| !changes.returning.is_empty());
         rebuilt.map_or_else(|| self.wanted().collect(), |changes| changes.returning.clone())
     }
 
-    /// Brokers that have lost their replica, and get another one once they are back.
+    /// Returns the brokers that lost their replica, and get a new one when they return.
     pub fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
         let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
         returning.iter().copied().filter(|node| !self.replicas.contains(node))
     }
 
-    /// Replicas that were to go, and stay until those have come that are awaited in their place.
+    /// Returns the replicas that were due for removal, but stay until their awaited replacements have arrived.
     pub fn stand_ins(&self) -> impl Iterator<Item = NodeId> + '_ {
         let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
         self.wanted().filter(|node| !returning.is_empty() && !returning.contains(node))
     }
 
-    /// Who comes, as an operator is told: [`Self::adding`], and whom a move waits for that is held up.
+    /// Returns the adding replicas as shown to operators: [`Self::adding`], and the brokers that a paused reassignment
+    /// awaits.
     pub fn told_as_adding(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_held_up = self.stand_ins().next().is_some();
         self.adding().chain(self.awaited().filter(move |_| is_held_up))
     }
 
-    /// Who goes, as an operator is told: [`Self::removing`], and the stand-ins.
+    /// Returns the removing replicas as shown to operators: [`Self::removing`], and the stand-ins.
     pub fn told_as_removing(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.removing().iter().copied().chain(self.stand_ins())
     }
 
-    /// Whether the group has settled without the replica that the broker has lost, so that it may have a new one.
+    /// Returns whether the group has settled without the broker's lost replica, so that the broker may get a new one.
     #[must_use]
     pub fn takes_back(&self, node: NodeId) -> bool {
         !self.is_moving() && self.awaited().any(|awaited| awaited == node)
     }
 
-    /// Who voted when its group began.
+    /// Returns the group's initial voters.
     #[must_use]
     pub fn first(&self) -> &[NodeId] {
         self.changes.as_ref().map_or(&self.replicas, |changes| &changes.first)
     }
 
-    /// Of the replicas, those that come.
+    /// Returns the replicas that a reassignment is adding.
     pub fn adding(&self) -> impl Iterator<Item = NodeId> + '_ {
         let before = self.changes.as_ref().map_or(&[][..], |changes| &changes.before);
         let comes = |node: &NodeId| !before.is_empty() && !before.contains(node);
         self.wanted().filter(comes)
     }
 
-    /// Of the replicas, those that go once the group has settled without them.
+    /// Returns the replicas that are removed once the group has settled without them.
     #[must_use]
     pub fn removing(&self) -> &[NodeId] {
         self.changes.as_ref().map_or(&[], |changes| &changes.leaving)
     }
 
-    /// The sets of brokers of which the group may need a majority each: where its replicas are wanted, and where they were while they move.
+    /// Returns each set of brokers whose majority the group may need: the target replicas, and during a reassignment
+    /// also the previous ones.
     pub fn quorums(&self) -> impl Iterator<Item = Vec<NodeId>> + use<> {
         let before = self.changes.as_ref().filter(|_| self.is_moving()).map(|changes| changes.before.clone());
         core::iter::once(self.wanted().collect()).chain(before)
     }
 
-    /// Whether its replicas are on their way.
+    /// Returns whether a reassignment is in progress.
     #[must_use]
     pub fn is_moving(&self) -> bool {
         self.changes.as_ref().is_some_and(|changes| !changes.before.is_empty())
     }
 }
 
-/// What a schema says, and what it is known by.
+/// A registered schema, with the digest that identifies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schema {
-    /// The language that it is written in, as Confluent's registry calls it: `AVRO`, `JSON`, `PROTOBUF`.
+    /// The schema type, with Confluent's names: `AVRO`, `JSON` or `PROTOBUF`.
     pub language: String,
-    /// At most [`crate::limits::SCHEMA_BYTES_MAX`].
+    /// The schema's text, of at most [`crate::limits::SCHEMA_BYTES_MAX`].
     pub text: String,
-    /// The schemas that it is incomplete without; at most [`crate::limits::SCHEMA_REFERENCES_MAX`].
+    /// The schemas that this one depends on; at most [`crate::limits::SCHEMA_REFERENCES_MAX`].
     pub references: Vec<SchemaReference>,
-    /// What its owner keeps with it (metadata, rules), in JSON; at most [`crate::limits::SCHEMA_DETAILS_BYTES_MAX`].
+    /// The owner's metadata and rules, as JSON of at most [`crate::limits::SCHEMA_DETAILS_BYTES_MAX`].
     pub details: String,
-    /// The SHA-256 of its normal form: schemas that mean the same have the same.
+    /// The SHA-256 of the normalized schema. Equivalent schemas have the same digest.
     pub digest: [u8; 32],
 }
 
-/// A schema names another one.
+/// A reference from one schema to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SchemaReference {
-    /// As the schema's text calls it.
+    /// The name that the referring schema's text uses.
     pub name: String,
-    /// Where it is registered.
+    /// The subject under which the referenced schema is registered.
     pub subject: String,
     pub version: u32,
 }

@@ -1,10 +1,10 @@
 //! The payloads of entries that carry no records: a [`Membership`], or a list of [`MetadataRecord`]s.
 //!
-//! Both start with a format version (`u16`, 1 if nothing else is said). Integers are little-endian, a text is a `u16` size and UTF-8.
+//! Both start with a `u16` format version, 1 unless noted. Integers are little-endian. A text is a `u16` size and UTF-8.
 //!
 //! ```text
 //! membership  u16 version, u8 voters, u32 each, u8 learners, u32 each          both ascending, disjoint
-//!             in version 2: u8 outgoing voters, u32 each, u64 wish             ascending; not both empty and zero
+//!             in version 2: u8 outgoing voters, u32 each, u64 assignment epoch ascending; not both empty and zero
 //! metadata    u16 version, u32 records, each: u8 tag and
 //!   1 Cluster          u128 id, text name, u32 feature level
 //!   2 Broker           u32 node, u64 incarnation, text grpc address
@@ -13,26 +13,26 @@
 //!   5 TopicConfigured  u128 id, configs
 //!   6 PartitionsAdded  u128 id, partitions
 //!   7 ProducerIds      u64 next
-//!   8 Broker           as 2, and text kafka address: that of its only listener, PLAINTEXT
+//!   8 Broker           as 2, and text kafka address of its only listener, PLAINTEXT
 //!   9 Broker           as 2, and its listeners
 //!  10 FeatureLevel     u32 level; since feature level 2
 //!  11 Groups           u64 next, u32 ranges, each: u64 first, u64 one past the last; in snapshots only, since level 3
-//!  12 Schema           text context, u32 id, schema; since level 5, as all that follow
+//!  12 Schema           text context, u32 id, schema; this and all later tags since level 5
 //!  13 SubjectVersion   text subject, u32 version, u32 schema id, u8 1 if it is marked as deleted
 //!  14 VersionRemoved   text subject, u32 version
 //!  15 SubjectConfigured text subject, configs
 //!  16 SchemaIds        text context, u32 next; in snapshots only
-//!  17 PartitionPlaced  u128 id, u32 partition, u64 group, u64 term, u64 wish, and seven lists of brokers, each: u32 count, u32 each; since
-//!                      level 6, as all that follow
+//!  17 PartitionPlaced  u128 id, u32 partition, u64 group, u64 term, u64 assignment epoch, and seven lists of
+//!                      brokers, each: u32 count, u32 each; this and all later tags since level 6
 //!  18 BrokerRemoved    u32 node, u64 incarnation
-//!  19 CoordinatorVoters u32 how many are wanted or 0, u8 voters, u32 each
-//!  20 Broker           as 2, text rack, and its listeners, however many
+//!  19 CoordinatorVoters u32 configured count or 0, u8 voters, u32 each
+//!  20 Broker           as 2, text rack, and any number of listeners
 //!  21 BrokerConfigured u32 node, configs
 //!  22 PartitionPlaced  as 17, u8 witnesses, u32 each, u32 recovery epoch, and unless that is 0: u64 its term, u8 survivors (0 or 1),
-//!                      u32 each; since level 7, as the next
+//!                      u32 each; this and the next tag since level 7
 //!  23 CoordinatorRecovered u64 epoch
 //!  24 LeadersPinned    u128 id, u8 1 if they are pinned, u32 partitions, u32 each, ascending; since level 8
-//!  25 Access           a user, an ACL or a quota, as `payload/access.rs` says; since level 10
+//!  25 Access           a user, an ACL or a quota, see `payload/access.rs`; since level 10
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -40,8 +40,8 @@
 //!             u32 version; a long text is a u32 size and UTF-8
 //! ```
 //!
-//! There is one encoding of each value, so replicas that apply the same records hold the same bytes. A new tag needs a feature
-//! level that allows it (docs/decisions/0013), a change of one that is there a new tag.
+//! Each value has exactly one encoding, so replicas that apply the same records hold the same bytes. A new tag needs a
+//! feature level that allows it (docs/decisions/0013). Changing an existing layout needs a new tag.
 
 mod access;
 mod error;
@@ -63,18 +63,18 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use partitions::{get_extended, get_partitions, get_placed, is_extended, put_partitions, put_placed};
 
-/// The layouts described above.
+/// The base version of the layouts described in the module documentation.
 pub const VERSION: u16 = 1;
 
-/// That of a membership which has changed, or is changing.
+/// The version for a membership that has changed, or is changing.
 const CHANGED_VERSION: u16 = 2;
-/// The same, and then u8 witnesses, u32 each. They come by a wish. Since feature level 7.
+/// Adds u8 witnesses, u32 each, to the previous version. Witnesses imply an assignment epoch. Since feature level 7.
 const WITNESS_VERSION: u16 = 3;
 
 /// Encodes a membership.
 ///
 /// # Errors
-/// What [`decode_membership`] would refuse, so that nothing is ever committed that cannot be read back.
+/// Rejects anything that [`decode_membership`] would reject, so that every committed entry can be read back.
 pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadError> {
     check_membership(membership)?;
     let mut writer = Writer::new();
@@ -97,10 +97,10 @@ pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadErro
     Ok(writer.into_bytes())
 }
 
-/// Decodes a membership; `bytes` holds it and no more.
+/// Decodes a membership that fills `bytes` exactly.
 ///
 /// # Errors
-/// Says what is malformed, unordered or over its bound.
+/// Fails if the input is malformed, out of order or over a limit.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
     let mut reader = Reader::new(bytes);
     let version = reader.u16()?;
@@ -126,7 +126,7 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
 /// Encodes the metadata records of one entry.
 ///
 /// # Errors
-/// What [`decode_metadata`] would refuse, so that nothing is ever committed that cannot be read back.
+/// Rejects anything that [`decode_metadata`] would reject, so that every committed entry can be read back.
 pub fn encode_metadata(records: &[MetadataRecord]) -> Result<Vec<u8>, PayloadError> {
     let mut writer = Writer::new();
     writer.u16(VERSION);
@@ -134,10 +134,10 @@ pub fn encode_metadata(records: &[MetadataRecord]) -> Result<Vec<u8>, PayloadErr
     Ok(writer.into_bytes())
 }
 
-/// Decodes the metadata records of one entry; `bytes` holds them and no more.
+/// Decodes the metadata records of one entry, which must fill `bytes` exactly.
 ///
 /// # Errors
-/// Says what is malformed, unordered or over its bound.
+/// Fails if the input is malformed, out of order or over a limit.
 pub fn decode_metadata(bytes: &[u8]) -> Result<Vec<MetadataRecord>, PayloadError> {
     at_most("bytes of metadata", bytes.len(), limits::ENTRY_PAYLOAD_BYTES_MAX as usize)?;
     let mut reader = Reader::new(bytes);
@@ -248,7 +248,7 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
         }
         MetadataRecord::FeatureLevel { level } => {
             writer.u8(TAG_FEATURE_LEVEL);
-            // As wide as what was the shortest record when it came.
+            // 64 bits, so that the record reaches the minimum record size of the version that introduced it.
             writer.u64(u64::from(*level));
         }
         MetadataRecord::Groups { next, deleted } => {
@@ -428,7 +428,7 @@ fn check_ranges(ranges: &[(GroupId, GroupId)]) -> Result<(), PayloadError> {
     if in_order { Ok(()) } else { Err(PayloadError::Order { what: "ranges of groups" }) }
 }
 
-/// The address of the only listener of a broker, if it has the name that one without a name gets.
+/// Returns the address of a broker's only listener, if that listener has the default name.
 fn only_plain(listeners: &BTreeMap<String, String>) -> Option<&String> {
     listeners.get(PLAINTEXT).filter(|_| listeners.len() == 1)
 }
@@ -445,7 +445,7 @@ fn put_listeners(writer: &mut Writer, listeners: &BTreeMap<String, String>) -> R
 
 fn get_listeners(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, PayloadError> {
     let listeners = get_texts(reader, limits::KAFKA_LISTENERS_MAX, "listener names")?;
-    // Those have records of their own.
+    // These two cases have their own tags.
     if listeners.is_empty() || only_plain(&listeners).is_some() {
         return Err(PayloadError::Order { what: "listeners" });
     }
@@ -466,7 +466,7 @@ fn get_configs(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, Payl
     get_texts(reader, limits::TOPIC_CONFIGS_MAX, "config names")
 }
 
-/// Pairs of texts, the first of each ascending.
+/// Reads pairs of texts whose names must be in ascending order.
 fn get_texts(
     reader: &mut Reader<'_>,
     count_max: usize,
@@ -484,7 +484,7 @@ fn get_texts(
     Ok(texts)
 }
 
-/// The caller has checked that there are at most [`limits::REPLICAS_MAX`].
+/// Writes a list of nodes. The caller must have checked that there are at most [`limits::REPLICAS_MAX`].
 fn put_nodes(writer: &mut Writer, nodes: &[NodeId]) {
     writer.u8(u8::try_from(nodes.len()).expect("the bound on replicas fits a byte"));
     for node in nodes {
@@ -588,11 +588,11 @@ const TAG_COORDINATOR_RECOVERED: u8 = 23;
 const TAG_LEADERS_PINNED: u8 = 24;
 const TAG_ACCESS: u8 = 25;
 
-/// The shortest record: a tag, an empty text and a `u32`.
+/// The size of the shortest record: a tag, an empty text and a `u32`.
 const RECORD_BYTES_MIN: usize = 7;
-/// Its first group, and one past its last.
+/// The size of a range: its first group, and the group after its last.
 const RANGE_BYTES: usize = 16;
-/// Two empty texts.
+/// The size of two empty texts.
 const PAIR_BYTES_MIN: usize = 4;
 
 const _: () = assert!(limits::REPLICAS_MAX <= u8::MAX as usize);

@@ -1,4 +1,4 @@
-//! What a partition knows of its idempotent producers, as it stands in the log: the body of
+//! The encoding of a partition's idempotent producer state, which is the body of
 //! [`Command::Producers`](crate::command::Command::Producers).
 //!
 //! ```text
@@ -14,44 +14,44 @@ use crate::payload::PayloadError;
 use crate::time::Timestamp;
 use alloc::vec::Vec;
 
-/// One idempotent producer's past (KIP-98).
+/// The state that a partition keeps for one idempotent producer (KIP-98).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerState {
     pub id: ProducerId,
-    /// Its latest epoch, of which all its batches are.
+    /// The producer's latest epoch, to which all the listed batches belong.
     pub epoch: u16,
-    /// Its last batches, oldest first. Invariant: 1 to [`BATCHES_REMEMBERED`], ascending by index.
+    /// The producer's last batches, oldest first. Invariant: 1 to [`BATCHES_REMEMBERED`], ascending by index.
     pub batches: Vec<RememberedBatch>,
 }
 
-/// Where a batch of an idempotent producer is, and how a retry of it is recognised.
+/// The location of an idempotent producer's batch, and the sequence numbers that identify a retry of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RememberedBatch {
-    /// The entry that held it when it was appended. It may be gone from the log.
+    /// The entry that the batch was appended as. The log may no longer have it.
     pub entry: EntryId,
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
-    /// The greatest time of its records.
+    /// The greatest timestamp of the batch's records.
     pub max_timestamp: Timestamp,
-    /// The sequence of its first record. Invariant: at most [`SEQUENCE_MAX`].
+    /// The sequence number of the first record. Invariant: at most [`SEQUENCE_MAX`].
     pub base_sequence: u32,
-    /// The sequence of its last record. Invariant: at most [`SEQUENCE_MAX`].
+    /// The sequence number of the last record. Invariant: at most [`SEQUENCE_MAX`].
     pub last_sequence: u32,
 }
 
-/// Sequences wrap from here to 0, as Kafka's clients have it.
+/// The highest sequence number, after which Kafka's clients wrap to 0.
 pub const SEQUENCE_MAX: u32 = i32::MAX.cast_unsigned();
 
-/// Writes producers. The caller keeps to the bounds and the order: else the decoder refuses it.
+/// Writes the producers. The caller must respect the limits and the order, or the decoder rejects the result.
 ///
 /// # Panics
-/// If there are more than [`PRODUCERS_MAX`], or more than [`BATCHES_REMEMBERED`] batches of one.
+/// Panics if there are more than [`PRODUCERS_MAX`] producers, or one has more than [`BATCHES_REMEMBERED`] batches.
 pub(crate) fn encode(writer: &mut Writer, producers: &[ProducerState]) {
-    assert!(producers.len() <= PRODUCERS_MAX, "{} producers are over the bound", producers.len());
+    assert!(producers.len() <= PRODUCERS_MAX, "{} producers exceed the limit", producers.len());
     writer.u32(u32::try_from(producers.len()).expect("the bound fits 32 bits"));
     for producer in producers {
         let count = producer.batches.len();
-        assert!(count <= BATCHES_REMEMBERED, "{count} batches of a producer are over the bound");
+        assert!(count <= BATCHES_REMEMBERED, "{count} batches of a producer exceed the limit");
         writer.u64(producer.id.0);
         writer.u16(producer.epoch);
         writer.u8(u8::try_from(count).expect("the bound fits a byte"));
@@ -66,10 +66,10 @@ pub(crate) fn encode(writer: &mut Writer, producers: &[ProducerState]) {
     }
 }
 
-/// Reads producers.
+/// Reads the producers.
 ///
 /// # Errors
-/// Says what is malformed, over a bound or out of order.
+/// Fails if the input is malformed, out of order or over a limit.
 pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Vec<ProducerState>, PayloadError> {
     let count = reader.count(PRODUCERS_MAX, PRODUCER_BYTES_MIN)?;
     let mut producers: Vec<ProducerState> = Vec::with_capacity(count);
@@ -116,7 +116,7 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
 }
 
 const BATCH_BYTES: usize = 40;
-/// A producer with one batch.
+/// The size of a producer with one batch.
 const PRODUCER_BYTES_MIN: usize = 11 + BATCH_BYTES;
 const PRODUCER_BYTES_MAX: usize = 11 + BATCHES_REMEMBERED * BATCH_BYTES;
 

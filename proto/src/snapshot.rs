@@ -1,15 +1,15 @@
-//! What the coordinator group's log says, all told, as it stands in that log: the payloads of entries of kind *snapshot*. Whoever
-//! reads the log may begin with a snapshot, and what is below may go (docs/decisions/0014).
+//! Metadata snapshots, which are stored in the metadata log as the payloads of *snapshot* entries. A reader can start
+//! at a snapshot, so earlier entries may be deleted (docs/decisions/0014).
 //!
-//! A snapshot is one or more entries that follow each other, all of one leader.
+//! A snapshot is one or more consecutive entries from the same leader.
 //!
 //! ```text
 //! u16 version (1), u32 part, from 0, u8 1 if it is the last one, and metadata records as in `payload`: u32 count, each ...
 //! ```
 //!
-//! The records tell what there is, not what changes: of `Cluster`, `Groups` and `ProducerIds` one each, and one `Broker` or
-//! `TopicCreated` for each broker or topic, with its configs and all its partitions. Of schemas: `SchemaIds` for each context, then
-//! each `Schema`, then each `SubjectVersion` and `SubjectConfigured`.
+//! The records describe the current state, not changes. There is one each of `Cluster`, `Groups` and `ProducerIds`, one
+//! `Broker` per broker, and one `TopicCreated` per topic with its configs and all its partitions. Schemas follow in
+//! this order: `SchemaIds` for each context, each `Schema`, and then each `SubjectVersion` and `SubjectConfigured`.
 
 use crate::cursor::{Reader, Writer};
 use crate::metadata::MetadataRecord;
@@ -20,25 +20,25 @@ use alloc::vec::Vec;
 /// One entry of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPart {
-    /// Counts the entries of a snapshot, from 0.
+    /// The entry's number within its snapshot, from 0.
     pub part: u32,
-    /// Whether the snapshot ends with it.
+    /// Whether this part completes the snapshot.
     pub is_last: bool,
-    /// At most [`METADATA_RECORDS_MAX`](crate::limits::METADATA_RECORDS_MAX).
+    /// The records, at most [`METADATA_RECORDS_MAX`](crate::limits::METADATA_RECORDS_MAX).
     pub records: Arc<[MetadataRecord]>,
 }
 
-/// The layout described above.
+/// The version of the layout described in the module documentation.
 pub const VERSION: u16 = 1;
 
-/// What of an encoding [`SnapshotPart::head`] looks at.
+/// The bytes of a payload that [`SnapshotPart::head`] reads.
 pub const HEAD_BYTES: usize = 7;
 
 impl SnapshotPart {
     /// Encodes the part.
     ///
     /// # Errors
-    /// What [`SnapshotPart::decode`] would refuse, so that nothing is ever committed that cannot be read back.
+    /// Rejects anything that [`SnapshotPart::decode`] would reject, so that every committed entry can be read back.
     pub fn encode(&self) -> Result<Vec<u8>, PayloadError> {
         let mut writer = Writer::new();
         writer.u16(VERSION);
@@ -48,10 +48,10 @@ impl SnapshotPart {
         Ok(writer.into_bytes())
     }
 
-    /// Decodes a part; `bytes` holds it and no more.
+    /// Decodes a part that fills `bytes` exactly.
     ///
     /// # Errors
-    /// Says what is malformed, unordered or over its bound.
+    /// Fails if the input is malformed, out of order or over a limit.
     pub fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
         let mut reader = Reader::new(bytes);
         match reader.u16()? {
@@ -69,7 +69,7 @@ impl SnapshotPart {
         Ok(Self { part, is_last, records })
     }
 
-    /// Which part it is, and whether it is the last one, by a start of its encoding, of [`HEAD_BYTES`] at least.
+    /// Returns the part's number and whether it is the last one, from the first [`HEAD_BYTES`] of its payload.
     #[must_use]
     pub fn head(payload: &[u8]) -> Option<(u32, bool)> {
         let mut reader = Reader::new(payload);

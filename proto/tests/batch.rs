@@ -1,4 +1,4 @@
-//! Record batches against bytes written by hand from Kafka's published format, and every reason to refuse one.
+//! Tests record batches against bytes spelled out from Kafka's published format, and every reason to reject a batch.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod common;
@@ -30,7 +30,7 @@ const BY_HAND: &[&[u8]] = &[
     &[0, 3],                                           // producer epoch
     &[0, 0, 0, 7],                                     // base sequence
     &[0, 0, 0, 2],                                     // record count
-    // Sizes are zigzag: 2 is written 4, -1 is written 1.
+    // Sizes are zigzag-encoded: 2 is written as 4, and -1 as 1.
     &[14 * 2, 0, 0, 0, 4, b'k', b'1', 4, b'v', b'1', 2, 2, b'h', 2, b'1'],
     &[6 * 2, 0, 10, 2, 1, 0, 0],
     &[],
@@ -43,7 +43,7 @@ fn by_hand() -> Bytes {
     seal(bytes)
 }
 
-/// Gives altered bytes the right checksum, so that only the alteration can be at fault.
+/// Corrects the checksum of altered bytes, so that only the alteration can cause an error.
 fn seal(mut bytes: Vec<u8>) -> Bytes {
     let crc = crc32c_dumb(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
@@ -63,14 +63,14 @@ fn one(codec: Codec, value: &[u8]) -> Bytes {
 }
 
 #[test]
-fn the_checksum_is_castagnolis() {
+fn the_checksum_is_crc32c() {
     // The check value of the CRC catalogue.
     assert_eq!(crc32c_dumb(b"123456789"), 0xe306_9283);
     assert_eq!(crc32c::crc32c(b"123456789"), 0xe306_9283);
 }
 
 #[test]
-fn a_batch_by_hand_is_read_and_built_the_same() {
+fn a_reference_batch_is_parsed_and_rebuilt_identically() {
     let bytes = by_hand();
     let producer = ProducerBatch { id: ProducerId(4097), epoch: 3, base_sequence: 7 };
     let expected = BatchInfo {
@@ -120,11 +120,11 @@ fn stamping_keeps_the_checksum_and_copies_only_the_stamp() {
 }
 
 #[test]
-fn the_time_of_append_is_every_records_time() {
+fn log_append_time_applies_to_every_record() {
     let at = Timestamp(1_800_000_000_000);
     let by_hand = by_hand();
     let stamped = batch::append_time_stamped(by_hand.clone(), at);
-    assert_ne!(stamped, by_hand, "somebody else holds those bytes: they stay");
+    assert_ne!(stamped, by_hand, "shared bytes must not be modified");
     let mut expected = by_hand.to_vec();
     expected[22] |= 8;
     expected[35..43].copy_from_slice(&at.get().to_be_bytes());
@@ -146,14 +146,14 @@ fn the_time_of_append_is_every_records_time() {
         let records = view.records().map(Result::unwrap);
         let read: Vec<_> = records.map(|record| (record.timestamp, record.value.unwrap().to_vec())).collect();
         assert_eq!(read, values.map(|value| (at, value)), "{}", codec.name());
-        // The leader's own stamp goes on as ever.
+        // The leader's stamp still works afterwards.
         let stored: Bytes = batch::stamped(&stamped, Offset(7), Term(2)).concat().into();
         assert_eq!(batch::check_crc(&stored).unwrap().max_timestamp, at);
     }
 }
 
 #[test]
-fn the_time_of_append_is_written_in_place_where_nobody_else_looks() {
+fn log_append_time_is_written_in_place_if_the_bytes_are_not_shared() {
     let batch = Bytes::from(by_hand().to_vec());
     let place = batch.as_ptr();
     let stamped = batch::append_time_stamped(batch, Timestamp(1));
@@ -163,7 +163,7 @@ fn the_time_of_append_is_written_in_place_where_nobody_else_looks() {
 }
 
 #[test]
-fn a_batch_stamped_for_another_entry_is_refused() {
+fn a_batch_stamped_for_another_entry_is_rejected() {
     let bytes = by_hand();
     let body = EntryBody::Data(batch::validate(&bytes).unwrap());
     let id = EntryId::new(Term(9), Index(1));
@@ -181,12 +181,12 @@ fn a_batch_stamped_for_another_entry_is_refused() {
     assert_eq!(EntryInfo::decode(other, &stored), stamp("payload size", 99, stored.len() as u64));
     let other = EntryHeader { record_count: 3, ..entry.header };
     assert_eq!(EntryInfo::decode(other, &stored), stamp("record count", 3, 2));
-    // What was never stamped is no entry's payload.
+    // An unstamped batch is not a valid payload.
     assert!(EntryInfo::decode(entry.header, &bytes).is_err());
 }
 
 #[test]
-fn each_field_out_of_range_is_refused_by_name() {
+fn each_invalid_header_field_has_its_own_error() {
     let bytes = by_hand();
     let whole = bytes.len() as u64;
     let batch_bytes = u32::try_from(bytes.len()).unwrap();
@@ -226,7 +226,7 @@ fn each_field_out_of_range_is_refused_by_name() {
     assert_eq!(refused(altered(43, &(-2_i64).to_be_bytes())), incoherent(-2, 3, 7));
     assert_eq!(refused(altered(51, &(-1_i16).to_be_bytes())), incoherent(4097, -1, 7));
     assert_eq!(refused(altered(53, &(-1_i32).to_be_bytes())), incoherent(4097, 3, -1));
-    // Without a producer id the other two are not looked at.
+    // Without a producer id, the other two fields are ignored.
     assert_eq!(batch::validate(&altered(43, &(-1_i64).to_be_bytes())).unwrap().producer, None);
 
     let mut flipped = bytes.to_vec();
@@ -236,7 +236,7 @@ fn each_field_out_of_range_is_refused_by_name() {
 }
 
 #[test]
-fn malformed_records_are_refused_by_place() {
+fn malformed_records_are_rejected_with_their_index() {
     let refused = |bytes: Bytes| batch::validate(&bytes).unwrap_err();
     let first = HEADER_BYTES;
     let second = first + 15;
@@ -244,7 +244,7 @@ fn malformed_records_are_refused_by_place() {
         BatchError::Record { at, reason } => (at, reason),
         other => panic!("not about a record: {other:?}"),
     };
-    // Fewer and more records than the header says.
+    // The batch has fewer, and then more, records than its header declares.
     let fewer = altered(57, &[0, 0, 0, 3]);
     let fewer = {
         let mut bytes = fewer.to_vec();
@@ -259,7 +259,7 @@ fn malformed_records_are_refused_by_place() {
         seal(bytes)
     };
     assert_eq!(reason_at(more), (1, RecordError::AfterLast { bytes: 7 }));
-    // A record's size one too small, one too large, negative; a key of 2 GiB.
+    // A record's size is one too small, one too large, or negative; a key has 2 GiB.
     assert!(matches!(reason_at(altered(first, &[13 * 2])), (0, RecordError::Malformed(_))));
     assert_eq!(reason_at(altered(first, &[15 * 2])), (0, RecordError::Trailing { bytes: 1 }));
     assert_eq!(reason_at(altered(first, &[1])), (0, RecordError::Length { found: -1 }));
@@ -268,13 +268,13 @@ fn malformed_records_are_refused_by_place() {
         reason_at(altered(first + 4, &[0xfe, 0xff, 0xff, 0xff, 0x0f])),
         (0, RecordError::Malformed(_))
     ));
-    // Its place is not its place.
+    // The offset delta is not the record's position.
     assert_eq!(reason_at(altered(second + 3, &[4])), (1, RecordError::OffsetDelta { found: 2 }));
     assert_eq!(reason_at(altered(second + 3, &[0])), (1, RecordError::OffsetDelta { found: 0 }));
-    // Fewer than no headers, a header without a name.
+    // A negative header count, and a header without a name.
     assert_eq!(reason_at(altered(second + 6, &[1])), (1, RecordError::HeaderCount { found: -1 }));
     assert_eq!(reason_at(altered(first + 11, &[1])), (0, RecordError::Length { found: -1 }));
-    // More headers than the bound, all of them there: no name, no value.
+    // More headers than the limit, all of them present, with an empty name and a null value.
     let crowded = {
         let count = RECORD_HEADERS_MAX + 1;
         let mut body = vec![0, 0, 0, 1, 1, 0x82, 0x40];
@@ -289,17 +289,17 @@ fn malformed_records_are_refused_by_place() {
         seal(bytes)
     };
     assert_eq!(reason_at(crowded), (0, RecordError::HeaderCount { found: 4097 }));
-    // A delta that leaves the 64 bits.
+    // A timestamp delta that overflows 64 bits.
     assert_eq!(reason_at(altered(27, &i64::MAX.to_be_bytes())), (1, RecordError::Timestamp));
 }
 
 #[test]
-fn packed_records_are_checked_when_they_are_read() {
+fn compressed_records_are_checked_when_they_are_read() {
     let value = b"the same again and again ".repeat(50);
     for codec in &CODECS[1..] {
         let good = one(*codec, &value);
         assert_eq!(BatchView::open(&good).unwrap().records().count(), 1);
-        // Garbage with a right checksum passes `validate`, which does not decompress, but no reader.
+        // Garbage with a valid checksum passes `validate`, which does not decompress, but fails in a reader.
         let mut bytes = good[..HEADER_BYTES].to_vec();
         bytes.extend_from_slice(&[0xee; 40]);
         let length = i32::try_from(bytes.len() - 12).unwrap();
@@ -313,13 +313,13 @@ fn packed_records_are_checked_when_they_are_read() {
 }
 
 #[test]
-fn what_packing_does_not_shrink_is_sent_as_it_is() {
+fn a_batch_that_compression_does_not_shrink_stays_uncompressed() {
     let batch = one(Codec::Gzip, b"x");
     assert_eq!(batch, one(Codec::None, b"x"));
 }
 
 #[test]
-fn a_full_builder_refuses_and_stays_as_it_was() {
+fn a_rejected_record_leaves_the_builder_unchanged() {
     let mut builder = Builder::new(Codec::None);
     builder.push(Timestamp(1), None, Some(b"small"), &[]).unwrap();
     let before = builder.batch_bytes();
@@ -342,7 +342,7 @@ fn a_full_builder_refuses_and_stays_as_it_was() {
 }
 
 #[test]
-fn the_largest_record_that_fits_is_taken() {
+fn the_largest_record_that_fits_is_accepted() {
     let room = BATCH_BYTES_MAX as usize - HEADER_BYTES;
     let overhead = Builder::record_bytes_max(None, Some(&[]), &[]) + 8;
     let value = vec![7; room - overhead];
@@ -353,7 +353,7 @@ fn the_largest_record_that_fits_is_taken() {
 }
 
 #[test]
-fn headers_keep_their_order_and_repeats() {
+fn headers_keep_their_order_and_duplicates() {
     let record = OwnedRecord {
         timestamp: 3,
         key: Some(Vec::new()),
@@ -374,7 +374,7 @@ fn headers_keep_their_order_and_repeats() {
 }
 
 #[test]
-fn batches_back_to_back_are_told_apart() {
+fn consecutive_batches_are_split() {
     let (first, second) = (by_hand(), one(Codec::Zstd, &[1; 500]));
     let mut rest: Bytes = [first.clone(), second.clone()].concat().into();
     let mut found = Vec::new();
@@ -384,7 +384,7 @@ fn batches_back_to_back_are_told_apart() {
         found.push(batch);
     }
     assert_eq!(found, [first.clone(), second]);
-    // A rest that is no whole batch is an error, not an end.
+    // An incomplete batch is an error, not the end of the input.
     let cut = first.slice(..first.len() - 1);
     assert!(matches!(batch::next(&cut), Some(Err(BatchError::Truncated { .. }))));
     assert!(matches!(batch::next(&first.slice(..7)), Some(Err(BatchError::Truncated { .. }))));
@@ -392,7 +392,7 @@ fn batches_back_to_back_are_told_apart() {
 }
 
 #[test]
-fn a_message_says_what_to_do() {
+fn errors_have_a_remedy_and_identify_corruption() {
     let message = BatchError::Magic { found: 1 }.to_string();
     assert_eq!(message, "record format 1 (magic) is not supported: send format 2, as of Kafka 0.11");
     assert!(BatchError::Crc { stored: 1, computed: 2 }.is_corrupt());

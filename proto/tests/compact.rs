@@ -1,4 +1,4 @@
-//! What compaction leaves of batches.
+//! Tests the rewriting of batches for compaction.
 #![allow(
     clippy::unwrap_used,
     reason = "a test may panic; clippy sees only the test functions themselves as tests"
@@ -16,12 +16,11 @@ const RECORDS: u64 = 40;
 const BASE: u64 = 1000;
 
 fn time(at: u64) -> Timestamp {
-    // Not in order, so that the greatest may go.
+    // The times are not in order, so that compaction can remove the greatest one.
     Timestamp(i64::try_from(at * 37 % 100).unwrap() + 500)
 }
 
-/// A stored batch of records with offsets from [`BASE`] on, of which each fourth is a tombstone and each seventh has
-/// no key.
+/// Builds a stored batch with offsets from [`BASE`]. Every fourth record is a tombstone, and every seventh has no key.
 fn stored(codec: Codec) -> Bytes {
     let mut builder = Builder::new(codec);
     builder.set_producer(ProducerBatch { id: ProducerId(9), epoch: 2, base_sequence: 77 });
@@ -48,7 +47,7 @@ fn some(left: Left) -> Bytes {
 }
 
 #[test]
-fn records_that_stay_are_as_they_were() {
+fn remaining_records_are_unchanged() {
     for codec in CODECS {
         let batch = stored(codec);
         let before = *BatchView::open(&batch).unwrap().header();
@@ -80,7 +79,7 @@ fn records_that_stay_are_as_they_were() {
 }
 
 #[test]
-fn dropping_twice_is_dropping_once() {
+fn removing_records_in_two_steps_gives_the_same_bytes() {
     for codec in CODECS {
         let batch = stored(codec);
         let twice = some(left(&some(left(&batch, |at| at % 2 == 0)), |at| at % 3 == 0));
@@ -94,7 +93,7 @@ fn dropping_twice_is_dropping_once() {
 }
 
 #[test]
-fn a_batch_without_records_still_says_what_it_took() {
+fn an_emptied_batch_keeps_its_offsets_and_producer() {
     for codec in CODECS {
         let batch = stored(codec);
         let before = BatchHeader::decode(&batch).unwrap();
@@ -112,7 +111,7 @@ fn a_batch_without_records_still_says_what_it_took() {
 }
 
 #[test]
-fn the_time_of_append_stays() {
+fn log_append_time_is_preserved() {
     let stamped = batch::append_time_stamped(stored(Codec::Lz4), Timestamp(123_456));
     let after = some(left(&stamped, |at| at == 3));
     let view = BatchView::open(&after).unwrap();
@@ -124,7 +123,7 @@ fn the_time_of_append_stays() {
 }
 
 #[test]
-fn what_compaction_leaves_is_read_as_an_entry_but_not_taken_from_a_client() {
+fn a_compacted_batch_is_a_valid_entry_but_is_rejected_from_a_client() {
     let batch = stored(Codec::Zstd);
     let group = GroupId(1);
     let id = EntryId::new(Term(6), Index(50));
@@ -150,7 +149,7 @@ fn what_compaction_leaves_is_read_as_an_entry_but_not_taken_from_a_client() {
 }
 
 #[test]
-fn records_that_cannot_be_read_are_not_dropped() {
+fn a_batch_with_an_unreadable_record_is_not_rewritten() {
     let mut bytes = stored(Codec::None).to_vec();
     // The first record's offset delta.
     bytes[HEADER_BYTES + 4] = 2;

@@ -1,4 +1,4 @@
-//! The generated services are those of `proto/*.proto`.
+//! Checks that the generated code matches `proto/*.proto`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "common/generator.rs"]
@@ -7,7 +7,7 @@ mod generator;
 use std::fs;
 
 #[test]
-fn the_services_are_generated_from_what_is_described() {
+fn generated_code_is_up_to_date() {
     let fresh = tempfile::tempdir().unwrap();
     generator::generate(fresh.path()).unwrap();
     for entry in fs::read_dir(fresh.path()).unwrap() {

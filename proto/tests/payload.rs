@@ -1,4 +1,4 @@
-//! Payloads and entries against bytes written by hand, and every reason to refuse one.
+//! Tests payloads and entries against bytes spelled out from their layouts, and every reason to reject them.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ fn noop(term: u64, index: u64) -> Vec<u8> {
     EntryInfo::new(GroupId(5), id, Offset(7), EntryBody::NoOp).header.encode(&[]).to_vec()
 }
 
-/// Gives altered bytes the right checksum, so that only the alteration can be at fault.
+/// Corrects the checksum of altered bytes, so that only the alteration can cause an error.
 fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32fast::hash(&bytes[4..]);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
@@ -32,13 +32,13 @@ fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn integers_that_do_not_fit_are_refused() {
+fn overflowing_varints_are_rejected() {
     let varint = |bytes: &[u8]| Reader::new(bytes).varint();
     assert_eq!(varint(&[0xff, 0xff, 0xff, 0xff, 0x0f]), Ok(i32::MIN));
     assert_eq!(varint(&[0xfe, 0xff, 0xff, 0xff, 0x0f]), Ok(i32::MAX));
     assert_eq!(varint(&[0xff, 0xff, 0xff, 0xff, 0x1f]), Err(CursorError::Varint));
     assert_eq!(varint(&[0x80, 0x80]), Err(CursorError::Truncated { needed: 3, available: 2 }));
-    // Needless digits are read, as Kafka does.
+    // Redundant digits are accepted, as in Kafka.
     assert_eq!(varint(&[0x82, 0x00]), Ok(1));
     let varlong = |last: &[u8]| Reader::new(&[&[0xff; 9], last].concat()).varlong();
     assert_eq!(varlong(&[0x01]), Ok(i64::MIN));
@@ -47,7 +47,7 @@ fn integers_that_do_not_fit_are_refused() {
 }
 
 #[test]
-fn payloads_are_as_the_layout_says() {
+fn payloads_match_the_layout() {
     let bytes = payload::encode_membership(&membership(&[1, 2, 0x0102_0304], &[9])).unwrap();
     assert_eq!(bytes, [1, 0, 3, 1, 0, 0, 0, 2, 0, 0, 0, 4, 3, 2, 1, 1, 9, 0, 0, 0]);
     let records = [
@@ -83,7 +83,7 @@ fn payloads_are_as_the_layout_says() {
 }
 
 #[test]
-fn a_partition_whose_replicas_move_is_as_the_layout_says() {
+fn a_reassigned_partition_matches_the_layout() {
     let changes = ReplicaChanges {
         first: vec![NodeId(1)],
         before: vec![NodeId(1)],
@@ -113,7 +113,7 @@ fn a_partition_whose_replicas_move_is_as_the_layout_says() {
         &3_u128.to_le_bytes(),
         &[4, 0, 0, 0],
         &[6, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0], // group and term
-        &2_u64.to_le_bytes(),                              // wish
+        &2_u64.to_le_bytes(),                              // assignment epoch
         &[2, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0],
         &[1, 0, 0, 0, 1, 0, 0, 0],
         &[1, 0, 0, 0, 1, 0, 0, 0],
@@ -125,11 +125,11 @@ fn a_partition_whose_replicas_move_is_as_the_layout_says() {
     assert_eq!(payload::encode_metadata(std::slice::from_ref(&placed)).unwrap(), by_hand.concat());
     assert_eq!(payload::decode_metadata(&by_hand.concat()).unwrap(), [placed]);
     let as_new = MetadataRecord::PartitionsAdded { id: TopicId(3), partitions: vec![partition] };
-    assert!(payload::encode_metadata(&[as_new]).is_err(), "there is no room for it in that record");
+    assert!(payload::encode_metadata(&[as_new]).is_err(), "that record cannot hold replica changes");
 }
 
 #[test]
-fn a_membership_out_of_order_or_bounds_has_no_encoding() {
+fn an_unordered_or_oversized_membership_cannot_be_encoded() {
     let refused = |voters: &[u32], learners: &[u32]| {
         payload::encode_membership(&membership(voters, learners)).unwrap_err()
     };
@@ -145,7 +145,7 @@ fn a_membership_out_of_order_or_bounds_has_no_encoding() {
 }
 
 #[test]
-fn a_membership_whose_voters_change_names_both() {
+fn a_joint_membership_encodes_both_voter_sets() {
     let joint = Membership { outgoing: vec![NodeId(1), NodeId(3)], ..membership(&[1, 2], &[3]) };
     let bytes = payload::encode_membership(&joint).unwrap();
     let by_hand: [&[u8]; 5] = [
@@ -158,11 +158,15 @@ fn a_membership_whose_voters_change_names_both() {
     assert_eq!(bytes, by_hand.concat());
     assert_eq!(payload::decode_membership(&bytes), Ok(joint.clone()));
     assert_eq!(joint.electors().collect::<Vec<_>>(), [1, 2, 3].map(NodeId));
-    assert_eq!(joint.all().collect::<Vec<_>>(), [1, 2, 3].map(NodeId), "node 3 votes until it only learns");
+    assert_eq!(
+        joint.all().collect::<Vec<_>>(),
+        [1, 2, 3].map(NodeId),
+        "node 3 votes until it is only a learner"
+    );
 }
 
 #[test]
-fn a_malformed_membership_is_refused() {
+fn a_malformed_membership_is_rejected() {
     let refused = |bytes: &[u8]| payload::decode_membership(bytes).unwrap_err();
     assert_eq!(refused(&[4, 0, 1, 1, 0, 0, 0, 0]), PayloadError::Version { found: 4 });
     assert_eq!(
@@ -180,7 +184,7 @@ fn a_malformed_membership_is_refused() {
 }
 
 #[test]
-fn commands_are_as_the_layout_says() {
+fn commands_match_the_layout() {
     let compact = Command::Compact {
         through: Index(0x0102),
         end_offset: Offset(9),
@@ -230,7 +234,10 @@ fn commands_are_as_the_layout_says() {
     assert!(!stands_before(&compact, 9) && !Command::stands_before_records(&[], Offset(0)));
     let trims = [TrimReason::Asked, TrimReason::Age, TrimReason::Size].map(trim);
     for trim in &trims {
-        assert!(stands_before(trim, 5) && !stands_before(trim, 6), "what is left stays where it is");
+        assert!(
+            stands_before(trim, 5) && !stands_before(trim, 6),
+            "only a trim of all records needs a new segment"
+        );
     }
     for command in [compact, producers].into_iter().chain(trims) {
         assert_eq!(Command::decode(&command.encode()), Ok(command.clone()));
@@ -244,11 +251,11 @@ fn commands_are_as_the_layout_says() {
     }
     assert_eq!(Command::decode(&[2, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]), Err(PayloadError::Version { found: 2 }));
     let unknown = Command::decode(&[1, 0, 6]).unwrap_err();
-    assert_eq!(unknown.to_string(), "command 6 is not known here: run a newer Raftline");
+    assert_eq!(unknown.to_string(), "command 6 is unknown to this version: run a newer Raftline");
 }
 
 #[test]
-fn producers_have_one_encoding_and_bounds() {
+fn producer_state_must_be_ordered_and_within_limits() {
     let batch = |index| RememberedBatch {
         entry: EntryId::new(Term(1), Index(index)),
         base_offset: Offset(index),
@@ -281,7 +288,7 @@ fn producers_have_one_encoding_and_bounds() {
     let absurd = RememberedBatch { last_sequence: 1 << 31, ..batch(1) };
     let limit = PayloadError::Limit { what: "as a sequence", found: 1 << 31, max: (1 << 31) - 1 };
     assert_eq!(decoded(vec![producer(1, vec![absurd])]), Err(limit));
-    // Four billion producers; as many as the bound allows, in no bytes; six batches.
+    // Four billion producers; the maximum count with no bytes behind it; six batches.
     for absurd in [&[1, 0, 3, 255, 255, 255, 255][..], &[1, 0, 3, 0, 8, 0, 0]] {
         assert!(matches!(Command::decode(absurd), Err(PayloadError::Malformed(_))));
     }
@@ -292,10 +299,10 @@ fn producers_have_one_encoding_and_bounds() {
 }
 
 #[test]
-fn absurd_counts_are_refused_before_anything_is_allocated_by_them() {
+fn huge_counts_are_rejected_before_allocating() {
     let refused = |bytes: &[u8]| payload::decode_metadata(bytes).unwrap_err();
     let malformed = PayloadError::Malformed;
-    // Four billion records; as many as the bound allows, in no bytes.
+    // Four billion records; the maximum count with no bytes behind it.
     assert_eq!(
         refused(&[1, 0, 0xff, 0xff, 0xff, 0xff]),
         malformed(CursorError::Count { found: u32::MAX.into(), max: limits::METADATA_RECORDS_MAX as u64 })
@@ -305,7 +312,7 @@ fn absurd_counts_are_refused_before_anything_is_allocated_by_them() {
         refused(&[&[1, 0], &count[..]].concat()),
         malformed(CursorError::Truncated { needed: 140_000, available: 0 })
     );
-    // Partitions, configs and texts likewise.
+    // The same for partitions, configs and texts.
     let record = |tag: u8, rest: &[u8]| [&[1, 0, 1, 0, 0, 0, tag], &[0; 16][..], rest].concat();
     assert_eq!(
         refused(&record(6, &[0x11, 0x27, 0, 0])),
@@ -324,7 +331,7 @@ fn absurd_counts_are_refused_before_anything_is_allocated_by_them() {
 }
 
 #[test]
-fn malformed_metadata_is_refused() {
+fn malformed_metadata_is_rejected() {
     let refused = |bytes: &[u8]| payload::decode_metadata(bytes).unwrap_err();
     assert_eq!(refused(&[9, 0, 0, 0, 0, 0]), PayloadError::Version { found: 9 });
     assert_eq!(refused(&[1, 0, 1, 0, 0, 0, 99, 0, 0, 0, 0, 0, 0, 0, 0]), PayloadError::Tag { found: 99 });
@@ -338,7 +345,7 @@ fn malformed_metadata_is_refused() {
 }
 
 #[test]
-fn metadata_over_its_bounds_has_no_encoding() {
+fn metadata_over_its_limits_cannot_be_encoded() {
     let partition = PartitionRecord { group: GroupId(1), replicas: vec![NodeId(1)], changes: None };
     let added = |partitions| [MetadataRecord::PartitionsAdded { id: TopicId(1), partitions }];
     let refused = |records: &[MetadataRecord]| payload::encode_metadata(records).unwrap_err();
@@ -365,7 +372,7 @@ fn metadata_over_its_bounds_has_no_encoding() {
 }
 
 #[test]
-fn entry_headers_out_of_range_are_refused_by_name() {
+fn each_invalid_entry_header_field_has_its_own_error() {
     let altered = |at: usize, with: &[u8]| {
         let mut bytes = noop(3, 4);
         bytes[at..at + with.len()].copy_from_slice(with);
@@ -391,7 +398,7 @@ fn entry_headers_out_of_range_are_refused_by_name() {
 }
 
 #[test]
-fn a_run_is_refused_as_a_whole() {
+fn a_run_with_an_invalid_entry_is_rejected_as_a_whole() {
     let good = [noop(1, 1), noop(1, 2)].concat();
     assert_eq!(entry::decode_run(&good.clone().into()).unwrap().len(), 2);
     assert_eq!(entry::decode_run(&Bytes::new()), Ok(Vec::new()));
@@ -404,7 +411,7 @@ fn a_run_is_refused_as_a_whole() {
 }
 
 #[test]
-fn a_payload_that_does_not_fit_its_header_is_refused() {
+fn a_payload_that_does_not_match_its_header_is_rejected() {
     let header = |kind, record_count, payload: &[u8]| EntryHeader {
         group: GroupId(1),
         id: EntryId::new(Term(2), Index(3)),

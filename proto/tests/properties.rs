@@ -1,4 +1,4 @@
-//! Property tests of every decoder: round trips, dumb twins, and hostile bytes.
+//! Property tests of every decoder: round trips, comparisons with naive implementations, and hostile input.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod common;
@@ -22,7 +22,7 @@ use raftline_proto::limits::{BATCH_RECORDS_MAX, TERM_MAX};
 use raftline_proto::payload;
 use raftline_proto::snapshot::{self, SnapshotPart};
 
-/// What the entry's layout comment says, field by field.
+/// Encodes an entry header field by field, following the documented layout.
 fn entry_header_dumb(header: &EntryHeader) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.extend(b"RL");
@@ -46,7 +46,7 @@ fn entry_header_dumb(header: &EntryHeader) -> Vec<u8> {
     bytes
 }
 
-/// CRC-32 as its polynomial says, bit by bit.
+/// Computes CRC-32 bit by bit from its polynomial.
 fn crc32_dumb(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| crc >> 1 ^ if crc & 1 == 1 { 0xedb8_8320 } else { 0 })
@@ -57,7 +57,7 @@ fn id() -> impl Strategy<Value = EntryId> {
     (1..=TERM_MAX, 1..u64::MAX).prop_map(|(term, index)| EntryId::new(Term(term), Index(index)))
 }
 
-/// An entry of any kind, encoded.
+/// Generates an entry of any kind, with its encoding.
 fn encoded_entry() -> impl Strategy<Value = (EntryInfo, Vec<u8>)> {
     let body = prop_oneof![
         Just(None),
@@ -82,7 +82,7 @@ fn encoded_entry() -> impl Strategy<Value = (EntryInfo, Vec<u8>)> {
 }
 
 #[test]
-fn a_varint_that_is_padded_beyond_five_bytes_is_refused() {
+fn a_varint_padded_beyond_five_bytes_is_rejected() {
     assert_eq!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0]).varint(), Ok(0));
     assert!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0x80, 0]).varint().is_err());
 }
@@ -91,7 +91,7 @@ proptest! {
     #![proptest_config(config(512))]
 
     #[test]
-    fn varints_are_as_their_definition_says(value in any::<i32>(), wide in any::<i64>(), shift in 0..64_u32) {
+    fn varints_match_their_definition(value in any::<i32>(), wide in any::<i64>(), shift in 0..64_u32) {
         for (value, wide) in [(value, wide), (value >> (shift % 32), wide >> shift)] {
             let mut writer = Writer::new();
             writer.varint(value);
@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn a_varint_is_read_within_its_bytes_or_refused(bytes in vec(prop_oneof![any::<u8>(), 0x80..=0xff_u8], 0..12)) {
+    fn a_varint_is_read_within_its_maximum_length_or_rejected(bytes in vec(prop_oneof![any::<u8>(), 0x80..=0xff_u8], 0..12)) {
         let mut reader = Reader::new(&bytes);
         match reader.varint() {
             Ok(_) => prop_assert!(bytes.len() - reader.remaining() <= 5),
@@ -120,7 +120,7 @@ proptest! {
     }
 
     #[test]
-    fn entry_headers_are_as_the_layout_says(
+    fn entry_headers_match_the_layout(
         (group, id, base_offset) in (any::<u64>(), id(), 0..1_u64 << 62),
         payload in vec(any::<u8>(), 0..200),
         count in 0..3_u32,
@@ -135,7 +135,7 @@ proptest! {
             record_count: count,
             payload_bytes: u32::try_from(payload.len()).unwrap(),
         };
-        // The payload may come in any two parts.
+        // The payload may be split at any point.
         let (first, second) = payload.split_at(cut.index(payload.len() + 1));
         let bytes = [&header.encode(&[first, second])[..], &payload].concat();
         let dumb = [entry_header_dumb(&header), payload.clone()].concat();
@@ -146,7 +146,7 @@ proptest! {
     }
 
     #[test]
-    fn batches_come_back_as_they_were_built(
+    fn batches_round_trip(
         codec in codec(),
         producer in option::of(producer()),
         records in vec(record(), 1..20),
@@ -176,14 +176,14 @@ proptest! {
     }
 
     #[test]
-    fn batch_headers_come_back(bytes in batch(), base_offset in 0..1_u64 << 62, leader_epoch in any::<i32>()) {
+    fn batch_headers_round_trip(bytes in batch(), base_offset in 0..1_u64 << 62, leader_epoch in any::<i32>()) {
         let header = BatchHeader { base_offset: Offset(base_offset), leader_epoch, ..batch::check_crc(&bytes).unwrap() };
         prop_assert_eq!(BatchHeader::decode(&header.encode()), Ok(header));
         prop_assert_eq!(&header.encode()[16..], &bytes[16..HEADER_BYTES]);
     }
 
     #[test]
-    fn payloads_come_back(membership in membership(), records in metadata()) {
+    fn payloads_round_trip(membership in membership(), records in metadata()) {
         let bytes = payload::encode_membership(&membership).unwrap();
         prop_assert_eq!(payload::decode_membership(&bytes), Ok(membership));
         let bytes = payload::encode_metadata(&records).unwrap();
@@ -191,7 +191,7 @@ proptest! {
     }
 
     #[test]
-    fn cut_payloads_are_refused(membership in membership(), records in metadata(), at in any::<prop::sample::Index>()) {
+    fn truncated_payloads_are_rejected(membership in membership(), records in metadata(), at in any::<prop::sample::Index>()) {
         let bytes = payload::encode_membership(&membership).unwrap();
         prop_assert!(payload::decode_membership(&bytes[..at.index(bytes.len())]).is_err());
         let bytes = payload::encode_metadata(&records).unwrap();
@@ -199,14 +199,14 @@ proptest! {
     }
 
     #[test]
-    fn runs_of_entries_come_back(entries in vec(encoded_entry(), 0..6)) {
+    fn runs_of_entries_round_trip(entries in vec(encoded_entry(), 0..6)) {
         let run: Bytes = entries.iter().flat_map(|(_, bytes)| bytes.clone()).collect::<Vec<_>>().into();
         let infos: Vec<_> = entries.into_iter().map(|(info, _)| info).collect();
         prop_assert_eq!(entry::decode_run(&run), Ok(infos));
     }
 
     #[test]
-    fn a_flipped_bit_or_a_cut_never_passes_in_a_run(
+    fn a_flipped_bit_or_truncation_in_a_run_is_detected(
         entries in vec(encoded_entry(), 1..4),
         at in any::<prop::sample::Index>(),
         bit in 0..8_u32,
@@ -225,12 +225,12 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_or_a_cut_never_passes_in_a_batch(
+    fn a_flipped_bit_or_truncation_in_a_batch_is_detected(
         bytes in batch(),
         at in any::<prop::sample::Index>(),
         bit in 0..8_u32,
     ) {
-        // The stamp is outside the batch's checksum, except that its length must be right.
+        // The checksum does not cover the stamp, but the stamp's length field must still be correct.
         let place = 8 + at.index(bytes.len() - 8);
         if !(12..16).contains(&place) {
             let mut flipped = bytes.to_vec();
@@ -241,12 +241,12 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_never_panic_a_decoder(bytes in vec(any::<u8>(), 0..300)) {
         exercise(&bytes);
     }
 
     #[test]
-    fn altered_bytes_are_read_or_refused(
+    fn altered_entries_never_panic_a_decoder(
         entry in encoded_entry(),
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
@@ -257,7 +257,7 @@ proptest! {
         }
         exercise(&bytes);
         exercise(&bytes[entry::HEADER_BYTES..]);
-        // With the checksums made right again, so that what lies behind them is reached.
+        // Repeat with corrected checksums, to reach the code behind those checks.
         let crc = crc32fast::hash(&bytes[4..]);
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
         exercise(&bytes);
@@ -270,7 +270,7 @@ proptest! {
     }
 }
 
-/// Every decoder over the same bytes: none may panic, and what is read is read again after encoding.
+/// Runs every decoder on the bytes. None may panic, and every decoded value must encode to the same bytes.
 fn exercise(bytes: &[u8]) {
     let shared = Bytes::copy_from_slice(bytes);
     let _ = EntryHeader::decode(bytes);

@@ -1,5 +1,5 @@
-//! A record batch, as clients send it: validated at the edge, then unpacked and read to the last header. Length and
-//! checksum of the input are made right first, so that what lies behind them is reached.
+//! Fuzzes a client's record batch: validates it, then decompresses and reads every record. The input's length and
+//! checksum are corrected first, so that the fuzzer gets past those checks.
 #![no_main]
 
 use bytes::Bytes;
@@ -28,13 +28,13 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(records.len(), view.header().record_count as usize);
     shrink(&view);
     if records.is_empty() {
-        // Compaction alone makes these.
+        // Only compaction produces empty batches.
         return;
     }
     rebuild(view.header(), &view);
 });
 
-/// What compaction leaves can be read.
+/// Checks that a compacted batch is still readable.
 fn shrink(view: &BatchView) {
     let keep = |record: &batch::Record<'_>| record.offset.0 % 2 == 0;
     let kept = view.records().filter(|record| record.as_ref().is_ok_and(keep)).count();
@@ -54,7 +54,7 @@ fn shrink(view: &BatchView) {
     assert_eq!(empty.header().next_offset(), view.header().next_offset());
 }
 
-/// What was read can be written and read again.
+/// Checks that the records survive being rebuilt into a new batch.
 fn rebuild(header: &BatchHeader, view: &BatchView) {
     let mut builder = Builder::new(Codec::None);
     for record in view.records() {
@@ -62,7 +62,7 @@ fn rebuild(header: &BatchHeader, view: &BatchView) {
         let headers: Vec<Header<'_>> = record.headers.collect();
         assert_eq!(headers.len(), record.headers.len());
         if builder.push(record.timestamp, record.key, record.value, &headers).is_err() {
-            // Timestamps further apart than 64 bits, or more than a batch takes: no builder makes these.
+            // The builder rejects timestamp differences that overflow 64 bits, and batches that are too large.
             return;
         }
     }

@@ -1,5 +1,5 @@
-//! A run of entries, as peers send them and recovery finds them. The checksums of the input are made right first:
-//! otherwise nothing would ever be seen of what lies behind them.
+//! Fuzzes a run of entries, as peers send them and recovery reads them. The input's checksums are corrected first, so
+//! that the fuzzer gets past them.
 #![no_main]
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ fuzz_target!(|bytes: &[u8]| {
     seal(&mut bytes);
     let run = Bytes::from(bytes);
     let Ok(entries) = entry::decode_run(&run) else { return };
-    // What was read is what would be written.
+    // Encoding a decoded entry must reproduce its bytes.
     let mut rest = run;
     for entry in entries {
         let whole = rest.split_to(usize::try_from(entry.header.entry_bytes()).expect("it was all there"));

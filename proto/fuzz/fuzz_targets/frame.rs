@@ -1,4 +1,4 @@
-//! What comes off the wire: a peer's frame with runs of entries in its appends, and a client's produce request.
+//! Fuzzes network input: a peer's frame with entries in its appends, and a client's produce request.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Membership, metadata and command payloads: there is one encoding of each value.
+//! Fuzzes membership, metadata and command payloads, and checks that each value has exactly one encoding.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,8 +1,8 @@
 //! Users, ACLs and quotas, as stored by the metadata group.
 //!
-//! Names and numbers are Kafka's, on the wire and on the disk.
+//! Their names and numeric codes are Kafka's, both on the wire and on disk.
 
-/// An enum whose cases have a number and a name each.
+/// Declares an enum whose variants each have a numeric code and a name.
 macro_rules! coded {
     ($(#[$doc:meta])* $type:ident { $($(#[$case_doc:meta])* $case:ident = $code:literal, $name:literal;)+ }) => {
         $(#[$doc])*
@@ -12,7 +12,7 @@ macro_rules! coded {
         }
 
         impl $type {
-            /// Ascending by their codes.
+            /// All variants, in ascending order of their codes.
             pub const ALL: &[Self] = &[$(Self::$case,)+];
 
             /// Returns the code used on the wire and on disk, from 1 to 127.
@@ -42,7 +42,7 @@ macro_rules! coded {
             }
         }
 
-        /// Case, dashes and underscores do not matter. The error lists the names.
+        /// Ignores case, dashes and underscores. The error lists the valid names.
         impl core::str::FromStr for $type {
             type Err = alloc::string::String;
 
@@ -96,7 +96,7 @@ coded! {
 }
 
 impl ScramMechanism {
-    /// The size of a hash, and so of every key and proof.
+    /// Returns the size of a hash, which is also the size of every key and proof.
     #[must_use]
     pub const fn key_bytes(self) -> usize {
         match self {
@@ -109,15 +109,15 @@ impl ScramMechanism {
 /// The stored form of a password (RFC 5802, section 3). It cannot be used to log in, but allows offline password guessing.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// 4,096 to 16,384.
+    /// The PBKDF2 iteration count, from 4,096 to 16,384.
     pub iterations: u32,
-    /// 1 to 255 bytes.
+    /// The salt, of 1 to 255 bytes.
     pub salt: Vec<u8>,
     pub stored_key: Vec<u8>,
     pub server_key: Vec<u8>,
 }
 
-/// Without salt and keys: records are logged and dumped.
+/// Omits the salt and the keys, because metadata records are logged and dumped.
 impl fmt::Debug for ScramCredential {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
@@ -182,7 +182,7 @@ impl QuotaEntity {
 }
 
 impl EntityName {
-    /// `None` for the default.
+    /// Returns the name, or `None` for the default.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         match self {
@@ -205,9 +205,9 @@ impl fmt::Display for QuotaEntity {
 coded! {
     /// The quantity that a quota limits. Each broker enforces it separately.
     QuotaKind {
-        /// Bytes a second.
+        /// Produced bytes per second.
         Produce = 1, "producer_byte_rate";
-        /// Bytes a second.
+        /// Fetched bytes per second.
         Fetch = 2, "consumer_byte_rate";
         /// Percent of one thread's time (KIP-124).
         RequestTime = 3, "request_percentage";
@@ -223,6 +223,8 @@ pub struct QuotaRate(f64);
 impl Eq for QuotaRate {}
 
 impl QuotaRate {
+    /// Creates a rate.
+    ///
     /// # Errors
     /// The number is zero, negative or not finite.
     pub fn new(rate: f64) -> Result<Self, &'static str> {

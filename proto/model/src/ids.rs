@@ -1,7 +1,7 @@
-//! Ids and coordinates as newtypes, with only the arithmetic that means something.
+//! Newtypes for ids and log coordinates, with only the arithmetic that is meaningful for each.
 //!
-//! `index` says which entry, `offset` which record, `position` which byte. They never mix:
-//! `Index + u64` is an `Index`, `Index + Offset` does not compile.
+//! An *index* identifies an entry, an *offset* a record, and a *position* a byte. They never mix: `Index + u64` is an
+//! `Index`, and `Index + Offset` does not compile.
 
 use core::fmt;
 
@@ -16,7 +16,7 @@ macro_rules! coordinate {
             /// The first value.
             pub const ZERO: Self = Self(0);
 
-            /// The value as a plain integer, for byte layouts and display.
+            /// Returns the value as a plain integer.
             #[must_use]
             pub const fn get(self) -> u64 {
                 self.0
@@ -37,13 +37,13 @@ macro_rules! coordinate {
                 }
             }
 
-            /// The distance from `earlier` up to here; zero if `earlier` is not earlier.
+            /// Returns the distance from `earlier`, or zero if `earlier` is larger.
             #[must_use]
             pub const fn since(self, earlier: Self) -> u64 {
                 self.0.saturating_sub(earlier.0)
             }
 
-            /// The sum, or `None` where it would pass `u64::MAX` (hostile input).
+            /// Returns the sum, or `None` on overflow. Use it for untrusted input.
             #[must_use]
             pub const fn checked_add(self, count: u64) -> Option<Self> {
                 match self.0.checked_add(count) {
@@ -75,15 +75,15 @@ macro_rules! coordinate {
 }
 
 coordinate! {
-    /// A leadership period; on the Kafka wire the "leader epoch". Zero is before any election.
+    /// A Raft leadership period, which Kafka calls the leader epoch. It is zero before the first election.
     Term
 }
 coordinate! {
-    /// The position of an *entry* in a group's log, from 1. Zero is "before the first".
+    /// The number of an *entry* in a group's log, from 1. Zero means "before the first entry".
     Index
 }
 coordinate! {
-    /// The position of a *record* in a partition, from 0: what clients see.
+    /// The number of a *record* in a partition, from 0, as clients see it.
     Offset
 }
 coordinate! {
@@ -92,14 +92,14 @@ coordinate! {
 }
 
 impl Term {
-    /// The term as Kafka's 32-bit leader epoch. Terms are bounded by `TERM_MAX`.
+    /// Returns the term as Kafka's 32-bit leader epoch. `TERM_MAX` ensures that it fits.
     #[must_use]
     pub fn leader_epoch(self) -> i32 {
         i32::try_from(self.0).unwrap_or(i32::MAX)
     }
 }
 
-/// Declares an opaque name: comparable, printable, without arithmetic.
+/// Declares an opaque id, which can be compared and printed but has no arithmetic.
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $inner:ty, $format:literal) => {
         $(#[$doc])*
@@ -107,7 +107,7 @@ macro_rules! name {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The name as a plain integer, for byte layouts.
+            /// Returns the id as a plain integer.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
@@ -151,7 +151,7 @@ name! {
     BootId, u64, "{:016x}"
 }
 name! {
-    /// An idempotent producer (KIP-98). Cluster-unique, from 0.
+    /// The id of an idempotent producer (KIP-98), unique within the cluster and counted from 0.
     ProducerId, u64, "{}"
 }
 
@@ -168,17 +168,17 @@ impl GroupId {
 /// The unique id of an entry within its Raft group (the Log Matching property).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
-    /// The term of the leader that created the entry. Compared first, as Raft's "up-to-date" check wants.
+    /// The term of the leader that created the entry. It is compared first, as Raft's "up-to-date" check requires.
     pub term: Term,
-    /// Its place in the log.
+    /// The entry's index in the log.
     pub index: Index,
 }
 
 impl EntryId {
-    /// Before the first entry of every log.
+    /// The id before the first entry of every log.
     pub const ZERO: Self = Self { term: Term::ZERO, index: Index::ZERO };
 
-    /// Names the entry at `index` created in `term`.
+    /// Creates the id of the entry at `index` that was created in `term`.
     #[must_use]
     pub const fn new(term: Term, index: Index) -> Self {
         Self { term, index }
@@ -214,18 +214,18 @@ pub struct EntryRange {
 /// The id that replicas use for a sealed segment whose entries are all committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedSegment {
-    /// Its first entry.
+    /// The index of the segment's first entry.
     pub first: Index,
-    /// The size of its header and entries.
+    /// The size of the segment's header and entries.
     pub bytes: u64,
     /// A hash of the segment's header and size. Compaction changes it.
     pub tag: u64,
 }
 
-/// Which replicas hold a copy, and which of them vote.
+/// The replicas of a Raft group, and their roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Vote and count towards a commit. Sorted, without repeats, at most `VOTERS_MAX`.
+    /// The replicas that vote and count towards a commit. Sorted, without duplicates, and at most `VOTERS_MAX`.
     pub voters: alloc::vec::Vec<NodeId>,
     /// The replicas that do not vote. Sorted and disjoint from `voters`. A learner that is also in `outgoing` votes until
     /// the membership change completes.
@@ -235,12 +235,13 @@ pub struct Membership {
     pub outgoing: alloc::vec::Vec<NodeId>,
     /// The assignment epoch that this membership implements. It never decreases.
     pub wish: u64,
-    /// Nodes that keep no records and never lead, if they are members. Sorted, with the bound of `voters`. Since feature level 7.
+    /// The nodes that store no records and never lead, if they are members. Sorted, with the same limit as `voters`.
+    /// Requires feature level 7.
     pub witnesses: alloc::vec::Vec<NodeId>,
 }
 
 impl Membership {
-    /// A membership of voters alone; sorts and removes repeats.
+    /// Creates a membership with only voters, which it sorts and deduplicates.
     #[must_use]
     pub fn of_voters(mut voters: alloc::vec::Vec<NodeId>) -> Self {
         voters.sort_unstable();
@@ -248,7 +249,7 @@ impl Membership {
         Self { voters, ..Self::default() }
     }
 
-    /// Whether `node` votes.
+    /// Returns whether `node` is a current or outgoing voter.
     #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.binary_search(&node).is_ok() || self.outgoing.binary_search(&node).is_ok()
@@ -259,13 +260,13 @@ impl Membership {
         self.voters.iter().copied().filter(|node| !self.witnesses.contains(node))
     }
 
-    /// Whether the voters are changing.
+    /// Returns whether the group is in joint consensus, which means that its voters are changing.
     #[must_use]
     pub const fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether `node` holds a copy.
+    /// Returns whether `node` is a voter or a learner.
     #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.learners.binary_search(&node).is_ok()
@@ -284,7 +285,7 @@ impl Membership {
         self.voters.iter().chain(before).copied()
     }
 
-    /// All replicas, each once, those that vote first.
+    /// Returns each replica once, voters first.
     pub fn all(&self) -> impl Iterator<Item = NodeId> + '_ {
         let learners = self.learners.iter().filter(|node| self.outgoing.binary_search(node).is_err());
         self.electors().chain(learners.copied())

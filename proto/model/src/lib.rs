@@ -14,5 +14,5 @@ pub mod access;
 pub mod ids;
 pub mod time;
 
-/// A config value, a host name, a cluster name.
+/// The maximum size of a text such as a config value, a host name or a cluster name.
 pub const TEXT_BYTES_MAX: usize = 1024;

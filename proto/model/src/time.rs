@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-/// Microseconds since this process (or the simulated world) started. Never goes back. Decides every timeout.
+/// Microseconds since the process or the simulation started. It never decreases, and all timeouts use it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Monotonic(pub u64);
 
@@ -11,7 +11,7 @@ impl Monotonic {
     /// The start of the process.
     pub const ZERO: Self = Self(0);
 
-    /// How long ago `earlier` was; zero if it is not earlier.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
@@ -25,12 +25,12 @@ impl core::ops::Add<Duration> for Monotonic {
     }
 }
 
-/// Milliseconds since the Unix epoch, as in Kafka's records. Clients set it; it may jump either way.
+/// Milliseconds since the Unix epoch, as in Kafka's records. Clients may set it, and it may jump in either direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// Milliseconds since the Unix epoch.
+    /// Returns the milliseconds since the Unix epoch.
     #[must_use]
     pub const fn get(self) -> i64 {
         self.0
@@ -43,11 +43,11 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Both clocks, read once a turn.
+/// A reading of both clocks, taken once per turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// For every decision.
+    /// The time on which decisions are based.
     pub monotonic: Monotonic,
-    /// For what is stored and shown.
+    /// The time that is stored and displayed.
     pub wall: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! What an X.509 certificate says of its holder. Whether it is to be believed is for TLS to say.
+//! Extracts the holder's identity from an X.509 certificate. Verifying the certificate is left to TLS.
 
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
@@ -9,18 +9,18 @@ use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::name::Name;
 
-/// Whom a certificate is for, and for how long.
+/// The subject and expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Spelled as Java's `X500Principal::getName` spells it, and therefore Kafka: `CN=alice,O=Example`.
+    /// The subject in the format of Java's `X500Principal::getName`, which Kafka uses: `CN=alice,O=Example`.
     pub subject: String,
     pub not_after: Timestamp,
-    /// Among its alternative names.
+    /// The URIs among the subject alternative names.
     uris: Vec<String>,
 }
 
 impl Holder {
-    /// `None` if this is no certificate in DER.
+    /// Parses a certificate. Returns `None` if it is not valid DER.
     #[must_use]
     pub fn of(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
@@ -36,7 +36,7 @@ impl Holder {
         Some(Self { subject: distinguished_name(fields.subject())?, not_after, uris: uris.collect() })
     }
 
-    /// The broker of that cluster which it names by [`node_uri`], if it names exactly one.
+    /// Returns the broker of `cluster` that the certificate names with a [`node_uri`], if it names exactly one.
     #[must_use]
     pub fn node(&self, cluster: &str) -> Option<NodeId> {
         let mut nodes = self.uris.iter().filter_map(|uri| {
@@ -47,7 +47,7 @@ impl Holder {
     }
 }
 
-/// The alternative name that binds a certificate to a broker. No wildcard matches a URI.
+/// Returns the subject alternative name that binds a certificate to a broker. It is a URI, which no wildcard can match.
 #[must_use]
 pub fn node_uri(cluster: &str, node: NodeId) -> String {
     format!("raftline://{cluster}/node/{node}")
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn subjects_are_written_as_kafka_writes_them() {
+    fn subjects_are_formatted_as_in_kafka() {
         assert_eq!(
             holder(&[]).subject,
             r"1.2.840.113549.1.9.1=#0c03614062,CN=alice,OU=Ops,O=A\, B,L=Hof,ST=BY,C=DE"
@@ -153,7 +153,7 @@ mod tests {
     /// Each row holds a generated name in DER, and the result of `new X500Principal(der).getName()` on Java 25. Java 17 gives the
     /// same results, except that it does not decode `BMPString`.
     #[test]
-    fn subjects_are_spelled_as_the_jdk_spells_them() {
+    fn subjects_are_formatted_as_by_the_jdk() {
         for row in include_str!("../tests/jdk/subjects.jsonl").lines() {
             let (hex, expected): (String, String) = serde_json::from_str(row).unwrap();
             let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_that_of_one_node_of_one_cluster() {
+    fn a_certificate_identifies_exactly_one_node_of_one_cluster() {
         assert_eq!(holder(&["spiffe://x/2", "raftline://c/node/7"]).node("c"), Some(NodeId(7)));
         assert_eq!(holder(&["raftline://cc/node/7", "raftline://c/node/07"]).node("c"), None);
         assert_eq!(holder(&["raftline://c/node/1", "raftline://c/node/2"]).node("c"), None);

@@ -1,4 +1,4 @@
-//! Certificates and tokens for trying things out and for tests. The key of their issuer lives in memory alone.
+//! Certificates and tokens for development and tests. The issuer's private key exists only in memory.
 
 use crate::certificate::node_uri;
 use crate::files::FileError;
@@ -18,19 +18,21 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A certificate authority that writes what it issues into a directory, as `NAME.pem` and `NAME.key`. It overwrites nothing.
+/// A certificate authority that writes each certificate to a directory, as `NAME.pem` and `NAME.key`. It never
+/// overwrites a file.
 pub struct Authority {
     directory: PathBuf,
     issuer: CertifiedIssuer<'static, KeyPair>,
-    /// What all its certificates have in common.
+    /// The parameters that all its certificates share.
     template: CertificateParams,
 }
 
 impl Authority {
-    /// Writes `ca.pem`. Everything is valid from an hour before `now` until `days` after it.
+    /// Creates the authority and writes `ca.pem`. All certificates are valid from an hour before `now` until `days`
+    /// after it.
     ///
     /// # Errors
-    /// The file is there already, or cannot be written.
+    /// Fails if the file already exists or cannot be written.
     pub fn create(directory: &Path, now: Timestamp, days: u16) -> Result<Self, FileError> {
         std::fs::create_dir_all(directory).map_err(|error| FileError::new(directory, error))?;
         let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now.0.unsigned_abs());
@@ -39,7 +41,7 @@ impl Authority {
         template.not_after = now + Duration::from_hours(24 * u64::from(days));
         template.use_authority_key_identifier_extension = true;
         let mut own = template.clone();
-        // Two of one name could not be told apart where both are trusted.
+        // Use a random name, because a trust store cannot distinguish two CAs with the same name.
         own.distinguished_name.push(
             DnType::CommonName,
             format!("Raftline development CA {:08x}", u32::from_le_bytes(random_bytes())),
@@ -53,10 +55,10 @@ impl Authority {
         Ok(Self { directory: directory.to_owned(), issuer, template })
     }
 
-    /// Writes `node-ID`, for a broker that is reached by these names or addresses.
+    /// Issues the certificate `node-ID` for a broker with these host names or addresses.
     ///
     /// # Errors
-    /// A name is not ASCII, or a file cannot be written.
+    /// Fails if a name is not ASCII, or a file cannot be written.
     pub fn issue_node(&self, cluster: &str, node: NodeId, hosts: &[String]) -> Result<(), FileError> {
         let invalid = |error| FileError::new(&self.directory, error);
         let mut params = self.template.clone();
@@ -66,10 +68,10 @@ impl Authority {
         self.issue(&format!("node-{node}"), params)
     }
 
-    /// Writes `NAME`, whose subject is `CN=NAME`.
+    /// Issues the client certificate `NAME`, whose subject is `CN=NAME`.
     ///
     /// # Errors
-    /// A file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn issue_client(&self, name: &str) -> Result<(), FileError> {
         self.issue(name, self.template.clone())
     }
@@ -98,14 +100,14 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), FileError> {
     })
 }
 
-/// Signs JWTs, with Ed25519.
+/// An issuer of JWTs, which signs with Ed25519.
 pub struct TokenIssuer {
     key_id: String,
     key: Ed25519KeyPair,
 }
 
 impl TokenIssuer {
-    /// With a new key, which is called so.
+    /// Creates an issuer with a random key that has this key id.
     #[must_use]
     pub fn new(key_id: &str) -> Self {
         let key =
@@ -113,14 +115,14 @@ impl TokenIssuer {
         Self { key_id: key_id.to_owned(), key }
     }
 
-    /// What brokers have to know of it.
+    /// Returns the JWKS with which brokers verify this issuer's tokens.
     #[must_use]
     pub fn jwks(&self) -> String {
         let point = URL_SAFE_NO_PAD.encode(self.key.public_key());
         json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": self.key_id, "x": point}]}).to_string()
     }
 
-    /// A token with these claims, which are not looked at.
+    /// Returns a signed token with these claims, which are not validated.
     #[must_use]
     pub fn sign(&self, claims: &str) -> String {
         let header = json!({"alg": "EdDSA", "kid": self.key_id}).to_string();

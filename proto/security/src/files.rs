@@ -1,4 +1,4 @@
-//! Reads keys, certificates, passwords and configuration from files. No error quotes what a file holds.
+//! Reads keys, certificates, passwords and configuration from files. Errors never quote a file's contents.
 
 use crate::Secret;
 use crate::text::{self, TextError};
@@ -11,12 +11,12 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// A file cannot be used.
+/// The reason why a file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {reason}", path.display())]
 pub struct FileError {
     pub path: PathBuf,
-    /// With what to do about it.
+    /// The cause, including the remedy if there is one.
     pub reason: String,
 }
 
@@ -26,10 +26,10 @@ impl FileError {
     }
 }
 
-/// All of a file that anybody may read.
+/// Reads a whole file without checking its permissions.
 ///
 /// # Errors
-/// It cannot be read, or has more than 4 MiB.
+/// Fails if the file cannot be read, or is larger than 4 MiB.
 pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     read_opened(path, &open(path)?)
 }
@@ -37,16 +37,17 @@ pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
 /// Reads a text file with [`text::decode`].
 ///
 /// # Errors
-/// As [`read`], or its encoding is not supported.
+/// Fails like [`read`], or if the encoding is not supported.
 pub fn read_text(path: &Path) -> Result<String, FileError> {
     text::decode(&read(path)?).map_err(|error| FileError::new(path, error))
 }
 
-/// Expands a leading `~` in a path that no shell has seen. A path that exists as written is returned unchanged, because it may
-/// already hold data.
+/// Expands a leading `~` in a path that no shell has seen. A path that exists as written is returned unchanged, because
+/// it may already hold data.
 ///
 /// # Errors
-/// The path starts with another user's `~NAME` or with `$VARIABLE`, or `home` is unknown. Returns what was expected.
+/// Fails if the path starts with another user's `~NAME` or with `$VARIABLE`, or `home` is unknown. The error describes
+/// the expected form.
 pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static str> {
     if !path.starts_with(['~', '$']) || Path::new(path).exists() {
         return Ok(path.into());
@@ -58,10 +59,10 @@ pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static 
     }
 }
 
-/// A password or a token: the file without the line break at its end.
+/// Reads a password or a token, without the final line break.
 ///
 /// # Errors
-/// It cannot be read, is empty or no text, or others can read it.
+/// Fails if the file is unreadable, empty, not text, or accessible to other users.
 pub fn read_secret(path: &Path) -> Result<Secret, FileError> {
     let text = text::decode(&read_private(path)?).map_err(|error| FileError::new(path, error))?;
     match text.trim_end_matches(['\r', '\n']) {
@@ -70,10 +71,10 @@ pub fn read_secret(path: &Path) -> Result<Secret, FileError> {
     }
 }
 
-/// At least one, in PEM.
+/// Reads the certificates of a PEM file.
 ///
 /// # Errors
-/// It cannot be read, or has none.
+/// Fails if the file cannot be read, or has no certificate.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let found = pem_sections(path, &read(path)?)?;
     if found.is_empty() {
@@ -83,10 +84,10 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Fi
     Ok(found)
 }
 
-/// A chain of certificates, the own one first, with its private key.
+/// Reads a certificate chain, with the leaf certificate first, and its private key.
 ///
 /// # Errors
-/// Either cannot be read, they do not belong together, or others can read the key.
+/// Fails if either cannot be read, they do not match, or the key is accessible to other users.
 pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, FileError> {
     let chain = read_certificates(certificate)?;
     let private: PrivateKeyDer<'_> = pem_sections(key, &read_private(key)?)?
@@ -157,7 +158,7 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
 fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
     let file = open(path)?;
     let found = file.metadata().map_err(|error| FileError::new(path, error))?;
-    // Root may lend a key to a service through a group, as Kubernetes and Debian's ssl-cert do.
+    // Root may share a key with a service through a group, as Kubernetes and Debian's ssl-cert do.
     let is_lent = found.uid() == 0 && !rustix::process::geteuid().is_root();
     let forbidden = if is_lent { 0o026 } else { 0o066 };
     if found.is_file() && found.mode() & forbidden != 0 {
@@ -181,7 +182,7 @@ fn read_opened(path: &Path, file: &File) -> Result<Vec<u8>, FileError> {
     let size =
         file.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| FileError::new(path, error))?;
     if size as u64 > BYTES_MAX {
-        return Err(FileError::new(path, "it has more than 4 MiB: is it the right file?"));
+        return Err(FileError::new(path, "it is larger than 4 MiB: is it the right file?"));
     }
     Ok(bytes)
 }
@@ -192,7 +193,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_secret_that_others_can_read_is_refused() {
+    fn a_secret_that_others_can_read_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, " pencil \r\n").unwrap();
         assert_eq!(read_secret(file.path()).unwrap().expose(), " pencil ");
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_own_home_directory_is_expanded() {
+    fn only_the_current_users_home_is_expanded() {
         let home = Some(Path::new("/home/ann"));
         assert_eq!(expand_home("~/data", home).unwrap(), Path::new("/home/ann/data"));
         assert_eq!(expand_home("a/~/b", home).unwrap(), Path::new("a/~/b"));

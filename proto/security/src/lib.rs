@@ -1,9 +1,10 @@
-//! What clients and brokers secure a connection with. It knows no user and no rule, and decides nothing about a request.
+//! The TLS and SASL building blocks that clients and brokers share. This crate stores no users or ACLs, and authorises
+//! no request.
 //!
-//! In reading order: [`text`] (encodings), [`files`] (keys and certificates on the disk), [`trust`] (verifying certificates), [`resolver`] (DNS),
-//! [`tls`], [`sasl`] (the mechanisms of one message), [`scram`].
-//! With the feature `broker`: `certificate` (what one says), `mapping` (from its subject to a user), `tokens` (JWTs), `dev`
-//! (certificates to try things out with).
+//! In reading order: [`text`] (encodings), [`files`] (key and certificate files), [`trust`] (verifying certificates),
+//! [`resolver`] (DNS), [`tls`], [`sasl`] (the single-message mechanisms), [`scram`].
+//! The feature `broker` adds `certificate` (parsing), `mapping` (from a subject to a user), `tokens` (JWTs), and `dev`
+//! (development certificates).
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "broker")]
@@ -37,13 +38,13 @@ impl Secret {
         Self(text.into())
     }
 
-    /// For the wire or a hash function, and for nothing else.
+    /// Returns the secret text. Use it only to send or to hash the secret.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// In a time that does not tell where the two differ.
+    /// Compares in constant time, so that timing does not reveal where the two differ.
     #[must_use]
     pub fn is(&self, other: &[u8]) -> bool {
         self.0.as_bytes().ct_eq(other).into()
@@ -62,16 +63,16 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Returns true for the user names that ACLs give a meaning: clients without a login, and all users.
+/// Returns true for the user names that have a special meaning in ACLs: unauthenticated clients, and all users.
 #[cfg(feature = "broker")]
 fn is_reserved(user: &str) -> bool {
     ["ANONYMOUS", "*"].contains(&user)
 }
 
-/// From the operating system: fit for keys, salts and nonces.
+/// Returns cryptographically secure random bytes, suitable for keys, salts and nonces.
 ///
 /// # Panics
-/// If the system has none.
+/// Panics if the operating system provides no randomness.
 #[must_use]
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     aws_lc_rs::rand::generate(&aws_lc_rs::rand::SystemRandom::new())

@@ -1,11 +1,12 @@
-//! From the subject of a certificate to the name of a user, by rules as Kafka's `ssl.principal.mapping.rules` (KIP-371).
+//! Maps a certificate's subject to a user name, with the rules of Kafka's `ssl.principal.mapping.rules` (KIP-371).
 
 mod java_regex;
 
 use fancy_regex::{Regex, RegexBuilder};
 use std::str::FromStr;
 
-/// `RULE:pattern/replacement/[L|U]` and `DEFAULT`, separated by commas. The first that matches the whole subject decides.
+/// A comma-separated list of `RULE:pattern/replacement/[L|U]` and `DEFAULT`. The first rule that matches the whole
+/// subject applies.
 #[derive(Clone, Debug)]
 pub struct PrincipalRules {
     written: String,
@@ -14,7 +15,7 @@ pub struct PrincipalRules {
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// The subject as it is.
+    /// Uses the subject unchanged.
     Default,
     Replace(Box<Replacement>),
 }
@@ -80,7 +81,7 @@ impl Replacement {
 }
 
 impl FromStr for PrincipalRules {
-    /// What was expected.
+    /// A description of the expected syntax.
     type Err = String;
 
     fn from_str(written: &str) -> Result<Self, String> {
@@ -109,7 +110,7 @@ impl PartialEq for PrincipalRules {
 
 impl Eq for PrincipalRules {}
 
-/// The first one, and what follows it.
+/// Parses the first rule, and returns it with the remaining text.
 fn rule(text: &str) -> Result<(Rule, &str), String> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, rest));
@@ -132,7 +133,7 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
     Ok((Rule::Replace(Box::new(Replacement { whole, pattern, template, case })), rest))
 }
 
-/// One that no backslash stands before.
+/// Splits at the first slash that is not escaped.
 fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     text.split_once(|letter| {

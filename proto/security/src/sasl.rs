@@ -1,12 +1,12 @@
-//! The SASL mechanisms, and the messages of those that have only one: PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628). Also HTTP's
-//! header `Authorization`, which says the same.
+//! The SASL mechanisms, and parsers for those with a single message: PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628). Also
+//! parses HTTP's `Authorization` header, which carries the same credentials.
 
 use crate::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftline_proto::access::ScramMechanism;
 
-/// How a client proves who it is.
+/// A SASL mechanism, with which a client proves its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
     Plain,
@@ -22,7 +22,7 @@ impl Mechanism {
         Self::OAuthBearer,
     ];
 
-    /// As IANA has registered it.
+    /// Returns the mechanism's IANA name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -32,14 +32,14 @@ impl Mechanism {
         }
     }
 
-    /// In capitals or not.
+    /// Looks up a mechanism by its name, ignoring case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
     }
 }
 
-/// Why an exchange has failed. It never quotes a message.
+/// The reason why a SASL exchange failed. It never quotes a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
     #[error("malformed message: expected {0}")]
@@ -52,25 +52,27 @@ pub enum SaslError {
     WrongServer,
 }
 
-/// What a client shows in one message.
+/// The credentials that a client presents in a single message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Evidence {
     Password {
         user: String,
         password: Secret,
     },
-    /// With the user that the client says it is, if it does.
+    /// A bearer token, with the user that the client claims to be, if any.
     Token {
         token: Secret,
         user: Option<String>,
     },
-    /// What a broker has given for an earlier exchange.
+    /// A ticket that a broker issued after an earlier exchange.
     Ticket(Secret),
 }
 
 impl Evidence {
+    /// Parses a PLAIN message.
+    ///
     /// # Errors
-    /// It is no message of PLAIN, or asks to act as somebody else.
+    /// Fails if the message is malformed, or asks to act as another user.
     pub fn of_plain(message: &[u8]) -> Result<Self, SaslError> {
         match text(message)?.splitn(4, '\0').collect::<Vec<_>>()[..] {
             [other, user, _] if !other.is_empty() && other != user => Err(SaslError::OtherIdentity),
@@ -81,10 +83,10 @@ impl Evidence {
         }
     }
 
-    /// Extensions (KIP-342) are passed over.
+    /// Parses the first OAUTHBEARER message, ignoring extensions (KIP-342).
     ///
     /// # Errors
-    /// It is no first message of OAUTHBEARER.
+    /// Fails if the message is malformed.
     pub fn of_oauth_bearer(message: &[u8]) -> Result<Self, SaslError> {
         let (user, rest) = gs2_header(text(message)?)?;
         let pairs = rest.strip_prefix('\x01').and_then(|rest| rest.strip_suffix("\x01\x01"));
@@ -95,10 +97,10 @@ impl Evidence {
         }
     }
 
-    /// The value of `Authorization`: `Basic` (RFC 7617), `Bearer` (RFC 6750) or `Ticket`.
+    /// Parses the value of an `Authorization` header: `Basic` (RFC 7617), `Bearer` (RFC 6750) or `Ticket`.
     ///
     /// # Errors
-    /// It is none of these.
+    /// Fails if the value is none of these.
     pub fn of_header(value: &[u8]) -> Result<Self, SaslError> {
         const MALFORMED: SaslError =
             SaslError::Malformed("Basic and USER:PASSWORD in base64, or Bearer and a token");
@@ -120,7 +122,8 @@ pub(crate) fn text(message: &[u8]) -> Result<&str, SaslError> {
     std::str::from_utf8(message).or(Err(SaslError::Malformed("UTF-8")))
 }
 
-/// The authorization id, and what follows the header (RFC 5801). Channel binding is not offered, as by Kafka.
+/// Parses a GS2 header (RFC 5801), and returns the authorization id and the remaining text. Like Kafka, this does not
+/// support channel binding.
 pub(crate) fn gs2_header(message: &str) -> Result<(Option<String>, &str), SaslError> {
     const MALFORMED: SaslError = SaslError::Malformed("a header such as `n,,`, without channel binding");
     let rest = message.strip_prefix("n,").or_else(|| message.strip_prefix("y,")).ok_or(MALFORMED)?;
@@ -147,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_and_tokens_are_found_and_nothing_else_is() {
+    fn valid_credentials_are_parsed_and_malformed_ones_rejected() {
         let password = Ok(Evidence::Password { user: "a".into(), password: Secret::new("b:c") });
         assert_eq!(Evidence::of_plain(b"\0a\0b:c"), password);
         assert_eq!(Evidence::of_plain(b"a\0a\0b:c"), password);

@@ -1,4 +1,4 @@
-//! SCRAM (RFC 5802, RFC 7677) as Kafka speaks it: without channel binding, and without SASLprep.
+//! SCRAM (RFC 5802, RFC 7677) as Kafka implements it: without channel binding, and without SASLprep.
 
 use crate::sasl::{SaslError, escape, gs2_header, text, unescape};
 use crate::{Secret, random_bytes};
@@ -10,7 +10,7 @@ use raftline_proto::limits::SCRAM_ITERATIONS;
 use std::num::NonZeroU32;
 use subtle::ConstantTimeEq;
 
-/// PBKDF2: the one step that takes milliseconds.
+/// Derives the salted password with PBKDF2. This is the only step that takes milliseconds.
 #[must_use]
 pub fn salted_password(
     mechanism: ScramMechanism,
@@ -28,7 +28,7 @@ pub fn salted_password(
     salted
 }
 
-/// What brokers keep of a salted password.
+/// Derives the credential that brokers store from a salted password.
 #[must_use]
 pub fn credential(mechanism: ScramMechanism, salted: &[u8], salt: &[u8], iterations: u32) -> ScramCredential {
     let stored_key = hash(mechanism, &sign(mechanism, salted, CLIENT_KEY));
@@ -40,38 +40,39 @@ pub fn credential(mechanism: ScramMechanism, salted: &[u8], salt: &[u8], iterati
     }
 }
 
-/// Whether the credential was made of this password. Runs PBKDF2.
+/// Returns whether the password matches the credential. Runs PBKDF2.
 #[must_use]
 pub fn is_password(mechanism: ScramMechanism, known: &ScramCredential, password: &Secret) -> bool {
     let salted = salted_password(mechanism, password, &known.salt, known.iterations);
     hash(mechanism, &sign(mechanism, &salted, CLIENT_KEY)).ct_eq(&known.stored_key).into()
 }
 
-/// Printable, without a comma, and never the same.
+/// Returns a random printable nonce without a comma.
 #[must_use]
 pub fn nonce() -> String {
     STANDARD.encode(random_bytes::<18>())
 }
 
-/// A broker's side, between its challenge and the client's proof.
+/// The broker's side of an exchange, between its challenge and the client's proof.
 pub struct ScramServer {
     mechanism: ScramMechanism,
     user: String,
     credential: ScramCredential,
-    /// The client's header in base64, which it has to repeat.
+    /// The client's GS2 header in base64, which its final message must repeat.
     binding: String,
     client_nonce: String,
-    /// Of both together.
+    /// The client's nonce followed by the broker's.
     nonce: String,
-    /// The first two messages, as they are signed.
+    /// The first two messages, in the form that is signed.
     transcript: String,
 }
 
 impl ScramServer {
-    /// Reads the client's first message, and gives the challenge. `find` has to make a credential up for an unknown user.
+    /// Parses the client's first message, and returns the challenge. For an unknown user, `find` must return a fake
+    /// credential.
     ///
     /// # Errors
-    /// The message is malformed.
+    /// Fails if the message is malformed.
     pub fn begin(
         mechanism: ScramMechanism,
         message: &[u8],
@@ -83,7 +84,7 @@ impl ScramServer {
         let [user, client_nonce] =
             attributes(bare, ["n=", "r="]).ok_or(SaslError::Malformed("n=USER,r=NONCE"))?;
         if bare.split(',').any(|extension| extension == "tokenauth=true") {
-            return Err(SaslError::Malformed("a user: delegation tokens are not served"));
+            return Err(SaslError::Malformed("a user: delegation tokens are not supported"));
         }
         let user = unescape(user)?;
         if other.is_some_and(|other| other != user) {
@@ -97,22 +98,22 @@ impl ScramServer {
         Ok((Self { mechanism, user, credential, binding, client_nonce, nonce, transcript }, challenge))
     }
 
-    /// Who the client says it is, and what its proof is judged by.
+    /// Returns the user that the client claims to be, and the credential that its proof is checked against.
     #[must_use]
     pub fn claim(&self) -> (&str, &ScramCredential) {
         (&self.user, &self.credential)
     }
 
-    /// Judges the client's proof, and gives the broker's own.
+    /// Verifies the client's proof, and returns the broker's proof.
     ///
     /// # Errors
-    /// The proof is wrong, or of another exchange.
+    /// Fails if the proof is wrong, or belongs to another exchange.
     pub fn finish(&self, message: &[u8]) -> Result<String, SaslError> {
         const MALFORMED: SaslError = SaslError::Malformed("c=HEADER,r=NONCE,p=PROOF, of this exchange");
         let Self { mechanism, credential, .. } = self;
         let (signed, proof) = text(message)?.rsplit_once(",p=").ok_or(MALFORMED)?;
         let [binding, nonce] = attributes(signed, ["c=", "r="]).ok_or(MALFORMED)?;
-        // librdkafka before 2.6.1 puts its own nonce in front once more.
+        // librdkafka before 2.6.1 prepends its own nonce a second time.
         let is_fresh = nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
         let proof = STANDARD.decode(proof).or(Err(MALFORMED))?;
         if binding != self.binding || !is_fresh || proof.len() != mechanism.key_bytes() {
@@ -127,7 +128,7 @@ impl ScramServer {
     }
 }
 
-/// The side that logs in.
+/// The client's side of an exchange.
 pub struct ScramClient {
     mechanism: ScramMechanism,
     nonce: String,
@@ -136,7 +137,7 @@ pub struct ScramClient {
 }
 
 impl ScramClient {
-    /// With its first message.
+    /// Starts an exchange, and returns the first message.
     #[must_use]
     pub fn begin(mechanism: ScramMechanism, user: &str, nonce: String) -> (Self, String) {
         let bare = format!("n={},r={nonce}", escape(user));
@@ -144,10 +145,10 @@ impl ScramClient {
         (Self { mechanism, nonce, bare }, first)
     }
 
-    /// Its second message, and what a broker that knows the user answers to that. Runs PBKDF2.
+    /// Returns the client's second message, and the response expected from a broker that knows the user. Runs PBKDF2.
     ///
     /// # Errors
-    /// The challenge is malformed, of another exchange, or asks for too few or too many iterations.
+    /// Fails if the challenge is malformed, belongs to another exchange, or has an iteration count out of range.
     pub fn prove(&self, challenge: &[u8], password: &Secret) -> Result<(String, Secret), SaslError> {
         const MALFORMED: SaslError = SaslError::Malformed("r=NONCE,s=SALT,i=ITERATIONS, of this exchange");
         let (mechanism, challenge) = (self.mechanism, text(challenge)?);
@@ -170,7 +171,8 @@ impl ScramClient {
     }
 }
 
-/// The values of the first ones, which have to be these and not empty. Extensions may follow.
+/// Returns the values of the leading attributes, which must have these names and must not be empty. Extensions may
+/// follow.
 fn attributes<'a, const N: usize>(message: &'a str, names: [&str; N]) -> Option<[&'a str; N]> {
     let values = message
         .split(',')
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_say_what_rfc_7677_says() {
+    fn both_sides_match_the_example_in_rfc_7677() {
         let (client, first) = ScramClient::begin(Sha256, "user", "rOprNGfwEbeRWgbNEkqO".into());
         let (server, challenge) =
             ScramServer::begin(Sha256, first.as_bytes(), "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", pencil).unwrap();
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_holds_for_its_password_and_its_exchange_alone() {
+    fn a_proof_is_valid_only_for_its_password_and_exchange() {
         let (client, first) = ScramClient::begin(Sha256, "a,=b", nonce());
         let begin = || ScramServer::begin(Sha256, first.as_bytes(), &nonce(), pencil).unwrap();
         let (server, challenge) = begin();
@@ -239,7 +241,7 @@ mod tests {
         assert!(begin().0.finish(prove(&challenge, "pencil").unwrap().0.as_bytes()).is_err(), "replayed");
         assert!(
             prove(&challenge.replace("i=4096", "i=1"), "pencil").is_err(),
-            "a proof that is cheap to guess from"
+            "too few iterations would make the password cheap to guess"
         );
     }
 }

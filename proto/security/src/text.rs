@@ -6,7 +6,7 @@
 /// UTF-8's byte order mark, which Excel and Windows PowerShell write.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Why bytes are not usable as text. The message never quotes them.
+/// The reason why bytes cannot be decoded as text. The message never quotes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
     #[error("line {line} is not valid UTF-8: save it as UTF-8")]

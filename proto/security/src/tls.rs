@@ -1,4 +1,4 @@
-//! TLS 1.2 and 1.3 by rustls, with AWS-LC: what both ends share, and the end that dials.
+//! TLS 1.2 and 1.3 with rustls and AWS-LC: the parts that both ends share, and the client side.
 
 use crate::files::{self, FileError};
 use crate::resolver::Resolver;
@@ -14,26 +14,27 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// A connection, with TLS or without.
+/// A byte stream in both directions, with or without TLS.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
 
-/// The algorithms. They are named everywhere, so the program around this crate may have another default.
+/// Returns the crypto provider. Every configuration names it explicitly, so an embedding program may install another
+/// default.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
-    // As strong as the key exchange is, in ten rounds for fourteen.
+    // Prefer AES-128, which is as strong as the key exchange and needs ten rounds instead of fourteen.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
 
-/// For beneath TLS: rustls asks for 4 KiB at a time, which would be a system call each.
+/// Buffers a socket beneath TLS. rustls reads 4 KiB at a time, which would otherwise cost one system call each.
 pub fn read_ahead<S: AsyncRead>(socket: S) -> BufReader<S> {
     BufReader::with_capacity(64 << 10, socket)
 }
 
-/// How every configuration for dialling begins.
+/// Returns the builder from which every client configuration starts.
 #[must_use]
 pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     ClientConfig::builder_with_provider(provider())
@@ -41,10 +42,11 @@ pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
         .expect("the provider has both versions")
 }
 
-/// Trusts the CAs and certificates in that file, or else those of the system; shows this certificate and key if it is asked.
+/// Builds a client configuration that trusts the certificates in `authorities`, or the system's CAs. It presents the
+/// certificate and key in `own` on request.
 ///
 /// # Errors
-/// Which file cannot be used, and why.
+/// Names the file that cannot be used, and the reason.
 pub fn client_config(
     authorities: Option<&Path>,
     own: Option<(&Path, &Path)>,
@@ -56,10 +58,10 @@ pub fn client_config(
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(certificate, key)?))))
 }
 
-/// Dials `HOST:PORT`, with TLS if there is a configuration for it. The caller bounds the time.
+/// Connects to `HOST:PORT`, with TLS if `tls` is set. The caller must apply a timeout.
 ///
 /// # Errors
-/// Of the kind `InvalidData` where TLS has failed, and not the network.
+/// The kind `InvalidData` means that TLS failed, not the network.
 pub async fn connect(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Result<Box<dyn Duplex>> {
     let socket = TcpStream::connect(&*Resolver::system().resolve(address).await?).await?;
     socket.set_nodelay(true)?;
@@ -93,7 +95,8 @@ pub fn without_prefix(error: io::Error) -> io::Error {
     }
 }
 
-/// Whether [`connect`] has failed as it does at a listener without TLS, which closes the connection or answers in its own protocol.
+/// Returns whether [`connect`] failed as it does at a listener without TLS, which closes the connection or replies in
+/// its own protocol.
 #[must_use]
 pub fn is_unspoken(error: &io::Error) -> bool {
     let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());

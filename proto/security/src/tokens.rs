@@ -1,4 +1,4 @@
-//! Bearer tokens: JWTs (RFC 7519) that are signed by a key of a JWKS (RFC 7517), judged as by KIP-768.
+//! Validates bearer tokens as in KIP-768: JWTs (RFC 7519) that are signed with a key from a JWKS (RFC 7517).
 
 use crate::Secret;
 use jsonwebtoken::errors::ErrorKind;
@@ -8,21 +8,21 @@ use raftline_proto::time::Timestamp;
 use serde_json::Value;
 use std::time::Duration;
 
-/// What a token has to say beside its signature.
+/// The requirements on a token's claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRules {
     pub issuer: String,
-    /// The token must name at least one of these. `*` turns the check off.
+    /// The accepted audiences, of which the token must name at least one. `*` turns the check off.
     pub audiences: Vec<String>,
     /// The claim that names the audience: `aud`, or `client_id` in the access tokens of Amazon Cognito.
     pub audience_claim: String,
-    /// How far the issuer's clock may be from this one.
+    /// The allowed difference between the issuer's clock and the local one.
     pub clock_skew: Duration,
-    /// The claim that names the user: `sub`, as a rule.
+    /// The claim that names the user, usually `sub`.
     pub user_claim: String,
 }
 
-/// Why a token is not taken. It never quotes the token.
+/// The reason why a token is rejected. It never quotes the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("the token is not a signed JWT")]
@@ -55,16 +55,16 @@ pub struct KeySet(Vec<PublishedKey>);
 
 struct PublishedKey {
     id: Option<String>,
-    /// The only one that it is for, if it says.
+    /// The only algorithm that the key may be used with, if the JWK names one.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
 }
 
 impl KeySet {
-    /// Reads a JWKS. Keys for encryption, shared secrets and unknown types are passed over.
+    /// Parses a JWKS, skipping encryption keys, shared secrets and unknown key types.
     ///
     /// # Errors
-    /// It is not a JWKS. A JWKS without a usable key gives an empty set, which rejects every token.
+    /// Fails if the text is not a JWKS. A JWKS without a usable key gives an empty set, which rejects every token.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let text = crate::text::decode(json).map_err(|error| error.to_string())?;
         let set: Value = serde_json::from_str(&text)
@@ -78,10 +78,10 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// The user that a token names, and for how long from `now` it is taken.
+    /// Verifies a token, and returns its user and its remaining lifetime from `now`.
     ///
     /// # Errors
-    /// The first thing found wrong; nothing is said of the claims before the signature holds.
+    /// Returns the first problem found. The claims are checked only after the signature is verified.
     pub fn verify(
         &self,
         token: &Secret,
@@ -90,7 +90,7 @@ impl KeySet {
     ) -> Result<(String, Duration), TokenError> {
         let claims = self.claims(token, rules)?;
         check_audience(&claims, rules)?;
-        // Seconds from now; they may have a fraction.
+        // Converts a time claim, which may be fractional, to seconds from now.
         let from_now = |claim: &Value| Some(claim.as_f64()? - now.0 as f64 / 1000.0);
         let skew = rules.clock_skew.as_secs_f64();
         let left = from_now(&claims["exp"]).ok_or(TokenError::Incomplete)? + skew;
@@ -109,7 +109,7 @@ impl KeySet {
         Ok((user.to_owned(), Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX))))
     }
 
-    /// Whether the token names a key that is not among these: perhaps a newer one. No signature is looked at.
+    /// Returns whether the token names a key that is not in this set, which may be a newer key. Verifies no signature.
     #[must_use]
     pub fn lacks_key_of(&self, token: &Secret) -> bool {
         let named = jsonwebtoken::decode_header(token.expose()).ok().and_then(|header| header.kid);
@@ -131,7 +131,7 @@ impl KeySet {
         validation.set_issuer(&[&rules.issuer]);
         // `check_audience` does this, because the claim may have another name.
         validation.validate_aud = false;
-        // By the caller's clock instead.
+        // `verify` checks the expiry against the caller's clock instead.
         validation.validate_exp = false;
         let mut refusal = TokenError::UnknownKey;
         for published in self.0.iter().filter(fits).take(KEYS_TRIED_MAX) {
@@ -165,7 +165,7 @@ fn check_audience(claims: &Value, rules: &TokenRules) -> Result<(), TokenError> 
 impl PublishedKey {
     fn of(jwk: &Value) -> Option<Self> {
         let mut key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
-        // Issuers written in Java may put a zero in front, for the sign.
+        // Issuers written in Java may prefix the modulus with a zero sign byte.
         if let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind()
             && let [0, n @ ..] = &n[..]
         {
@@ -178,9 +178,9 @@ impl PublishedKey {
     }
 }
 
-/// For a token that does not name its key.
+/// The maximum keys that are tried for a token that does not name its key.
 const KEYS_TRIED_MAX: usize = 4;
-/// 20 days: clients wait for the end of a session with timers of 31 bits of milliseconds.
+/// The longest reported lifetime: 20 days. Clients time the end of a session with 31-bit millisecond timers.
 const LIFETIME_SECONDS_MAX: f64 = 20.0 * 86_400.0;
 
 #[cfg(test)]
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn every_claim_is_judged() {
+    fn every_claim_is_checked() {
         let issuer = TokenIssuer::new("k");
         for (claim, value, expected) in [
             ("aud", json!(["x", "a"]), Ok(90)),
@@ -248,13 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_issuers_signature_counts() {
+    fn only_the_issuers_signature_is_accepted() {
         let (issuer, claims) = (TokenIssuer::new("k"), claims().to_string());
         assert_eq!(verify(&issuer, &TokenIssuer::new("k").sign(&claims)), Err(TokenError::Signature));
         assert_eq!(verify(&issuer, &TokenIssuer::new("l").sign(&claims)), Err(TokenError::UnknownKey));
         let token = issuer.sign(&claims);
         let body = token.split('.').nth(1).unwrap();
-        // {"alg":"none"} and {"alg":"HS256"}
+        // The headers are {"alg":"none"} and {"alg":"HS256"}.
         assert_eq!(verify(&issuer, &format!("eyJhbGciOiJub25lIn0.{body}.")), Err(TokenError::Malformed));
         assert_eq!(
             verify(&issuer, &format!("eyJhbGciOiJIUzI1NiJ9.{body}.AAAA")),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_without_aud_is_accepted_by_option() {
+    fn a_token_without_aud_is_accepted_if_configured() {
         let issuer = TokenIssuer::new("k");
         let token = issuer.sign(r#"{"iss": "i", "client_id": "app", "sub": "ann", "exp": 1060}"#);
         let verify = |rule| verify_audience(&issuer, &token, rule).map(drop);

@@ -23,7 +23,7 @@ use x509_cert::der::{Decode, Encode};
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
-/// Explains why a client's version 1 certificate is rejected. Short enough for an audit event.
+/// The explanation for rejecting a client's version 1 certificate. It is short enough for an audit event.
 pub const VERSION_1_CLIENT: &str = "X.509 version 1 certificates cannot be verified. Reissue it: openssl x509 -req -in client.csr \
      -CA ca.pem -CAkey ca.key -days 365 -extfile <(echo basicConstraints=CA:FALSE) -out client.pem";
 
@@ -33,7 +33,7 @@ pub struct TrustStore {
     pinned: Vec<CertificateDer<'static>>,
     /// The certificates that may issue others.
     roots: Arc<RootCertStore>,
-    /// Sent to clients, which choose their certificate by these names.
+    /// The subjects that are sent to clients, which choose their certificate by these names.
     subjects: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -190,7 +190,7 @@ pub enum ClientAuth {
 #[derive(Debug)]
 struct ClientVerifier {
     store: TrustStore,
-    /// `None` if the trust file has no CA.
+    /// The chain verifier; `None` if the trust file has no CA.
     chains: Option<Arc<dyn ClientCertVerifier>>,
     auth: ClientAuth,
 }

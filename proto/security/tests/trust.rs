@@ -134,7 +134,7 @@ async fn a_certificate_in_the_trust_file_is_accepted() {
 }
 
 #[tokio::test]
-async fn a_certificate_in_the_trust_file_keeps_its_own_limits() {
+async fn a_certificate_in_the_trust_file_is_still_checked_for_validity_and_purpose() {
     let expired = Identity::new(None, |params| params.not_after = rcgen::date_time_ymd(2001, 1, 1));
     check(&expired.load(), &expired, "Expired").await;
     let early = Identity::new(None, |params| params.not_before = rcgen::date_time_ymd(4000, 1, 1));
@@ -154,7 +154,7 @@ async fn a_rejected_certificate_is_explained() {
 }
 
 #[test]
-fn a_version_1_certificate_needs_its_own_key() {
+fn a_version_1_certificate_must_match_its_key() {
     let (certificate, key) = (Identity::version_1(None), Identity::leaf(None).key.serialize_pem());
     let error = files::read_key_pair(certificate.certificate_file().path(), saved(&key).path()).unwrap_err();
     assert!(error.reason.contains("KeyMismatch"), "{error}");

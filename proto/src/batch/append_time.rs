@@ -1,17 +1,17 @@
-//! The time of append (`message.timestamp.type=LogAppendTime`): one time for all records of a batch.
+//! Log append time (`message.timestamp.type=LogAppendTime`), which gives all records of a batch the same timestamp.
 
 use super::{Attributes, CRC_FROM, HEADER_BYTES};
 use crate::time::Timestamp;
 use bytes::{Bytes, BytesMut};
 
-/// A validated batch whose records all have the time `at`, whatever their producer said: the attribute bit and the
-/// greatest timestamp say so, as Kafka does it, and nothing else changes. [`super::Records`] reads that time.
+/// Gives all records of a validated batch the timestamp `at`. As in Kafka, this sets only the attribute bit and the max
+/// timestamp, which [`super::Records`] then reports for every record.
 ///
-/// Both stand under the batch's checksum, which is made anew: this costs a pass over the batch, and a copy of it where
-/// somebody else holds the same bytes.
+/// The checksum covers both fields, so it is recomputed. That costs one pass over the batch, and a copy if the bytes
+/// are shared.
 ///
 /// # Panics
-/// If `batch` is shorter than a header: the caller has validated it.
+/// Panics if `batch` is shorter than a header, which validation rules out.
 #[must_use]
 pub fn append_time_stamped(batch: Bytes, at: Timestamp) -> Bytes {
     assert!(batch.len() >= HEADER_BYTES, "a validated batch has a header");
@@ -25,7 +25,7 @@ pub fn append_time_stamped(batch: Bytes, at: Timestamp) -> Bytes {
     batch.freeze()
 }
 
-// Where the fields stand: see the module above.
+// Field positions in the batch header; see the parent module.
 const CRC_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;

@@ -1,4 +1,4 @@
-//! Makes record batches, as producers send them.
+//! Builds record batches, as producers send them.
 
 use super::record::Header;
 use super::{Attributes, BatchError, BatchHeader, CRC_FROM, Codec, HEADER_BYTES, compression};
@@ -9,10 +9,9 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, RECORD_HEADERS_MAX};
 use crate::time::Timestamp;
 use bytes::Bytes;
 
-/// Collects records into one batch with base offset 0.
+/// A builder that collects records into one batch with base offset 0.
 ///
-/// The bounds hold for the records before they are packed, so that a batch that was built is never refused for what
-/// it unpacks to.
+/// The size limits apply before compression, so a built batch is never rejected for its decompressed size.
 #[derive(Clone, Debug)]
 pub struct Builder {
     codec: Codec,
@@ -21,12 +20,12 @@ pub struct Builder {
     record_count: u32,
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
-    /// Room for the header, then the records.
+    /// Space for the header, followed by the records.
     writer: Writer,
 }
 
 impl Builder {
-    /// An empty batch whose records will be packed by `codec`.
+    /// Creates an empty batch whose records will be compressed with `codec`.
     #[must_use]
     pub fn new(codec: Codec) -> Self {
         Self {
@@ -40,21 +39,22 @@ impl Builder {
         }
     }
 
-    /// How hard gzip (1 to 9) and zstd (up to 22; below 1 its fast modes) try; beyond that the nearest. The other codecs have no levels.
+    /// Sets the compression level for gzip (1 to 9) or zstd (up to 22; levels below 1 are its fast modes). Other values
+    /// are clamped. The other codecs have no levels.
     pub const fn set_level(&mut self, level: Option<i32>) {
         self.level = level;
     }
 
-    /// Marks the batch as an idempotent producer's (KIP-98).
+    /// Marks the batch as sent by an idempotent producer (KIP-98).
     pub const fn set_producer(&mut self, producer: ProducerBatch) {
         self.producer = Some(producer);
     }
 
-    /// Adds a record at the end.
+    /// Appends a record.
     ///
     /// # Errors
-    /// [`BatchError::TooLarge`] or [`BatchError::RecordCount`] if the batch is full, [`BatchError::Record`] if the
-    /// record can be in no batch. The batch is as it was then.
+    /// [`BatchError::TooLarge`] or [`BatchError::RecordCount`] if the batch is full, or [`BatchError::Record`] if the
+    /// record is invalid. The batch is then unchanged.
     pub fn push(
         &mut self,
         timestamp: Timestamp,
@@ -81,42 +81,42 @@ impl Builder {
             return Err(BatchError::TooLarge { found: total as u64, max: BATCH_BYTES_MAX });
         }
         self.write(body_bytes, timestamp_delta, offset_delta, key, value, headers);
-        debug_assert_eq!(self.writer.len(), total, "a record takes the size that was computed for it");
+        debug_assert_eq!(self.writer.len(), total, "a record must have the size that was computed for it");
         self.record_count += 1;
         self.max_timestamp = if at == 0 { timestamp } else { self.max_timestamp.max(timestamp) };
         self.base_timestamp = base_timestamp;
         Ok(())
     }
 
-    /// Records so far.
+    /// Returns the number of records so far.
     #[must_use]
     pub const fn record_count(&self) -> u32 {
         self.record_count
     }
 
-    /// Whether there are no records yet.
+    /// Returns whether the batch has no records yet.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.record_count == 0
     }
 
-    /// The batch's size if it were built now without packing; packing only makes it smaller.
+    /// Returns the batch's current uncompressed size. The built batch is never larger.
     #[must_use]
     pub const fn batch_bytes(&self) -> usize {
         self.writer.len()
     }
 
-    /// The most that a record adds to a batch: for deciding beforehand whether it still fits.
+    /// Returns an upper bound on the bytes that a record adds to a batch, for checking in advance whether it fits.
     #[must_use]
     pub fn record_bytes_max(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> usize {
         let body_bytes = body_bytes(i64::MIN, i32::MIN, key, value, headers);
         body_bytes.saturating_add(varint_bytes(body_bytes))
     }
 
-    /// The finished batch.
+    /// Returns the finished batch. It is left uncompressed if compression would not shrink it.
     ///
     /// # Panics
-    /// If there are no records: there is no empty batch.
+    /// Panics if the batch has no records.
     #[must_use]
     pub fn build(self) -> Bytes {
         assert!(self.record_count > 0, "a batch has at least one record");
@@ -160,7 +160,7 @@ impl Builder {
     ) {
         let writer = &mut self.writer;
         put_size(writer, body_bytes);
-        // The record's attributes: none are defined.
+        // The record's attributes, of which Kafka defines none.
         writer.u8(0);
         writer.varlong(timestamp_delta);
         writer.varint(offset_delta);
@@ -174,7 +174,7 @@ impl Builder {
     }
 }
 
-/// The size of a record after its own size field.
+/// Returns the size of a record, excluding its own size field.
 fn body_bytes(
     timestamp_delta: i64,
     offset_delta: i32,
@@ -196,12 +196,12 @@ fn optional_bytes(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| bytes.len().saturating_add(varint_bytes(bytes.len())))
 }
 
-/// What a size takes as a varint.
+/// Returns the encoded length of a size.
 fn varint_bytes(size: usize) -> usize {
     zigzag_bytes(i64::try_from(size).unwrap_or(i64::MAX))
 }
 
-/// What a varint or varlong takes: seven bits a byte of the zigzag form.
+/// Returns the encoded length of a varint or varlong, which holds seven bits of the zigzag form per byte.
 fn zigzag_bytes(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)).cast_unsigned();
     let bits = u64::BITS - (zigzag | 1).leading_zeros();

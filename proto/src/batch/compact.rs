@@ -1,35 +1,36 @@
-//! What compaction leaves of a batch: the same header over fewer records.
+//! Rewrites a batch for compaction: the same header with fewer records.
 //!
-//! Base offset, last offset delta, leader epoch, producer, base sequence, base timestamp, codec and kind of timestamp
-//! stay. Records that stay keep their bytes: their offset and time are deltas to what stays. The greatest timestamp is
-//! that of the records left, as Kafka has it, but for the broker's time of append, which is one for all of them.
+//! The base offset, last offset delta, leader epoch, producer, base sequence, base timestamp, codec and timestamp type
+//! are unchanged. The remaining records keep their bytes, because their offsets and timestamps are deltas from those
+//! fields. As in Kafka, the max timestamp is that of the remaining records, except with log append time, which applies
+//! to all of them.
 //!
-//! So what is left of a batch follows from the batch and the records kept, and dropping records twice gives the same
-//! bytes as dropping them all at once.
+//! The result thus depends only on the batch and the records kept. Removing records in two steps gives the same bytes
+//! as removing them at once.
 
 use super::{BatchError, BatchHeader, BatchView, CRC_FROM, Codec, HEADER_BYTES, Record, compression};
 use crate::limits::BATCH_BYTES_MAX;
 use crate::time::Timestamp;
 use bytes::Bytes;
 
-/// What is left of a batch.
+/// The part of a batch that survives compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// All of its records.
+    /// All records remain.
     Everything,
-    /// Some of its records, in this batch.
+    /// Some records remain, in this new batch.
     Some(Bytes),
-    /// None of its records: see [`emptied`].
+    /// No record remains; see [`emptied`].
     Nothing,
 }
 
-/// Rewrites a batch with those of its records that `keep` holds on to.
+/// Rewrites a batch with the records for which `keep` returns true.
 ///
-/// A batch that would be larger than [`BATCH_BYTES_MAX`] when packed anew, though records are gone, is left as it is. That
-/// takes a client that packs far better than we do, and a batch close to the bound.
+/// The batch is left unchanged if recompressing it would exceed [`BATCH_BYTES_MAX`] despite the removed records. That
+/// needs a batch close to the limit from a client that compresses much better.
 ///
 /// # Errors
-/// [`BatchError::Record`] if a record cannot be read. Then none of them should be dropped.
+/// [`BatchError::Record`] if a record cannot be parsed. The caller should then keep the whole batch.
 pub fn rewritten(view: &BatchView, mut keep: impl FnMut(&Record<'_>) -> bool) -> Result<Left, BatchError> {
     let header = *view.header();
     let unpacked = view.unpacked();
@@ -67,12 +68,12 @@ pub fn rewritten(view: &BatchView, mut keep: impl FnMut(&Record<'_>) -> bool) ->
     }
 }
 
-/// A batch without its records: it takes the same offsets, and says which sequences its producer has used. It has no
-/// codec, as Kafka's empty batches, since no codec has to be able to unpack nothing.
+/// Returns the batch without its records. It occupies the same offsets, and preserves its producer's sequence numbers.
+/// Like Kafka's empty batches it has no codec, so that no codec has to decompress empty input.
 #[must_use]
 pub fn emptied(header: &BatchHeader) -> Bytes {
     let attributes = header.attributes.without_codec();
-    // Of a batch of which some records were dropped before, the greatest timestamp is another than of the whole one.
+    // Do not use the max timestamp, because it depends on whether records were removed earlier.
     let is_log_append_time = attributes.is_log_append_time();
     let max_timestamp = if is_log_append_time { header.max_timestamp } else { header.base_timestamp };
     let batch_bytes = u32::try_from(HEADER_BYTES).expect("a header is small");
@@ -80,7 +81,7 @@ pub fn emptied(header: &BatchHeader) -> Bytes {
     summed(header, vec![0; HEADER_BYTES])
 }
 
-/// The batch whose records stand in `batch` after the room for its header, with its checksum.
+/// Writes the header, with a new checksum, into the space before the records in `batch`.
 fn summed(mut header: BatchHeader, mut batch: Vec<u8>) -> Bytes {
     batch[..HEADER_BYTES].copy_from_slice(&header.encode());
     header.crc = crc32c::crc32c(&batch[CRC_FROM..]);

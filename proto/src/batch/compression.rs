@@ -1,7 +1,7 @@
-//! Packing and unpacking the records of a batch, in the framings that Kafka's clients use.
+//! Compresses and decompresses the records of a batch, in the framings that Kafka's clients use.
 //!
-//! Unpacking is bounded three times: nothing is allocated by a length that the packed bytes merely claim, output
-//! ends at the bound, and so does the work. It runs at the edges (clients, tools), never in a shard.
+//! Decompression is bounded in three ways: it allocates nothing for a length that the input merely claims, its output
+//! stops at a limit, and so does its work. It runs in clients and tools, and never in a shard.
 
 pub(super) mod decoder;
 mod lz4;
@@ -10,12 +10,12 @@ use super::{BatchError, Codec};
 use crate::cursor::Reader;
 use std::io::{Read, Write};
 
-/// Packs `records`. Never fails: the codecs write to memory.
+/// Compresses `records` at the default level. It cannot fail, because the codecs write to memory.
 pub(super) fn pack(codec: Codec, records: &[u8]) -> Vec<u8> {
     pack_at(codec, None, records)
 }
 
-/// The same at a level of the codec's, or the nearest that it has.
+/// Compresses `records` at `level`, or at the nearest level that the codec supports.
 pub(super) fn pack_at(codec: Codec, level: Option<i32>, records: &[u8]) -> Vec<u8> {
     let packed = match codec {
         Codec::None => Ok(records.to_vec()),
@@ -27,10 +27,11 @@ pub(super) fn pack_at(codec: Codec, level: Option<i32>, records: &[u8]) -> Vec<u
     packed.expect("packing into memory cannot fail")
 }
 
-/// Unpacks what [`pack`] or another Kafka client packed, to at most `bytes_max`.
+/// Decompresses the output of [`pack`] or of another Kafka client, to at most `bytes_max`.
 ///
 /// # Errors
-/// [`BatchError::Unpack`] if it is not `codec`'s format, [`BatchError::UnpackedTooLarge`] beyond the bound.
+/// [`BatchError::Unpack`] if the input is not in `codec`'s format, or [`BatchError::UnpackedTooLarge`] beyond the
+/// limit.
 pub(super) fn unpack(codec: Codec, packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let unpacked = match codec {
         Codec::None => packed.to_vec(),
@@ -38,7 +39,8 @@ pub(super) fn unpack(codec: Codec, packed: &[u8], bytes_max: usize) -> Result<Ve
         Codec::Snappy => unpack_snappy(packed, bytes_max)?,
         Codec::Lz4 => read_capped(codec, lz4_flex::frame::FrameDecoder::new(packed), packed, bytes_max)?,
         Codec::Zstd => {
-            // The decoder takes the frame's window (at most 128 MiB) as address space; memory follows the output.
+            // The decoder reserves address space for the frame's window (at most 128 MiB). Actual memory use grows with
+            // the output.
             let decoder =
                 zstd::stream::read::Decoder::with_buffer(packed).map_err(|_| BatchError::Unpack { codec })?;
             read_capped(codec, decoder, packed, bytes_max)?
@@ -55,7 +57,7 @@ fn read_capped(
 ) -> Result<Vec<u8>, BatchError> {
     let guess = packed.len().saturating_mul(UNPACKED_GUESS).min(bytes_max);
     let mut unpacked = Vec::with_capacity(guess);
-    // One byte more than the bound tells "too large" from "just fits".
+    // Read one byte beyond the limit, to distinguish output that is too large from output that just fits.
     let cap = (bytes_max as u64).saturating_add(1);
     decoder.take(cap).read_to_end(&mut unpacked).map_err(|_| BatchError::Unpack { codec })?;
     if unpacked.len() > bytes_max { Err(too_large(codec, bytes_max)) } else { Ok(unpacked) }
@@ -73,7 +75,7 @@ fn pack_gzip(records: &[u8], level: Option<i32>) -> std::io::Result<Vec<u8>> {
 }
 
 fn pack_lz4(records: &[u8]) -> std::io::Result<Vec<u8>> {
-    // Kafka's Java client reads independent blocks only.
+    // Kafka's Java client reads only independent blocks.
     let info = lz4_flex::frame::FrameInfo::new()
         .block_mode(lz4_flex::frame::BlockMode::Independent)
         .block_size(lz4_flex::frame::BlockSize::Max64KB);
@@ -96,7 +98,8 @@ fn pack_snappy(records: &[u8]) -> std::io::Result<Vec<u8>> {
     Ok(packed)
 }
 
-/// Xerial-framed as Java and librdkafka write it, or one bare block as some other clients do.
+/// Decompresses snappy in xerial's framing, as Java and librdkafka write it, or as one raw block, as some other clients
+/// do.
 fn unpack_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let mut unpacked = Vec::new();
     let Some(framed) = packed.strip_prefix(&XERIAL_MAGIC) else {
@@ -105,7 +108,7 @@ fn unpack_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError>
     };
     let malformed = |_| BatchError::Unpack { codec: Codec::Snappy };
     let mut reader = Reader::new(framed);
-    // The version and the oldest compatible one; no other framing than version 1 was ever made.
+    // Skip the version and the oldest compatible version. Only version 1 of the framing exists.
     reader.array::<8>().map_err(malformed)?;
     while !reader.is_empty() {
         let size = u32::from_be_bytes(reader.array().map_err(malformed)?);
@@ -119,7 +122,7 @@ fn unpack_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError>
 fn unpack_snappy_block(block: &[u8], bytes_max: usize, unpacked: &mut Vec<u8>) -> Result<(), BatchError> {
     let malformed = BatchError::Unpack { codec: Codec::Snappy };
     let size = snap::raw::decompress_len(block).map_err(|_| malformed)?;
-    // A block states its size; it is believed only as far as its bytes can give.
+    // Trust the block's declared size only if its bytes could expand that far.
     if size > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
         return Err(malformed);
     }
@@ -132,14 +135,14 @@ fn unpack_snappy_block(block: &[u8], bytes_max: usize, unpacked: &mut Vec<u8>) -
     if written == size { Ok(()) } else { Err(malformed) }
 }
 
-/// The framing of xerial's snappy-java.
+/// The magic bytes of the framing of xerial's snappy-java.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_VERSION: u32 = 1;
-/// As snappy-java's default.
+/// The default block size of snappy-java.
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
-/// Snappy's best element gives 64 bytes for 3.
+/// A bound on snappy's expansion ratio. Its best element produces 64 bytes from 3.
 const SNAPPY_EXPANSION_MAX: usize = 32;
-/// First allocation for the output, in sizes of the input: what text commonly packs to.
+/// The first output allocation, as a multiple of the input size. It is a typical compression ratio for text.
 const UNPACKED_GUESS: usize = 4;
 
 #[cfg(test)]
@@ -153,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_packed_unpacks() {
+    fn compressed_records_round_trip() {
         for codec in CODECS {
             for records in [Vec::new(), b"a".to_vec(), text(10), text(20_000)] {
                 let packed = pack(codec, &records);
@@ -163,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_framings_are_those_that_kafka_clients_read() {
+    fn framings_match_those_of_kafka_clients() {
         // RFC 1952; RFC 8878; LZ4 frame version 1, independent blocks, no checksums, blocks of 64 KiB.
         let starts: [(Codec, &[u8]); 3] = [
             (Codec::Gzip, &[0x1f, 0x8b, 8]),
@@ -173,15 +176,15 @@ mod tests {
         for (codec, start) in starts {
             assert!(pack(codec, &text(100)).starts_with(start), "{codec}");
         }
-        // Xerial: magic, version 1, compatible with 1; then a size and a block: 4 bytes, all of them literal.
+        // Xerial: the magic, version 1, compatible version 1, and then the size and one block of 4 literal bytes.
         let xerial = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\0\0\0\x06\x04\x0cabcd";
         assert_eq!(pack(Codec::Snappy, b"abcd"), xerial);
         assert_eq!(unpack(Codec::Snappy, xerial, 4), Ok(b"abcd".to_vec()));
     }
 
     #[test]
-    fn output_ends_at_the_bound() {
-        // 8 MiB of zeros pack to some kilobytes.
+    fn output_stops_at_the_limit() {
+        // 8 MiB of zeros compress to a few kilobytes.
         let bomb = vec![0; 8 << 20];
         for codec in CODECS {
             let packed = pack(codec, &bomb);
@@ -196,8 +199,8 @@ mod tests {
     }
 
     #[test]
-    fn work_ends_at_the_bound_too() {
-        // An endless stream: only the cap ends it.
+    fn an_endless_stream_stops_at_the_limit() {
+        // Only the limit can end this stream.
         let error = read_capped(Codec::Gzip, std::io::repeat(0), b"", 1000);
         assert_eq!(error, Err(BatchError::UnpackedTooLarge { codec: Codec::Gzip, max: 1000 }));
     }
@@ -209,14 +212,14 @@ mod tests {
     }
 
     #[test]
-    fn a_snappy_block_is_not_believed_beyond_what_it_can_hold() {
-        // Claims 2^32 - 1 bytes in a varint, then holds nothing.
+    fn a_snappy_block_with_an_impossible_size_is_rejected() {
+        // The block declares 2^32 - 1 bytes in a varint, and has no content.
         let claim = [0xff, 0xff, 0xff, 0xff, 0x0f];
         assert_eq!(unpack(Codec::Snappy, &claim, 64 << 20), Err(BatchError::Unpack { codec: Codec::Snappy }));
     }
 
     #[test]
-    fn a_stream_cut_short_is_refused() {
+    fn a_truncated_stream_is_rejected() {
         let records = text(1000);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Zstd] {
             let packed = pack(codec, &records);

@@ -1,4 +1,4 @@
-//! Why bytes are not a record batch that can be taken or read.
+//! The errors for record batches that cannot be accepted or read.
 
 use super::Codec;
 use crate::cursor::CursorError;
@@ -6,124 +6,113 @@ use crate::limits::BATCH_RECORDS_MAX;
 use crate::time::Timestamp;
 use core::fmt;
 
-/// What is wrong with a batch. [`BatchError::is_corrupt`] tells damage from a well-formed batch that is refused.
+/// A problem with a batch. [`BatchError::is_corrupt`] distinguishes corruption from a well-formed batch that is
+/// rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchError {
-    /// The bytes end within the batch.
+    /// The input ends in the middle of the batch.
     Truncated {
-        /// Bytes that the batch takes, as far as known.
+        /// The bytes that the batch needs, as far as known.
         needed: u64,
-        /// Bytes that were there.
+        /// The bytes that the input has.
         available: u64,
     },
-    /// Bytes follow where one batch was expected.
+    /// More bytes follow where exactly one batch was expected.
     Trailing {
-        /// The batch's own size.
+        /// The size that the batch declares.
         batch_bytes: u32,
-        /// Bytes that were there.
+        /// The bytes that the input has.
         available: u64,
     },
-    /// A length field too small for the header.
+    /// The length field is too small for a header.
     Length { found: i32 },
-    /// Over the bound on batches.
+    /// The batch exceeds the size limit.
     TooLarge { found: u64, max: u32 },
-    /// Another record format than v2.
+    /// The record format is not v2.
     Magic { found: u8 },
-    /// The bytes are not those that were summed.
+    /// The checksum does not match.
     Crc {
-        /// What the header says.
+        /// The checksum in the header.
         stored: u32,
-        /// What the bytes give.
+        /// The checksum of the actual bytes.
         computed: u32,
     },
-    /// A negative base offset, or another than 0 from a client.
+    /// The base offset is negative, or a client sent one other than 0.
     BaseOffset { found: i64 },
-    /// A codec that does not exist.
+    /// The compression codec is unknown.
     Codec { found: u16 },
-    /// More records than the bound, fewer than none, or none from a client.
+    /// The record count is negative or above the limit, or a client sent an empty batch.
     RecordCount { found: i32 },
-    /// The last offset delta is less than the record count less one, or over the bound; or, from a client, not just
-    /// that.
-    LastOffsetDelta {
-        record_count: i32,
-        /// What does not fit it.
-        last_offset_delta: i32,
-    },
-    /// Producer id, epoch and sequence do not go together.
+    /// The last offset delta is below the record count minus one, or above the limit. From a client, it must equal the
+    /// record count minus one.
+    LastOffsetDelta { record_count: i32, last_offset_delta: i32 },
+    /// The producer id, epoch and sequence are inconsistent.
     Producer {
-        /// The producer id, not -1.
+        /// The producer id, which is not -1.
         id: i64,
         epoch: i16,
         base_sequence: i32,
     },
-    /// A transaction marker: clients may not write them.
+    /// The batch is a transaction marker, which clients may not write.
     Control,
-    /// Part of a transaction, which are not supported.
+    /// The batch is part of a transaction. Transactions are not supported.
     Transactional,
-    /// Attribute bits that a client may not set.
+    /// The batch has attribute bits that a client may not set.
     Attributes { found: u16 },
     /// One of the records is malformed.
     Record {
-        /// Which, from 0.
+        /// The record's index in the batch, from 0.
         at: u32,
-        /// What is wrong with it.
         reason: RecordError,
     },
-    /// The packed records cannot be unpacked.
-    Unpack {
-        /// Packed how.
-        codec: Codec,
-    },
-    /// The packed records unpack to more than the bound.
-    UnpackedTooLarge {
-        /// Packed how.
-        codec: Codec,
-        max: u64,
-    },
+    /// The records cannot be decompressed.
+    Unpack { codec: Codec },
+    /// The records decompress to more than the limit.
+    UnpackedTooLarge { codec: Codec, max: u64 },
 }
 
-/// What is wrong with one record.
+/// A problem with one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordError {
-    /// Cut short, or an integer that does not fit.
+    /// The record is truncated, or has an integer that overflows.
     Malformed(CursorError),
-    /// A length below -1, or below 0 where nothing may be absent.
+    /// A length is below -1, or is -1 for a field that cannot be null.
     Length { found: i32 },
-    /// Its fields do not fill the size that it states.
+    /// The record's fields do not fill its declared size.
     Trailing {
-        /// Bytes left over.
+        /// The number of bytes left over.
         bytes: u64,
     },
-    /// Its offset delta is not its place in the batch, or in a compacted one, one that it may have there.
+    /// The offset delta is not the record's position in the batch or, in a compacted batch, not a possible one.
     OffsetDelta { found: i32 },
-    /// Its timestamp does not fit 64 bits.
+    /// The timestamp overflows 64 bits.
     Timestamp,
-    /// Its time is not one that the topic takes.
+    /// The timestamp is outside the range that the topic accepts.
     TimestampRefused {
         found: Timestamp,
-        /// The first that is taken.
+        /// The earliest accepted timestamp.
         first: Timestamp,
-        /// The last that is taken.
+        /// The latest accepted timestamp.
         last: Timestamp,
     },
-    /// It has no key, and is meant for a compacted topic.
+    /// The record has no key, but its topic is compacted.
     NoKey,
-    /// It does not say by which schema its key or value was written, as its topic wants.
+    /// The key or value has no schema id, but the topic requires one.
     NoSchemaId { part: RecordPart },
-    /// It was written by a schema that is none of those that its topic wants.
+    /// The key or value has a schema that the topic does not accept.
     SchemaRefused {
         part: RecordPart,
         id: u32,
-        /// Whether only one of the schema's messages is meant: the one that the record says that it is.
+        /// Whether the rejection concerns only the schema's message type that the record names.
         of_message: bool,
     },
-    /// More headers than [`crate::limits::RECORD_HEADERS_MAX`], or fewer than none.
+    /// The header count is negative, or above [`crate::limits::RECORD_HEADERS_MAX`].
     HeaderCount { found: i32 },
     /// Bytes follow the last record.
     AfterLast { bytes: u64 },
 }
 
-/// A part of a record that is written by a schema of its own.
+/// A part of a record that has its own schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordPart {
     Key,
@@ -131,7 +120,7 @@ pub enum RecordPart {
 }
 
 impl RecordPart {
-    /// As configs and subjects have it: `key` or `value`.
+    /// Returns `key` or `value`, as used in configs and subject names.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -142,7 +131,8 @@ impl RecordPart {
 }
 
 impl BatchError {
-    /// Whether the bytes were damaged on their way (sending them again may help), and not refused for what they say.
+    /// Returns whether the batch was corrupted in transit, so that resending may help, rather than rejected for its
+    /// content.
     #[must_use]
     pub const fn is_corrupt(&self) -> bool {
         matches!(
@@ -156,7 +146,7 @@ impl From<CursorError> for BatchError {
     fn from(error: CursorError) -> Self {
         match error {
             CursorError::Truncated { needed, available } => Self::Truncated { needed, available },
-            // The fixed header has no counts, texts or variable-length integers; records map their own errors.
+            // The fixed header has no counts, texts or varints, and records map their own errors.
             CursorError::Count { .. }
             | CursorError::Varint
             | CursorError::Text
@@ -200,21 +190,19 @@ impl fmt::Display for BatchError {
                 "base offset {found}: clients must send 0, because the leader assigns offsets"
             ),
             Self::Codec { found } => {
-                write!(
-                    formatter,
-                    "codec {found} is not known: send 0 none, 1 gzip, 2 snappy, 3 lz4 or 4 zstd"
-                )
+                write!(formatter, "codec {found} is unknown: send 0 none, 1 gzip, 2 snappy, 3 lz4 or 4 zstd")
             }
             Self::RecordCount { found } => {
                 write!(formatter, "a batch has 1 to {BATCH_RECORDS_MAX} records, not {found}")
             }
             Self::LastOffsetDelta { record_count, last_offset_delta } => write!(
                 formatter,
-                "last offset delta {last_offset_delta} does not fit {record_count} records with dense offsets"
+                "last offset delta {last_offset_delta} does not match {record_count} records with consecutive \
+                 offsets"
             ),
             Self::Producer { id, epoch, base_sequence } => write!(
                 formatter,
-                "producer id {id}, epoch {epoch} and base sequence {base_sequence} do not go together: none may be \
+                "producer id {id}, epoch {epoch} and base sequence {base_sequence} are inconsistent: none may be \
                  negative unless the id is -1"
             ),
             Self::Control => {
@@ -252,8 +240,8 @@ impl fmt::Display for RecordError {
             Self::Timestamp => write!(formatter, "its timestamp does not fit 64 bits"),
             Self::TimestampRefused { found, first, last } => write!(
                 formatter,
-                "its timestamp {} is not within message.timestamp.before.max.ms and message.timestamp.after.max.ms: the \
-                 topic takes {} to {} now",
+                "its timestamp {} is not within message.timestamp.before.max.ms and \
+                 message.timestamp.after.max.ms: the topic currently accepts {} to {}",
                 found.get(),
                 first.get(),
                 last.get()
@@ -261,14 +249,14 @@ impl fmt::Display for RecordError {
             Self::NoKey => write!(formatter, "it has no key, and the topic is compacted by keys"),
             Self::NoSchemaId { part } => write!(
                 formatter,
-                "its {0} does not begin with a zero and a schema's id, and the topic has confluent.{0}.schema.validation on: \
-                 write it by a serialiser that uses the registry",
+                "its {0} does not begin with a zero byte and a schema id, but the topic has \
+                 confluent.{0}.schema.validation on: use a serialiser that works with the schema registry",
                 part.name()
             ),
             Self::SchemaRefused { part, id, .. } => write!(
                 formatter,
-                "its {0} is written by schema {id}, which is no version of the subject that the topic wants \
-                 (confluent.{0}.subject.name.strategy): register it there first",
+                "its {0} is written by schema {id}, which is not registered under the subject that the topic \
+                 requires (confluent.{0}.subject.name.strategy): register it there first",
                 part.name()
             ),
             Self::HeaderCount { found } => write!(formatter, "{found} headers"),

@@ -1,7 +1,7 @@
-//! The records of an unpacked batch, as borrowed views.
+//! Parses the records of a decompressed batch into borrowed views.
 //!
 //! ```text
-//! varint   size of what follows
+//! varint   size of the rest of the record
 //! i8       attributes, unused
 //! varlong  timestamp delta
 //! varint   offset delta
@@ -16,30 +16,28 @@ use crate::ids::Offset;
 use crate::limits::RECORD_HEADERS_MAX;
 use crate::time::Timestamp;
 
-/// One record. Absent (`None`) and empty are different keys and values.
+/// One record. A null (`None`) key or value is different from an empty one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     pub offset: Offset,
-    /// Its time, by its producer or (log append time) by its broker.
+    /// The timestamp that the producer set, or the broker if the topic uses log append time.
     pub timestamp: Timestamp,
-    /// Decides its partition.
+    /// The key, which usually determines the partition.
     pub key: Option<&'a [u8]>,
-    /// What it says.
     pub value: Option<&'a [u8]>,
-    /// In the order sent; names may repeat.
+    /// The headers in their original order. Names may repeat.
     pub headers: Headers<'a>,
 }
 
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// UTF-8 by Kafka's convention, which is not checked.
+    /// The name. By Kafka's convention it is UTF-8, but that is not checked.
     pub name: &'a [u8],
-    /// What it says.
     pub value: Option<&'a [u8]>,
 }
 
-/// The headers of a record: an iterator over views, already range-checked.
+/// An iterator over the headers of a record, which have already been validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Headers<'a> {
     left: u32,
@@ -52,7 +50,7 @@ impl<'a> Iterator for Headers<'a> {
     fn next(&mut self) -> Option<Header<'a>> {
         self.left = self.left.checked_sub(1)?;
         let mut reader = Reader::new(self.bytes);
-        // Cannot fail: `read_headers` has read the same bytes to the end.
+        // This cannot fail, because `read_headers` has already parsed the same bytes.
         let header = read_header(&mut reader).ok()?;
         self.bytes = reader.rest();
         Some(header)
@@ -65,27 +63,27 @@ impl<'a> Iterator for Headers<'a> {
 
 impl ExactSizeIterator for Headers<'_> {}
 
-/// Iterates over the unpacked records of a batch; after an error it ends.
+/// An iterator over the decompressed records of a batch. It ends after an error.
 ///
-/// Yields exactly as many records as the batch's header says, or an error. Their offsets ascend; they are dense unless
-/// compaction dropped some.
+/// It yields exactly as many records as the batch's header declares, or an error. Their offsets ascend, and are
+/// consecutive unless compaction removed some.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     header: BatchHeader,
     at: u32,
-    /// The least offset delta that the next record may have.
+    /// The smallest offset delta that the next record may have.
     next_delta: u32,
     reader: Reader<'a>,
 }
 
 impl<'a> Records<'a> {
-    /// The records in `unpacked`, what follows the header of a batch, unpacked if a codec is named there.
+    /// Iterates over `unpacked`: the bytes after the batch's header, decompressed if the header names a codec.
     #[must_use]
     pub const fn new(header: &BatchHeader, unpacked: &'a [u8]) -> Self {
         Self { header: *header, at: 0, next_delta: 0, reader: Reader::new(unpacked) }
     }
 
-    /// How many bytes of the records were not read yet.
+    /// Returns the number of bytes that have not been read yet.
     #[cfg(feature = "std")]
     pub(super) const fn remaining(&self) -> usize {
         self.reader.remaining()
@@ -98,7 +96,7 @@ impl<'a> Records<'a> {
         reader.u8()?;
         let timestamp_delta = reader.varlong()?;
         let offset_delta = reader.varint()?;
-        // Those after it need an offset each. So in a batch that was not compacted there is one choice only.
+        // Each later record needs its own offset, so only one delta is valid in a batch that was not compacted.
         let after = self.header.record_count - self.at;
         let delta = u32::try_from(offset_delta)
             .ok()
@@ -180,7 +178,7 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// A size, or `None` for -1.
+/// Reads a size, returning `None` for -1.
 fn read_size(reader: &mut Reader<'_>) -> Result<Option<usize>, RecordError> {
     match reader.varint()? {
         -1 => Ok(None),

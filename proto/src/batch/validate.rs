@@ -1,19 +1,19 @@
-//! What a broker accepts from a client.
+//! The checks that a broker applies to a client's batch.
 
 use super::record::Records;
 use super::{BatchError, BatchHeader, CRC_FROM, Codec, HEADER_BYTES};
 use crate::entry::BatchInfo;
 use crate::limits::BATCH_BYTES_MAX;
 
-/// Attribute bits that a plain producer may set: the codec.
+/// The attribute bits that a producer may set: only the codec.
 const CLIENT_ATTRIBUTES: u16 = 0x7;
 
-/// Checks a batch that a client wants appended: exactly one batch, format 2, base offset 0, dense offsets, a known
-/// codec, no transaction, producer fields that go together, the checksum; and of a batch that is not packed, every
-/// record. Compressed records are not checked here: [`super::scan`] does that.
+/// Validates a batch that a client wants to append. It must be exactly one batch of format 2, with base offset 0,
+/// consecutive offsets, a known codec, no transaction, consistent producer fields and a valid checksum. The records of
+/// an uncompressed batch are also checked; [`super::scan`] checks compressed ones.
 ///
 /// # Errors
-/// The first thing found wrong, with both values where two disagree.
+/// Returns the first problem found.
 pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     let header = check_crc(bytes)?;
     if header.base_offset.0 != 0 {
@@ -23,8 +23,8 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     if header.record_count == 0 {
         return Err(BatchError::RecordCount { found: 0 });
     }
-    // Dense offsets (ARCHITECTURE.md): a batch with gaps would make offsets that no record ever had. Compaction alone leaves
-    // such, of records that were there.
+    // Offsets must be consecutive (ARCHITECTURE.md). A batch with gaps would create offsets that no record ever had.
+    // Only compaction may leave gaps.
     if header.record_count != header.offset_count {
         let (record_count, last_offset_delta) =
             (signed(header.record_count), signed(header.offset_count - 1));
@@ -48,10 +48,10 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     Ok(header.info())
 }
 
-/// Checks that `bytes` are exactly one batch with the right checksum: what a reader has to know of stored bytes.
+/// Checks that `bytes` are exactly one batch with a valid checksum. This is enough for reading a stored batch.
 ///
 /// # Errors
-/// [`BatchError::Crc`] with both values, or what [`BatchHeader::decode`] says.
+/// [`BatchError::Crc`], a size mismatch, or an error of [`BatchHeader::decode`].
 pub fn check_crc(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     if bytes.len() > BATCH_BYTES_MAX as usize {
         return Err(BatchError::TooLarge { found: bytes.len() as u64, max: BATCH_BYTES_MAX });

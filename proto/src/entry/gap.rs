@@ -1,14 +1,14 @@
-//! Gaps: what is left of entries that compaction dropped (docs/decisions/0007).
+//! Gaps: the placeholders for entries that compaction removed (docs/decisions/0007).
 //!
-//! On the disk one frame of kind [`EntryKind::Gap`] stands for a run of entries of one term. Its header has the first
-//! one's index and base offset, and the offsets of all of them together. The payload says how these are spread, as
-//! pairs of varints: so many entries, each of so many offsets. A gap of one entry has no payload; it is what readers see
-//! of each entry of a longer one, and what goes to other replicas.
+//! On disk, one frame of kind [`EntryKind::Gap`] represents a run of entries from one term. Its header has the first
+//! entry's index and base offset, and the total number of offsets. The payload gives their distribution as pairs of
+//! varints: a number of entries, and the offsets of each. A gap of one entry has no payload. Readers and other replicas
+//! see each entry of a longer gap in that form.
 //!
-//! Each entry keeps its own offsets. Were those of the whole run given to one entry, a replica that holds the raw
-//! entries up to the middle of it could not go on:
-//! 1. a follower holds entries 1 to 15 raw, with offsets 0 to 14; the leader has 10 to 20 in a gap;
-//! 2. the leader sends 16 and says that it takes offset 9, where the follower's log goes on at 15.
+//! Each entry keeps its own offsets. If one entry took the offsets of the whole run, a replica that holds uncompacted
+//! entries up to the middle of the run could not continue:
+//! 1. A follower holds entries 1 to 15 uncompacted, with offsets 0 to 14. The leader has entries 10 to 20 in a gap.
+//! 2. The leader sends entry 16 with base offset 9, but the follower's next offset is 15.
 
 use super::{EntryError, EntryHeader, EntryKind};
 use crate::cursor::{Reader, Writer};
@@ -17,32 +17,32 @@ use crate::limits::BATCH_RECORDS_MAX;
 use crate::payload::PayloadError;
 use alloc::vec::Vec;
 
-/// A run of dropped entries of one term.
+/// A run of removed entries from one term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
     group: GroupId,
     first: EntryId,
     base_offset: Offset,
-    /// All offsets together. Invariant: fits a header's 32 bits.
+    /// The total number of offsets. Invariant: fits the header's 32 bits.
     offsets: u32,
-    /// Invariant: not empty, and the last one's index fits 64 bits.
+    /// Invariant: not empty, and the last entry's index fits 64 bits.
     runs: Vec<Run>,
 }
 
-/// Entries in a row that take equally many offsets.
+/// Consecutive entries that each occupy the same number of offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
     /// Invariant: 1 to `i32::MAX`.
     entries: u32,
-    /// Of each. Invariant: at most [`BATCH_RECORDS_MAX`].
+    /// The offsets per entry. Invariant: at most [`BATCH_RECORDS_MAX`].
     offsets: u32,
 }
 
-/// The most runs of one gap, which bounds its payload to 10 KiB. A longer run of entries takes several gaps.
+/// The maximum runs in one gap, which bounds its payload to 10 KiB. More runs need several gaps.
 pub const RUNS_MAX: usize = 1024;
 
 impl Gap {
-    /// The gap of one entry, whatever kind it was.
+    /// Creates a gap for one entry of any kind.
     #[must_use]
     pub fn of(entry: &EntryHeader) -> Self {
         Self {
@@ -54,13 +54,13 @@ impl Gap {
         }
     }
 
-    /// Takes the next entry in, if it is of the same term and there is room; says whether it did.
+    /// Extends the gap by the next entry, if it has the same term and fits. Returns whether it was added.
     ///
     /// # Panics
-    /// If it is not the next entry: a bug of the caller.
+    /// Panics if `entry` does not directly follow the gap.
     pub fn take(&mut self, entry: &EntryHeader) -> bool {
-        assert_eq!(entry.id.index, self.up_to(), "the next entry");
-        assert_eq!(entry.base_offset, self.next_offset(), "the next offset");
+        assert_eq!(entry.id.index, self.up_to(), "the entry's index must follow the gap");
+        assert_eq!(entry.base_offset, self.next_offset(), "the entry's offset must follow the gap");
         let Some(offsets) = self.offsets.checked_add(entry.record_count) else { return false };
         if entry.id.term != self.first.term {
             return false;
@@ -77,31 +77,31 @@ impl Gap {
         true
     }
 
-    /// The first entry.
+    /// Returns the id of the first entry.
     #[must_use]
     pub fn first(&self) -> EntryId {
         self.first
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     #[must_use]
     pub fn entry_count(&self) -> u64 {
         self.runs.iter().map(|run| u64::from(run.entries)).sum()
     }
 
-    /// One past the last entry.
+    /// Returns the index after the last entry.
     #[must_use]
     pub fn up_to(&self) -> Index {
         self.first.index + self.entry_count()
     }
 
-    /// The offset after the last one taken.
+    /// Returns the offset after the gap's last offset.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.base_offset + u64::from(self.offsets)
     }
 
-    /// The frame as it goes to the disk: its header, and both encoded.
+    /// Returns the gap's header and its encoded frame, as it is written to disk.
     #[must_use]
     pub fn frame(&self) -> (EntryHeader, Vec<u8>) {
         let mut writer = Writer::new();
@@ -121,13 +121,13 @@ impl Gap {
         (header, bytes)
     }
 
-    /// The gap in a frame whose header was decoded.
+    /// Decodes a gap from its header and payload.
     ///
     /// # Errors
-    /// [`EntryError::Payload`] if the payload does not fit the header.
+    /// [`EntryError::Payload`] if the payload does not match the header.
     ///
     /// # Panics
-    /// If the entry is of another kind: a bug of the caller.
+    /// Panics if the entry is of another kind.
     pub fn decode(header: &EntryHeader, payload: &[u8]) -> Result<Self, EntryError> {
         assert_eq!(header.kind, EntryKind::Gap, "entry {}", header.id);
         if payload.is_empty() {
@@ -144,7 +144,7 @@ impl Gap {
         })
     }
 
-    /// Its entries from `from` on, one by one, as readers see them.
+    /// Returns the headers of the individual entries from the index `from`, as readers see them.
     pub fn entries(&self, from: Index) -> impl Iterator<Item = EntryHeader> + '_ {
         let (mut index, mut offset) = (self.first.index, self.base_offset);
         self.runs.iter().flat_map(move |run| {
@@ -222,14 +222,14 @@ mod tests {
         }
     }
 
-    /// The entries that were dropped, as readers see them in a gap.
+    /// Returns the removed entries as readers see them in a gap.
     fn seen(entries: &[EntryHeader]) -> Vec<EntryHeader> {
         let gap = |entry: &EntryHeader| EntryHeader { kind: EntryKind::Gap, payload_bytes: 0, ..*entry };
         entries.iter().map(gap).collect()
     }
 
     #[test]
-    fn a_gap_comes_back_as_it_went_each_entry_with_its_offsets() {
+    fn a_gap_round_trips_with_each_entrys_offsets() {
         let mut entries = Vec::new();
         let mut offset = 70;
         for (nth, count) in [0, 3, 3, 3, 1, BATCH_RECORDS_MAX, 0, 0].into_iter().enumerate() {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_takes_one_term_and_so_many_runs() {
+    fn a_gap_is_limited_to_one_term_and_a_maximum_of_runs() {
         let mut gap = Gap::of(&dropped(1, 0, 1));
         let other = EntryHeader { id: EntryId::new(Term(3), Index(2)), ..dropped(2, 1, 1) };
         assert!(!gap.take(&other));
@@ -270,7 +270,7 @@ mod tests {
             assert!(push(&mut gap, 1 + u32::try_from(nth % 2).unwrap()));
         }
         assert!(!push(&mut gap, 1));
-        assert!(push(&mut gap, 2), "the last run goes on");
+        assert!(push(&mut gap, 2), "the last run can still be extended");
         let (header, bytes) = gap.frame();
         assert_eq!(Gap::decode(&header, &bytes[super::super::HEADER_BYTES..]), Ok(gap));
         let mut wide = Gap::of(&dropped(1, 0, BATCH_RECORDS_MAX));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn payloads_that_do_not_fit_are_refused() {
+    fn payloads_that_do_not_match_the_header_are_rejected() {
         let header = |record_count| EntryHeader { kind: EntryKind::Gap, ..dropped(1, 0, record_count) };
         let runs = |pairs: &[(i32, i32)]| {
             let mut writer = Writer::new();

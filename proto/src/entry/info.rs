@@ -1,4 +1,4 @@
-//! From entries to bytes and back: [`EntryInfo`], what the thinking parts see of an entry.
+//! Converts between encoded entries and [`EntryInfo`], the view of an entry that the pure crates use.
 
 use super::{EntryBody, EntryError, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
 use crate::batch::BatchHeader;
@@ -11,10 +11,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 impl EntryInfo {
-    /// An entry to be appended; the header follows from the body.
+    /// Creates an entry to append, deriving its header from the body.
     ///
     /// # Panics
-    /// If the body has no encoding (see [`EntryBody::encode_payload`]).
+    /// Panics if the body cannot be encoded (see [`EntryBody::encode_payload`]).
     #[must_use]
     pub fn new(group: GroupId, id: EntryId, base_offset: Offset, body: EntryBody) -> Self {
         let header = EntryHeader {
@@ -28,12 +28,11 @@ impl EntryInfo {
         Self { header, body }
     }
 
-    /// Decodes what decisions need of an entry's `payload`, whose checksum was verified with the header. Of a data
-    /// entry only the batch's header is read, which has to agree with the entry's: so a prefix of
-    /// [`crate::batch::HEADER_BYTES`] is enough there.
+    /// Decodes an entry's `payload`, whose checksum the caller has verified. For a data entry, only the batch header is
+    /// read and compared with the entry's header, so a prefix of [`crate::batch::HEADER_BYTES`] is enough.
     ///
     /// # Errors
-    /// Says what in the payload does not fit its kind or its header.
+    /// Fails if the payload does not match the entry's kind or header.
     pub fn decode(header: EntryHeader, payload: &[u8]) -> Result<Self, EntryError> {
         let malformed = |reason| EntryError::Payload { kind: header.kind, reason };
         let body = match header.kind {
@@ -57,7 +56,7 @@ impl EntryInfo {
     }
 }
 
-/// The batch header at the start of a data entry's payload, checked against the entry's.
+/// Decodes the batch header at the start of a data entry's payload, and checks it against the entry's header.
 fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchHeader, EntryError> {
     let batch = BatchHeader::decode(payload).map_err(EntryError::Batch)?;
     let term = u64::try_from(batch.leader_epoch).unwrap_or(u64::MAX);
@@ -76,7 +75,7 @@ fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchHeader, Ent
 }
 
 impl EntryBody {
-    /// The kind that goes into the header.
+    /// Returns the kind for the entry's header.
     #[must_use]
     pub const fn kind(&self) -> EntryKind {
         match self {
@@ -90,7 +89,7 @@ impl EntryBody {
         }
     }
 
-    /// How many offsets it takes.
+    /// Returns the number of offsets that the entry occupies.
     #[must_use]
     pub const fn record_count(&self) -> u32 {
         match self {
@@ -100,10 +99,10 @@ impl EntryBody {
         }
     }
 
-    /// The size of its payload.
+    /// Returns the size of the payload.
     ///
     /// # Panics
-    /// As [`EntryBody::encode_payload`].
+    /// Panics like [`EntryBody::encode_payload`].
     #[must_use]
     pub fn payload_bytes(&self) -> u32 {
         match self {
@@ -116,12 +115,12 @@ impl EntryBody {
         }
     }
 
-    /// The payload, for the kinds that follow from the body; `None` for a data entry, whose payload is its batch.
+    /// Encodes the payload. Returns `None` for a data entry, whose payload is its batch.
     ///
     /// # Panics
-    /// If the body is over a bound of [`crate::limits`] or out of order: whoever made it had to refuse it, by asking
-    /// [`payload::encode_membership`], [`payload::encode_metadata`] or [`SnapshotPart::encode`]. Writing it would make an entry that no replica
-    /// can ever read.
+    /// Panics if the body exceeds one of [`crate::limits`] or is out of order, because no replica could ever read such
+    /// an entry. The body's creator must check it first with [`payload::encode_membership`],
+    /// [`payload::encode_metadata`] or [`SnapshotPart::encode`].
     #[must_use]
     pub fn encode_payload(&self) -> Option<Vec<u8>> {
         match self {
@@ -139,10 +138,10 @@ impl EntryBody {
     }
 }
 
-/// Verifies and decodes a run of whole entries that stand back to back, as peers send them.
+/// Verifies and decodes a run of consecutive entries, as peers send them.
 ///
 /// # Errors
-/// Whatever is wrong with the first entry that is not as it was written; none of the run is to be used then.
+/// Returns the error of the first invalid entry. The caller must then discard the whole run.
 pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
     let mut rest: &[u8] = bytes;
     let mut entries = Vec::new();
@@ -159,15 +158,15 @@ pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
     Ok(entries)
 }
 
-/// Whether the bytes begin with a whole entry as some Raftline wrote it, this one or a newer: what [`decode_run`] says of
-/// it is not damage then.
+/// Returns whether the bytes start with an entry that has a valid checksum, even one from a newer version. An error
+/// from [`decode_run`] for that entry then does not indicate corruption.
 #[must_use]
 pub fn begins_whole(bytes: &[u8]) -> bool {
     let u32_at = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     if bytes.len() < HEADER_BYTES {
         return false;
     }
-    // Checksum and size stay where they are in every later version (storage/FORMAT.md).
+    // The checksum and the size keep their positions in all future versions (storage/FORMAT.md).
     let entry_bytes = HEADER_BYTES as u64 + u64::from(u32_at(36));
     let entry = usize::try_from(entry_bytes).ok().and_then(|entry_bytes| bytes.get(..entry_bytes));
     entry.is_some_and(|entry| u32_at(0) == crc32fast::hash(&entry[4..]))

@@ -1,4 +1,4 @@
-//! Users, ACLs and quotas within metadata records. After the record's tag stands one of its own:
+//! The encoding of users, ACLs and quotas in metadata records. A second tag follows the record's tag:
 //!
 //! ```text
 //! 1 AclCreated   u8 each: resource type, pattern type, operation, permission; text name, text principal, text host

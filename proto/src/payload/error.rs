@@ -1,42 +1,42 @@
-//! What can be wrong with a payload.
+//! The errors of encoding and decoding entry payloads.
 
 use super::VERSION;
 use crate::cursor::CursorError;
 use crate::ids::ProducerId;
 use core::fmt;
 
-/// Why a value has no encoding, or bytes are not one.
+/// The reason why a value cannot be encoded, or bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PayloadError {
-    /// Written by a newer Raftline.
+    /// The payload was written by a newer Raftline.
     Version {
-        /// Its version; ours is [`VERSION`].
+        /// The payload's version. The supported one is [`VERSION`].
         found: u16,
     },
-    /// A record of a kind that this version does not know.
+    /// A record has a tag that this version does not know.
     Tag { found: u8 },
-    /// A command of a kind that this version does not know.
+    /// A command has a tag that this version does not know.
     Command { found: u8 },
-    /// A command that lets records go for a reason that this version does not know.
+    /// A trim command has a reason that this version does not know.
     TrimReason { found: u8 },
-    /// A gap whose entries take other offsets than its header says, or no entries.
+    /// A gap has no entries, or their offsets do not add up to the count in its header.
     Gap {
-        /// What the header says.
+        /// The offset count in the header.
         expected: u64,
-        /// What its entries add up to.
+        /// The sum of the entries' offsets.
         found: u64,
     },
-    /// Cut short, too long, or not made of the right types.
+    /// The payload is truncated, too long, or has an invalid value.
     Malformed(CursorError),
-    /// Over one of the bounds in [`crate::limits`].
+    /// A value exceeds one of [`crate::limits`].
     Limit { what: &'static str, found: u64, max: u64 },
-    /// Not in ascending order, or with repeats.
+    /// A list is not in ascending order, or has duplicates.
     Order { what: &'static str },
-    /// With a field that no such thing has.
+    /// A field has a value that is impossible for its type.
     Invalid { what: &'static str },
-    /// A membership that could never commit anything.
+    /// A membership has no voters, so it could never commit anything.
     NoVoters,
-    /// A producer of whom nothing is known.
+    /// A producer is listed without any batch.
     NoBatches { producer: ProducerId },
 }
 
@@ -51,22 +51,22 @@ impl fmt::Display for PayloadError {
         match self {
             Self::Version { found } => write!(
                 formatter,
-                "payload version {found} is not known here, only version {VERSION} is: run a newer Raftline"
+                "payload version {found} is not supported, only version {VERSION} is: run a newer Raftline"
             ),
             Self::Tag { found } => {
-                write!(formatter, "metadata record {found} is not known here: run a newer Raftline")
+                write!(formatter, "metadata record {found} is unknown to this version: run a newer Raftline")
             }
             Self::Command { found } => {
-                write!(formatter, "command {found} is not known here: run a newer Raftline")
+                write!(formatter, "command {found} is unknown to this version: run a newer Raftline")
             }
             Self::TrimReason { found } => {
                 write!(
                     formatter,
-                    "reason {found} for deleting records is not known here: run a newer Raftline"
+                    "reason {found} for deleting records is unknown to this version: run a newer Raftline"
                 )
             }
             Self::Gap { expected, found } => {
-                write!(formatter, "the entries of a gap of {expected} offsets take {found}")
+                write!(formatter, "a gap declares {expected} offsets, but its entries add up to {found}")
             }
             Self::Invalid { what } => write!(formatter, "invalid {what}"),
             Self::Malformed(error) => write!(formatter, "{error}"),

@@ -1,4 +1,4 @@
-//! Partitions within metadata records.
+//! The encoding of partitions in metadata records.
 
 use super::{PayloadError, at_most, get_nodes, put_count, put_nodes};
 use crate::cursor::{Reader, Writer};
@@ -37,7 +37,7 @@ pub(super) fn get_partitions(reader: &mut Reader<'_>) -> Result<Vec<PartitionRec
     Ok(partitions)
 }
 
-/// Some partitions of a topic, ascending.
+/// Writes partition indexes, which must be in ascending order.
 pub(super) fn put_indexes(writer: &mut Writer, indexes: &[PartitionIndex]) -> Result<(), PayloadError> {
     check_indexes(indexes)?;
     put_count(writer, indexes.len());
@@ -58,7 +58,7 @@ fn check_indexes(indexes: &[PartitionIndex]) -> Result<(), PayloadError> {
     if is_sorted { Ok(()) } else { Err(PayloadError::Order { what: "partitions" }) }
 }
 
-/// A partition whose replicas were changed.
+/// Writes a partition whose replicas have changed.
 pub(super) fn put_placed(writer: &mut Writer, partition: &PartitionRecord) -> Result<(), PayloadError> {
     let changes = partition.changes.as_deref().ok_or(PayloadError::Order { what: "changes of replicas" })?;
     writer.u64(partition.group.0);
@@ -107,7 +107,7 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
     Ok(PartitionRecord { group, replicas, changes })
 }
 
-/// Whether it has what came with feature level 7.
+/// Returns whether the partition has witnesses or a recovery, which need the layout of feature level 7.
 pub(super) fn is_extended(partition: &PartitionRecord) -> bool {
     partition.recovery().is_some() || !partition.witnesses().is_empty()
 }
@@ -130,5 +130,5 @@ pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, P
     }
 }
 
-/// A group and no replicas.
+/// The size of a partition with a group id and no replicas.
 const PARTITION_BYTES_MIN: usize = 9;

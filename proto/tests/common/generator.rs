@@ -1,9 +1,9 @@
-//! From `proto/*.proto` to `generated/*.rs`.
+//! Generates `generated/*.rs` from `proto/*.proto`.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-/// Where the crate keeps what was generated.
+/// Returns the folder of the checked-in generated code.
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("generated")
 }

@@ -1,4 +1,4 @@
-//! What the property tests share: dumb twins of the clever functions, and strategies for values.
+//! Helpers for the property tests: naive reference implementations, and strategies that generate values.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![allow(dead_code, reason = "each test file uses its part")]
 
@@ -27,19 +27,21 @@ use std::sync::Arc;
 
 pub const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-/// `cases` cases. A failure prints the least input that fails, which stands for the seed; nothing is written to disk.
+/// Returns a configuration with `cases` cases. A failure prints the minimal failing input instead of a seed, and writes
+/// no file.
 pub fn config(cases: u32) -> Config {
     Config { cases, failure_persistence: None, ..Config::default() }
 }
 
-/// CRC-32C as its polynomial says, bit by bit.
+/// Computes CRC-32C bit by bit from its polynomial.
 pub fn crc32c_dumb(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| crc >> 1 ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 })
     })
 }
 
-/// Zigzag by its definition: 0, -1, 1, -2, 2 ... become 0, 1, 2, 3, 4 ...; then base 128, the lowest digit first.
+/// Encodes a varint from its definition: 0, -1, 1, -2, 2 ... become 0, 1, 2, 3, 4 ..., in base 128 with the lowest
+/// digit first.
 pub fn varint_dumb(value: i128) -> Vec<u8> {
     let mut rest = if value < 0 { -value * 2 - 1 } else { value * 2 };
     let mut digits = Vec::new();
@@ -54,7 +56,7 @@ pub fn varint_dumb(value: i128) -> Vec<u8> {
     }
 }
 
-/// A record with everything owned.
+/// A record that owns its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedRecord {
     pub timestamp: i64,
@@ -94,7 +96,7 @@ pub fn build(codec: Codec, producer: Option<ProducerBatch>, records: &[OwnedReco
     builder.build()
 }
 
-/// One to some records, each packing.
+/// Generates batches of 1 to 11 records, with any codec.
 pub fn batch() -> impl Strategy<Value = bytes::Bytes> {
     (codec(), option::of(producer()), vec(record(), 1..12))
         .prop_map(|(codec, producer, records)| build(codec, producer, &records))
@@ -162,7 +164,7 @@ fn partitions() -> impl Strategy<Value = Vec<PartitionRecord>> {
     vec(partition, 0..6)
 }
 
-/// One whose replicas were moved.
+/// Generates partitions whose replicas have changed.
 fn placed() -> impl Strategy<Value = PartitionRecord> {
     let nodes = || vec(any::<u32>().prop_map(NodeId), 0..16);
     let lists = (nodes(), nodes(), nodes(), nodes(), nodes(), nodes(), nodes());
@@ -185,7 +187,7 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
     })
 }
 
-/// None, one without a name of its own, or some with names.
+/// Generates no listener, one with the default name, or several named ones.
 fn listeners() -> impl Strategy<Value = BTreeMap<String, String>> {
     let plain = vec("[a-z]{0,9}:[0-9]{1,5}", 0..2)
         .prop_map(|address| address.into_iter().map(|address| (PLAINTEXT.to_owned(), address)).collect());

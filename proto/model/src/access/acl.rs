@@ -1,4 +1,4 @@
-//! One rule of an access control list, and how rules are looked for (KIP-11, KIP-140, KIP-290).
+//! ACLs, and the filters that select them (KIP-11, KIP-140, KIP-290).
 
 use super::Hosts;
 use crate::TEXT_BYTES_MAX;
@@ -7,11 +7,11 @@ use alloc::string::String;
 use core::fmt;
 use core::net::IpAddr;
 
-/// A principal is allowed or denied an operation on some resources, from some hosts.
+/// A rule that allows or denies a principal an operation on some resources, from some hosts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acl {
     pub pattern: ResourcePattern,
-    /// `TYPE:NAME`, or [`EVERYBODY`].
+    /// The principal, as `TYPE:NAME` or [`EVERYBODY`].
     pub principal: String,
     pub hosts: Hosts,
     pub operation: Operation,
@@ -41,7 +41,7 @@ pub const EVERYBODY: &str = "User:*";
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
 coded! {
-    /// Kafka's, without the two that serve delegation tokens.
+    /// Kafka's resource types, except the two for delegation tokens.
     ResourceType {
         Topic = 2, "topic";
         Group = 3, "group";
@@ -51,7 +51,7 @@ coded! {
 }
 
 coded! {
-    /// How the name of a pattern is compared.
+    /// The way in which a pattern's name is matched.
     PatternType {
         Literal = 3, "literal";
         Prefixed = 4, "prefixed";
@@ -59,7 +59,7 @@ coded! {
 }
 
 coded! {
-    /// What is done to a resource.
+    /// An operation on a resource.
     Operation {
         All = 2, "all";
         Read = 3, "read";
@@ -94,8 +94,8 @@ impl Acl {
         [name, principal, host]: [&str; 3],
     ) -> Result<Self, String> {
         if matches!(resource_type, 6 | 7) || matches!(operation, 13 | 14) {
-            return Err("delegation tokens are not served: there are no ACLs for DelegationToken and User resources, or for \
-                        CreateTokens and DescribeTokens"
+            return Err("delegation tokens are not supported: there are no ACLs for DelegationToken and User resources, or \
+             for CreateTokens and DescribeTokens"
                 .into());
         }
         let none = |what: &str, code: i32| format!("an ACL needs a specific {what}, but got code {code}");
@@ -126,7 +126,7 @@ impl Acl {
         })
     }
 
-    /// In the order of [`Acl::from_parts`].
+    /// Returns the four codes, in the order of [`Acl::from_parts`].
     #[must_use]
     pub const fn codes(&self) -> [i8; 4] {
         [
@@ -209,16 +209,16 @@ pub struct AclFilter {
     pub name: Option<String>,
     pub pattern: PatternFilter,
     pub principal: Option<String>,
-    /// Compared as text, without parsing.
+    /// The host, which is compared as text without parsing.
     pub host: Option<String>,
     pub operation: Option<Operation>,
     pub permission: Option<Permission>,
 }
 
-/// How the name of an [`AclFilter`] is compared.
+/// The way in which the name of an [`AclFilter`] is matched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PatternFilter {
-    /// Patterns of either type that have this very name.
+    /// Patterns of either type that have exactly this name.
     #[default]
     Any,
     /// All patterns that cover a resource of this name.
@@ -255,7 +255,7 @@ impl fmt::Display for Acl {
     }
 }
 
-/// At most 255 characters of the name, which is a client's to choose.
+/// Shows at most 255 characters of the name, because a client chooses it.
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.resource_type {

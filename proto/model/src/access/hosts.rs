@@ -1,4 +1,4 @@
-//! Where an ACL holds for.
+//! The client hosts that an ACL applies to.
 
 use alloc::format;
 use alloc::string::String;
@@ -11,7 +11,7 @@ use core::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hosts {
     written: String,
-    /// An address, and how many of its last bits are free; `None`: anywhere.
+    /// An address and the number of its low bits that may differ. `None` matches any host.
     range: Option<(IpAddr, u32)>,
 }
 
@@ -49,7 +49,8 @@ impl FromStr for Hosts {
             return Ok(Self { written: text.into(), range: None });
         }
         let range = range(text).ok_or_else(|| {
-            format!("the host `{text:.64}` would match nobody: write *, an IP address, or a range such as 10.0.0.0/8 or fd00::/8")
+            format!("the host `{text:.64}` would match no client: write *, an IP address, or a range such as 10.0.0.0/8 \
+             or fd00::/8")
         })?;
         Ok(Self { written: text.into(), range: Some(range) })
     }
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_end_where_their_prefix_says() {
+    fn ranges_match_exactly_their_prefix() {
         for (hosts, inside, outside) in [
             ("10.0.0.7", "::ffff:10.0.0.7", "10.0.0.6"),
             ("192.168.1.128/25", "192.168.1.255", "192.168.1.127"),
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_match_nobody_is_refused() {
+    fn invalid_hosts_are_rejected() {
         for text in [
             "",
             "localhost",

@@ -1,4 +1,4 @@
-//! ACLs with their patterns and hosts: what is taken can be stored, and is found by the names that it covers and by no others.
+//! Fuzzes ACL patterns and hosts. Every accepted ACL can be stored, and matches exactly the names that it covers.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! What is read from a certificate, and the rules that make a user of its subject. Any certificate in DER is a good seed.
+//! Fuzzes certificate parsing, and the rules that map a subject to a user. Any DER certificate is a good seed.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

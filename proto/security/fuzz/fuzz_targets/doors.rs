@@ -1,5 +1,5 @@
-//! Whatever a stranger can send to a broker that runs in this process, by each of its doors: Kafka's frames, those of brokers, paths and
-//! headers of HTTP and of gRPC. Nothing gets as far as the gate but what needs no login.
+//! Fuzzes every listener of an in-process broker with unauthenticated input: Kafka frames, peer frames, and HTTP and
+//! gRPC paths and headers. Only requests that need no login may reach the gate.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -16,7 +16,7 @@ struct Watchful;
 
 impl Gate for Watchful {
     fn authorize(&self, request: &RequestContext) -> Result<(), Denied> {
-        // The last two are refused by name, after their hello.
+        // The last two are peer connections, which the handshake rejects after their hello.
         let public = ["ApiVersions", "DescribeHealth", "Authenticate", "Check", "Watch", "Bulk", "Control"];
         assert!(&*request.principal == ANONYMOUS && public.contains(&request.api), "{request:?}");
         Ok(())
@@ -42,7 +42,7 @@ fn sized(order: fn(u32) -> [u8; 4], bytes: &[u8]) -> Vec<u8> {
     [&order(bytes.len() as u32), bytes].concat()
 }
 
-/// A call in HTTP/2, its headers as literals.
+/// Encodes a gRPC call as HTTP/2 frames with literal headers.
 fn call(method: &[u8], [timeout, authorization, message]: [&[u8]; 3]) -> Vec<u8> {
     let frame = |kind: u8, flags: u8, stream: u8, bytes: &[u8]| {
         [&(bytes.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, stream], bytes].concat()

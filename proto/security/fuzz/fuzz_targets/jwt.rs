@@ -1,4 +1,5 @@
-//! Tokens, their headers, their claims under a right signature, and sets of keys. No token is taken that the issuer has not signed.
+//! Fuzzes tokens, their headers, validly signed claims, and key sets. No token may be accepted unless the issuer signed
+//! it.
 #![no_main]
 
 use base64::Engine;

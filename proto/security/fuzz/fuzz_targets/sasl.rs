@@ -1,4 +1,5 @@
-//! What a stranger may send in one message: PLAIN, OAUTHBEARER, the header `Authorization`, and the first one of gRPC's login.
+//! Fuzzes the single messages that an unauthenticated client can send: PLAIN, OAUTHBEARER, the `Authorization` header,
+//! and the first message of a gRPC login.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

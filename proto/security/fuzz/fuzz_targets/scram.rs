@@ -1,4 +1,4 @@
-//! The messages of SCRAM, at both ends. Nobody gets in without the password.
+//! Fuzzes SCRAM messages on both sides. No login may succeed without the password.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

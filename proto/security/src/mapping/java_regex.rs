@@ -7,13 +7,13 @@ use std::fmt::Write as _;
 
 #[derive(Clone, Copy, Default)]
 struct Flags {
-    /// `i`
+    /// The flag `i`.
     ignore_case: bool,
-    /// `u`
+    /// The flag `u`.
     unicode_case: bool,
-    /// `U`
+    /// The flag `U`.
     unicode_classes: bool,
-    /// `s`
+    /// The flag `s`.
     dot_all: bool,
 }
 

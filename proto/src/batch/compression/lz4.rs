@@ -89,7 +89,7 @@ impl<'a> Lz4Frame<'a> {
         if let Some(hash) = &mut self.content_hash {
             hash.write(content);
         }
-        // Some readers take an empty block for the end of the frame.
+        // Some readers treat an empty block as the end of the frame.
         if content.is_empty() { Err(MALFORMED) } else { Ok(true) }
     }
 
