@@ -113,7 +113,7 @@ fn a_group_is_reset_and_deleted_once_it_has_no_members() {
     let beyond = broker.refused(&["group", "reset", "g", "--topic", "t", "--to-offset", "11"], b"");
     assert!(beyond.contains("from 0 through 10"), "{beyond}");
     let nowhere = broker.refused(&["group", "reset", "g", "--topic", "u", "--to-latest"], b"");
-    assert!(nowhere.contains("no topic `u`"), "{nowhere}");
+    assert!(nowhere.contains("topic `u` does not exist"), "{nowhere}");
 
     assert_eq!(broker.json(&of_topic, b"")["partitions"], 2);
     assert!(broker.refused(&of_topic, b"").contains("no offsets in topic `t`"));

@@ -94,8 +94,10 @@ fn what_is_wrong_with_one_broker_is_named() {
     // Logs wait for one, be it to be opened or to be written, and go on as soon as there is.
     three.run(&["topic", "create", "u", "--partitions", "9", "--replication", "3"]);
     let began = monotonic();
-    let waits =
-        |log: &str| log.contains("logs wait for a descriptor") || log.contains("disk refuses appends");
+    let waits = |log: &str| {
+        log.contains("logs cannot be opened because no file descriptor")
+            || log.contains("failed to append to the log")
+    };
     while !waits(&three.log(1)) {
         assert!(began.elapsed() < PATIENCE, "{}", three.log(1));
     }

@@ -64,7 +64,7 @@ fn a_state_file_is_put_back() {
     let mut bytes = std::fs::read(&kept).expect("readable");
     bytes.truncate(bytes.len() / 2 - 1);
     std::fs::write(&file, bytes).expect("written");
-    says(&broker, &["put the file back as it was"]);
+    says(&broker, &["the file was shortened", "restore the file"]);
     std::fs::rename(&kept, &file).expect("renamed");
     is_whole(&mut broker, &[]);
 }

@@ -53,7 +53,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
-    let refused = until_said("would be left to double/", || three.typing(&accept, "accept data loss"));
+    let refused = until_said("the majority of double/", || three.typing(&accept, "accept data loss"));
     assert!(!refused.contains("To continue, type"), "it asks in vain: {refused}");
     until_said("Deleted topic", || three.text(&["topic", "delete", "double"]));
     until_said("nothing was moved: single/", || three.text(&["cluster", "drain", "3"]));

@@ -518,7 +518,10 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
     for refused in ask("theirs").await {
         let refused = refused.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
-        assert!(refused.message().contains("`theirs` asks one of cluster `ours`"), "{refused}");
+        assert!(
+            refused.message().contains("`theirs` sent a request to a broker of cluster `ours`"),
+            "{refused}"
+        );
     }
     for answered in ask("ours").await {
         answered.unwrap();

@@ -177,9 +177,10 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
 async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let first = lone(&directory.path().join("n1"), &[]).await;
-    for (node, cluster, told) in
-        [(2, "other", "a broker of cluster `other` asks one of cluster `dev`"), (1, "dev", "node 1")]
-    {
+    for (node, cluster, told) in [
+        (2, "other", "a broker of cluster `other` sent a request to a broker of cluster `dev`"),
+        (1, "dev", "node 1"),
+    ] {
         let config = joining(&directory.path().join("new"), node, ANY, cluster, &[&first.address]);
         let ended = tokio::time::timeout(PATIENCE, server::serve(config, Stop::default())).await.unwrap();
         let refused = ended.unwrap_err().to_string();

@@ -217,8 +217,12 @@ async fn a_disk_that_was_set_back_to_a_snapshot_is_refused_and_nothing_is_lost()
     cluster.kill(node);
     snapshot.put_back(&dir);
     cluster.start_broker(absent);
-    refused(&mut cluster, node, &["changes of its state", "its disk was set back", "put the right one back"])
-        .await;
+    refused(
+        &mut cluster,
+        node,
+        &["changes of its state", "its disk was rolled back", "restore the original"],
+    )
+    .await;
     refused(&mut cluster, node, &["was refused by a peer, and is not started again"]).await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");

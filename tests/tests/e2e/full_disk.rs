@@ -238,7 +238,11 @@ async fn a_group_reads_on_over_a_full_disk() {
     assert_eq!(committed(&client).await, Some(Offset(first)), "what was committed is told");
     assert_eq!(members_now(&client).await, before, "nobody joined, went or moved");
     for node in cluster.nodes() {
-        assert!(!cluster.log(node).contains("begins anew"), "node {node}: {}", cluster.log(node));
+        assert!(
+            !cluster.log(node).contains("group coordinator is restarting"),
+            "node {node}: {}",
+            cluster.log(node)
+        );
     }
 
     std::fs::remove_file(&filler).expect("the filler goes");

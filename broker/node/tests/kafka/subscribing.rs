@@ -202,7 +202,7 @@ async fn invalid_regex_is_rejected_with_the_reason() {
         ("^.*[0", "unclosed character class"),
         ("(?=a)b", "look-around"),
         (r"(a)\1", "backreferences"),
-        ("(a{1000}){1000}", "its automaton would pass"),
+        ("(a{1000}){1000}", "its automaton would exceed"),
         (&"a".repeat(30_000), "it is 30000 bytes long"),
         (&"(".repeat(2_000), "unclosed group"),
     ] {

@@ -205,6 +205,6 @@ mod tests {
             assert!(text.contains(" is ") || text.contains("look at") || text.contains("see that"), "{text}");
         }
         let lost = ShardAlarm::Raft(Alarm::Lost { leader: NodeId(2), vouched: entry(9), last: entry(4) });
-        assert!(lost.to_string().contains("its disk lost entries that it had said were safe"), "{lost}");
+        assert!(lost.to_string().contains("the disk lost acknowledged entries"), "{lost}");
     }
 }

@@ -172,7 +172,7 @@ fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles
     let failure = world.until("the replica closes", |world| {
         world.describe(node, group).and_then(|description| description.failure)
     });
-    assert!(failure.contains("lost entries"), "{failure}");
+    assert!(failure.contains("the disk lost acknowledged entries"), "{failure}");
 }
 
 /// The leader loses its majority in between, and is elected again.

@@ -44,7 +44,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             results.iter().map(|result| result.error_code).collect::<Vec<_>>(),
             [0, 0, 0, 0, 42, 42, 42, 42]
         );
-        assert!(results[7].error_message.as_ref().unwrap().contains("delegation tokens are not served"));
+        assert!(results[7].error_message.as_ref().unwrap().contains("delegation tokens are not supported"));
         let any = DescribeAclsRequest::default()
             .with_principal_filter(None)
             .with_host_filter(None)
