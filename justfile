@@ -28,7 +28,7 @@ test *options:
 
 # Clusters in virtual time; `just sim --seed 7` tells one seed's story
 sim *options:
-    cargo run --release --bin raftline-tests -- sim {{options}}
+    cargo run --release -p raftline-sim -- {{options}}
 
 # Mutate the lines changed since `base` and report mutants that no test catches (needs cargo-mutants)
 mutants base="HEAD":

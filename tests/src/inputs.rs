@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sim::random::Random;
+use raftline_sim::random::Random;
 
 /// One file, cut into lines.
 #[derive(Clone, Debug, PartialEq, Eq)]

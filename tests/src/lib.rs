@@ -10,7 +10,6 @@ pub mod idle;
 pub mod inputs;
 pub mod interrupted;
 pub mod mutations;
-pub mod sim;
 pub mod versions;
 
 use std::io::Write;

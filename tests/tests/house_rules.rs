@@ -1,84 +1,65 @@
-//! The rules that hold the workspace together, checked on its own sources: who may import whom (ARCHITECTURE.md), which crates
-//! stay pure, how long a file may be, and what a comment has to say.
+//! Checks on the workspace's own sources that neither the compiler nor Clippy can make: the direction of dependencies, which crates
+//! stay pure, the length of files, and that public items are documented.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use raftline_tests::mutations;
 use toml::Table;
 
-/// Package, folder, and which of ours it may import.
-const EDGES: [(&str, &str, &[&str]); 14] = [
-    ("raftline-model", "proto/model", &[]),
-    ("raftline-proto", "proto", &["raftline-model"]),
-    ("raftline-security", "proto/security", &["raftline-proto"]),
-    ("raftline-raft", "raft", &["raftline-proto"]),
-    ("raftline-storage", "storage", &["raftline-proto"]),
-    ("raftline-shard", "broker/shard", &["raftline-proto", "raftline-raft"]),
-    ("raftline-machines", "broker/machines", &["raftline-proto", "raftline-shard"]),
-    ("raftline-kafka", "broker/kafka", &["raftline-proto"]),
-    ("raftline-schemas", "broker/schemas", &[]),
-    (
-        "raftline-broker",
-        "broker/node",
-        &[
-            "raftline-proto",
-            "raftline-raft",
-            "raftline-storage",
-            "raftline-shard",
-            "raftline-machines",
-            "raftline-kafka",
-            "raftline-security",
-            "raftline-schemas",
-        ],
-    ),
-    ("raftline-client", "client", &["raftline-proto", "raftline-security"]),
-    ("raftline-tools", "tools", ANY),
-    ("raftline-tests", "tests", ANY),
-    ("raftline-benches", "benches", ANY),
+/// Each crate's folder and layer. A crate may depend only on crates of lower layers.
+const LAYERS: [(&str, u8); 26] = [
+    ("proto/model", 0),
+    ("broker/schemas", 0),
+    ("proto", 1),
+    ("proto/security", 2),
+    ("raft", 2),
+    ("storage", 2),
+    ("broker/kafka", 2),
+    ("broker/common", 2),
+    ("broker/shard", 3),
+    ("client", 3),
+    ("broker/machines", 4),
+    ("broker/identity", 4),
+    ("broker/config", 5),
+    ("broker/executor", 5),
+    ("broker/engine", 6),
+    ("tests/sim", 6),
+    ("broker/peer", 7),
+    ("broker/services", 8),
+    ("broker/listener", 9),
+    ("broker/api-grpc", 10),
+    ("broker/api-http", 10),
+    ("broker/api-kafka", 10),
+    ("broker/node", 11),
+    ("tools", 12),
+    ("tests", 13),
+    ("benches", 13),
 ];
 
-/// A crate whose modules are rooms: which others each may use.
-struct House {
+/// Crates that may depend only on the listed workspace crates, although their layer would allow more.
+const RESTRICTED: [(&str, &[&str]); 4] = [
+    ("proto/security", &["raftline-proto"]),
+    ("client", &["raftline-proto", "raftline-security"]),
+    ("broker/shard", &["raftline-proto", "raftline-raft"]),
+    ("broker/machines", &["raftline-proto", "raftline-shard"]),
+];
+
+/// The layering of the top-level modules within one crate.
+struct ModuleLayers {
     sources: &'static str,
-    rooms: &'static [(&'static str, &'static [&'static str])],
-    /// These serve all rooms, and use none.
-    beside: &'static [&'static str],
-    /// These may use every room.
-    above: &'static [&'static str],
+    /// Each layered module, and the layered modules that it may use.
+    layers: &'static [(&'static str, &'static [&'static str])],
+    /// Modules that every layer may use, and that use no layer.
+    shared: &'static [&'static str],
 }
 
-const HOUSES: [House; 3] = [
-    House {
-        sources: "broker/node/src",
-        rooms: &[
-            ("engine", &[]),
-            ("peer", &["engine"]),
-            ("services", &["engine", "peer"]),
-            ("doors", &["engine", "peer", "services"]),
-        ],
-        beside: &[
-            "allocator",
-            "ballast",
-            "capacity",
-            "clock",
-            "config",
-            "eager",
-            "free_addresses",
-            "identity",
-            "limits",
-            "log_limit",
-            "logging",
-            "security",
-            "shutdown",
-        ],
-        // `gate` is a name for a part of `services`, for those outside.
-        above: &["lib", "main", "server", "restore", "greeting", "gate"],
-    },
-    House {
+const MODULE_LAYERS: [ModuleLayers; 2] = [
+    ModuleLayers {
         sources: "broker/shard/src",
-        rooms: &[
+        layers: &[
             ("group", &[]),
             ("coordinator", &["group"]),
             ("partition", &["group", "coordinator"]),
@@ -86,39 +67,21 @@ const HOUSES: [House; 3] = [
             ("replica", &["group", "coordinator", "partition", "kind"]),
             ("shard", &["group", "coordinator", "partition", "kind", "replica"]),
         ],
-        beside: &["config", "group_ranges", "image", "limits", "pacer", "peers", "pulse", "types", "wall"],
-        above: &["lib"],
+        shared: &["wall", "config", "group_ranges", "pulse", "image", "limits", "pacer", "peers", "types"],
     },
-    House {
+    ModuleLayers {
         sources: "broker/machines/src",
-        rooms: &[("machine", &[]), ("runtime", &["machine"]), ("consumer_groups", &["machine"])],
-        beside: &["limits"],
-        above: &["lib"],
+        layers: &[("machine", &[]), ("runtime", &["machine"]), ("consumer_groups", &["machine"])],
+        shared: &["limits"],
     },
 ];
 
-/// May import any of ours but those that nobody imports.
-const ANY: &[&str] = &[
-    "raftline-proto",
-    "raftline-raft",
-    "raftline-storage",
-    "raftline-shard",
-    "raftline-machines",
-    "raftline-kafka",
-    "raftline-schemas",
-    "raftline-broker",
-    "raftline-client",
-    "raftline-security",
-    "raftline-tools",
-];
-
-/// Pure crates: no standard library, no unsafe code, no dependency that is not ours but those named here, which come
-/// without the standard library too.
+/// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
 const PURE: [(&str, &[&str]); 3] =
     [("raft", &[]), ("broker/shard", &["rpds"]), ("broker/machines", &["regex-automata", "regex-syntax"])];
 
 /// The only files that may hold unsafe code.
-const UNSAFE_FILES: [&str; 2] = ["storage/src/map.rs", "broker/node/src/allocator.rs"];
+const UNSAFE_FILES: [&str; 2] = ["storage/src/map.rs", "broker/common/src/allocator.rs"];
 
 /// The longest a source file may be.
 const FILE_LINES_MAX: usize = 600;
@@ -145,7 +108,7 @@ fn dependencies(manifest: &Table, tables: &[&str]) -> BTreeMap<String, toml::Val
 
 /// Every source file of ours.
 fn sources() -> Vec<PathBuf> {
-    let mut folders: Vec<PathBuf> = EDGES.iter().map(|(_, folder, _)| root().join(folder)).collect();
+    let mut folders: Vec<PathBuf> = LAYERS.iter().map(|(folder, _)| root().join(folder)).collect();
     let mut files = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("a folder of the workspace") {
@@ -174,25 +137,40 @@ fn lines_where(files: &[PathBuf], matches: impl Fn(&str) -> bool) -> Vec<String>
     found
 }
 
+/// Returns the names of the workspace crates that the crate in `folder` depends on, also in its tests.
+fn workspace_dependencies(folder: &str) -> Vec<String> {
+    let all = dependencies(&manifest(folder), &["dependencies", "build-dependencies", "dev-dependencies"]);
+    all.into_keys().filter(|name| name.starts_with("raftline")).collect()
+}
+
 #[test]
-fn crates_import_only_what_the_design_lets_them() {
-    for (package, folder, allowed) in EDGES {
-        let manifest = manifest(folder);
-        let name = manifest["package"]["name"].as_str().expect("a name");
-        assert_eq!(name, package, "{folder}/Cargo.toml");
-        for dependency in
-            dependencies(&manifest, &["dependencies", "build-dependencies", "dev-dependencies"]).keys()
-        {
-            let ours = dependency.starts_with("raftline");
-            assert!(
-                !ours || allowed.contains(&dependency.as_str()),
-                "{package} imports {dependency}; the design allows it {allowed:?}"
-            );
+fn crates_depend_only_on_lower_layers() {
+    let name = |folder| manifest(folder)["package"]["name"].as_str().expect("a name").to_owned();
+    let layers: BTreeMap<String, u8> = LAYERS.map(|(folder, layer)| (name(folder), layer)).into();
+    for (folder, layer) in LAYERS {
+        let only = RESTRICTED.iter().find(|(restricted, _)| *restricted == folder).map(|(_, only)| *only);
+        for dependency in workspace_dependencies(folder) {
+            let is_listed = only.is_none_or(|only| only.contains(&dependency.as_str()));
+            assert!(layers[&dependency] < layer && is_listed, "{folder} must not depend on {dependency}");
+            let is_api = folder.starts_with("broker/api-") || folder == "broker/listener";
+            let is_engine = ["raftline-engine", "raftline-executor"].contains(&dependency.as_str());
+            assert!(!(is_api && is_engine), "{folder} must reach {dependency} through the services");
+            let is_client = dependency == "raftline-client";
+            assert!(!(folder.starts_with("broker/") && is_client), "{folder} must not use the client");
         }
     }
 }
 
-/// The modules right below the crate that a line of `module` names: by `crate::`, or by as many `super::` as lead there.
+#[test]
+fn the_simulator_does_not_depend_on_tokio() {
+    let arguments = "tree --offline --package raftline-sim --edges normal --prefix none".split(' ');
+    let tree = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().expect("cargo runs");
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let tree = String::from_utf8_lossy(&tree.stdout);
+    assert!(tree.contains("raftline-executor ") && !tree.contains("tokio "), "{tree}");
+}
+
+/// Returns the top-level modules that a line in `module` refers to, through `crate::` or `super::`.
 fn modules_named<'a>(line: &'a str, module: &[&'a str]) -> Vec<&'a str> {
     let code = line.split("//").next().unwrap_or_default();
     let first = |path: &'a str| path.split(|next: char| next != '_' && !next.is_alphanumeric()).next();
@@ -226,66 +204,60 @@ fn paths_are_followed_to_their_module() {
 }
 
 #[test]
-fn rooms_use_only_those_below_them() {
+fn modules_use_only_lower_layers() {
     let (mut wrong, mut unknown) = (Vec::new(), Vec::new());
-    for House { sources: folder, rooms, beside, above } in HOUSES {
-        let house = root().join(folder);
-        for path in sources().into_iter().filter(|path| path.starts_with(&house)) {
-            let place = path.strip_prefix(&house).expect("it is inside").with_extension("");
-            let module: Vec<&str> =
-                place.iter().filter_map(|part| part.to_str()).filter(|part| *part != "mod").collect();
+    for ModuleLayers { sources: folder, layers, shared } in MODULE_LAYERS {
+        let folder = root().join(folder);
+        for path in sources().into_iter().filter(|path| path.starts_with(&folder)) {
+            let relative = path.strip_prefix(&folder).expect("it is inside").with_extension("");
+            let module: Vec<&str> = relative.iter().filter_map(|part| part.to_str()).collect();
             let own = module[0];
-            if above.contains(&own) {
+            if own == "lib" {
                 continue;
             }
-            let below = rooms.iter().find(|(room, _)| *room == own).map(|(_, below)| *below);
-            if below.is_none() && !beside.contains(&own) {
+            let below = layers.iter().find(|(layer, _)| *layer == own).map(|(_, below)| *below);
+            if below.is_none() && !shared.contains(&own) {
                 unknown.push(path.clone());
             }
             let forbidden = |named: &str| {
-                let is_room = rooms.iter().any(|(room, _)| *room == named);
-                let is_below = below.is_some_and(|below| below.contains(&named));
-                above.contains(&named) || (is_room && named != own && !is_below)
+                let is_layer = layers.iter().any(|(layer, _)| *layer == named);
+                is_layer && named != own && !below.is_some_and(|below| below.contains(&named))
             };
+            // A grouped import would hide its modules from this test.
             wrong.extend(lines_where(std::slice::from_ref(&path), |line| {
-                modules_named(line, &module).into_iter().any(forbidden)
+                line.contains("use crate::{") || modules_named(line, &module).into_iter().any(forbidden)
             }));
         }
     }
-    assert!(wrong.is_empty(), "a room uses one that is not below it: {wrong:#?}");
-    assert!(unknown.is_empty(), "say which room this is, and whom it may use: {unknown:#?}");
-    let grouped = lines_where(&sources(), |line| line.contains(concat!("use crate", "::{")));
-    let is_in_a_house = |line: &&String| HOUSES.iter().any(|house| line.starts_with(house.sources));
-    let grouped: Vec<_> = grouped.iter().filter(is_in_a_house).collect();
-    assert!(grouped.is_empty(), "one line for each module, so that this test sees it: {grouped:#?}");
+    assert!(wrong.is_empty(), "a module uses a higher layer, or groups its `crate::` imports: {wrong:#?}");
+    assert!(unknown.is_empty(), "add these modules to MODULE_LAYERS: {unknown:#?}");
 }
 
 #[test]
-fn doors_ask_services_and_not_each_other() {
-    let below = |folder: &str| -> Vec<PathBuf> {
-        let folder = root().join("broker/node/src").join(folder);
-        sources().into_iter().filter(|path| path.starts_with(&folder)).collect()
+fn services_do_not_use_the_apis_message_types() {
+    let folder = root().join("broker/services/src");
+    // The memory budgets depend on the size limits of the protocols.
+    let is_service = |path: &PathBuf| path.starts_with(&folder) && !path.ends_with("limits.rs");
+    let files: Vec<PathBuf> = sources().into_iter().filter(is_service).collect();
+    let found = lines_where(&files, |line| {
+        let code = line.split("//").next().unwrap_or_default();
+        ["proto::api", "proto::peer", "raftline_kafka"].iter().any(|path| code.contains(path))
+    });
+    assert!(!files.is_empty() && found.is_empty(), "{found:#?}");
+}
+
+#[test]
+fn kafka_handlers_do_not_use_the_dispatcher_or_the_connection() {
+    let folder = root().join("broker/api-kafka/src");
+    let is_handler = |path: &PathBuf| {
+        path.starts_with(&folder) && !path.ends_with("connection.rs") && !path.ends_with("lib.rs")
     };
-    let uses = |files: &[PathBuf], words: &[&str]| {
-        lines_where(files, |line| {
-            let code = line.split("//").next().unwrap_or_default();
-            words.iter().any(|word| code.contains(word))
-        })
-    };
-    let kafka = below("doors/kafka");
-    let asks = [
-        uses(&kafka, &["doors::grpc", "proto::api"]),
-        uses(&below("doors/grpc"), &["doors::kafka", "raftline_kafka"]),
-        uses(&below("services"), &["proto::api", "proto::peer", "raftline_kafka"]),
-    ];
-    assert!(
-        asks.iter().all(Vec::is_empty),
-        "one door asks another, or a service speaks a door's words: {asks:#?}"
-    );
-    // A connection asks the table; nothing that the table names asks a connection.
-    let handlers: Vec<PathBuf> = kafka.into_iter().filter(|path| !path.ends_with("connection.rs")).collect();
-    let circles = uses(&handlers, &["dispatch::", "connection::"]);
-    assert!(circles.is_empty(), "a handler uses the table that names it: {circles:#?}");
+    let handlers: Vec<PathBuf> = sources().into_iter().filter(is_handler).collect();
+    let found = lines_where(&handlers, |line| {
+        let code = line.split("//").next().unwrap_or_default();
+        code.contains("dispatch::") || code.contains("connection::")
+    });
+    assert!(!handlers.is_empty() && found.is_empty(), "{found:#?}");
 }
 
 #[test]
@@ -308,14 +280,14 @@ fn every_member_of_the_workspace_is_in_the_table() {
     let workspace = manifest(".");
     let members = workspace["workspace"]["members"].as_array().expect("members");
     let mut members: Vec<&str> = members.iter().filter_map(|member| member.as_str()).collect();
-    let mut known: Vec<&str> = EDGES.iter().map(|(_, folder, _)| *folder).collect();
+    let mut known: Vec<&str> = LAYERS.iter().map(|(folder, _)| *folder).collect();
     members.sort_unstable();
     known.sort_unstable();
     assert_eq!(members, known);
 }
 
 #[test]
-fn protos_services_stand_behind_their_feature() {
+fn grpc_dependencies_of_proto_are_optional() {
     let manifest = manifest("proto");
     for (name, declared) in dependencies(&manifest, &["dependencies"]) {
         if ["prost", "tonic", "tonic-prost"].contains(&name.as_str()) {
@@ -330,7 +302,7 @@ fn pure_crates_are_pure() {
     let workspace = manifest(".");
     for (folder, allowed) in PURE {
         let path = root().join(folder).join("src/lib.rs");
-        let text = fs::read_to_string(&path).expect("a front door");
+        let text = fs::read_to_string(&path).expect("a crate root");
         for attribute in ["#![no_std]", "#![forbid(unsafe_code)]"] {
             assert!(
                 text.lines().any(|line| line.trim() == attribute),
@@ -381,7 +353,7 @@ fn unsafe_code_stays_in_its_file() {
 }
 
 #[test]
-fn files_stay_readable() {
+fn no_file_is_too_long() {
     let mut long = Vec::new();
     for path in sources() {
         let lines = fs::read_to_string(&path).expect("a readable source").lines().count();
@@ -393,16 +365,16 @@ fn files_stay_readable() {
 }
 
 #[test]
-fn no_test_is_switched_off_and_nothing_is_left_to_do() {
+fn there_are_no_ignored_tests_or_stubs() {
     // Written apart, so that this file does not find itself.
     let words = [concat!("#[", "ignore"), concat!("todo", "!("), concat!("unimplemented", "!(")];
     let found = lines_where(&sources(), |line| words.iter().any(|word| line.contains(word)));
     assert!(found.is_empty(), "{found:#?}");
 }
 
-/// Of a field or an accessor the name may say all; where it does not, a comment has the unit, the bound or the reason.
+/// Fields and methods are exempt, because their names often say enough.
 #[test]
-fn public_types_and_functions_say_what_they_are() {
+fn public_types_and_functions_are_documented() {
     const ITEMS: [&str; 8] = [
         "pub struct ",
         "pub enum ",
@@ -434,9 +406,9 @@ fn public_types_and_functions_say_what_they_are() {
 }
 
 #[test]
-fn a_type_has_its_name_to_itself_in_its_crate() {
+fn type_names_are_unique_within_a_crate() {
     let mut places: BTreeMap<(&str, String), Vec<PathBuf>> = BTreeMap::new();
-    for (_, folder, _) in EDGES {
+    for (folder, _) in LAYERS {
         let (folder_sources, of_tests) = (root().join(folder).join("src"), ["tests.rs", "testing.rs"]);
         let is_tested = |path: &PathBuf| {
             let inner = path
@@ -446,7 +418,7 @@ fn a_type_has_its_name_to_itself_in_its_crate() {
         };
         for path in sources().into_iter().filter(is_tested) {
             let text = fs::read_to_string(&path).expect("readable");
-            // Those of a module for tests are indented.
+            // Types in an inline test module are indented.
             for line in text.lines().filter(|line| !line.starts_with([' ', '/', '#'])) {
                 let mut words = line
                     .split([' ', '<', '(', ';', ':', '='])
@@ -461,13 +433,13 @@ fn a_type_has_its_name_to_itself_in_its_crate() {
     assert!(places.is_empty(), "two types of one name, and probably two meanings: {places:#?}");
 }
 
-/// Words that tell nothing by themselves.
+/// Words that carry no meaning by themselves.
 const SMALL_WORDS: [&str; 24] = [
     "a", "all", "an", "and", "are", "by", "each", "every", "for", "from", "has", "in", "is", "it", "its",
     "of", "one", "that", "the", "this", "to", "what", "with", "their",
 ];
 
-/// Whether each word of a comment stands in the name of what it is about, in some form.
+/// Returns true if the stem of every word in a comment occurs in the item's name.
 fn only_repeats(said: &str, name: &str) -> bool {
     let mut parts: Vec<String> = Vec::new();
     for letter in name.chars() {
@@ -491,7 +463,7 @@ fn only_repeats(said: &str, name: &str) -> bool {
 fn comments_say_more_than_the_names_below_them() {
     assert!(only_repeats("Starts one broker.", "start_broker") && only_repeats("One group.", "GroupState"));
     assert!(!only_repeats("Nobody waits.", "start_broker") && !only_repeats("In bytes.", "SIZE_MAX"));
-    // Of the command line they are the help.
+    // In the CLI, doc comments are help texts.
     let told = |path: &PathBuf| !path.starts_with(root().join("tools"));
     let mut repeating = Vec::new();
     for path in sources().into_iter().filter(told) {
@@ -521,11 +493,11 @@ fn comments_say_more_than_the_names_below_them() {
     assert!(repeating.is_empty(), "say the unit, the bound or the reason, or nothing: {repeating:#?}");
 }
 
-/// A comment that only says "The field." or "To whom." costs a line and a look, and one that cites what is not here leads nowhere.
+/// Rejects comments such as "The field.", and references to pages that are not in the repository.
 #[test]
-fn comments_say_something_that_can_be_looked_up() {
+fn comments_are_not_empty_phrases_and_cite_no_missing_pages() {
     const EMPTY: [&str; 9] = ["The", "Its", "To", "Which", "Why", "How", "Who", "One", "All"];
-    // Of the command line they are the help.
+    // In the CLI, doc comments are help texts.
     let sources: Vec<PathBuf> =
         sources().into_iter().filter(|path| !path.starts_with(root().join("tools"))).collect();
     let mut empty = Vec::new();

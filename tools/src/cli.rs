@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// Talks to a Raftline cluster, tries it out, measures it, and reads its files.
 #[derive(Debug, Parser)]
-#[command(name = "raftline", version = raftline_broker::config::VERSION, propagate_version = true, arg_required_else_help = true)]
+#[command(name = "raftline", version = raftline_broker::VERSION, propagate_version = true, arg_required_else_help = true)]
 pub struct Cli {
     /// Global options.
     #[command(flatten)]

@@ -53,7 +53,9 @@ impl Program {
     fn grammar(self) -> clap::Command {
         match self {
             Self::Raftline => Cli::command(),
-            Self::Raftlined => raftline_broker::config::command("raftlined"),
+            Self::Raftlined => {
+                raftline_broker::config::command("raftlined").version(raftline_broker::VERSION)
+            }
         }
     }
 }

@@ -3,8 +3,8 @@
 mod common;
 
 use common::three::{Three, until_said};
-use raftline_broker::engine::readmission::{WaitingLog, floors_of};
 use raftline_client::{AdminError, Client, ClientConfig, Removal};
+use raftline_executor::readmission::{WaitingLog, floors_of};
 use raftline_proto::ids::GroupId;
 use raftline_storage::RealDisk;
 use rustix::process::{Pid, Signal, kill_process};

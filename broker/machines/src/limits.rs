@@ -23,3 +23,6 @@ pub const CLOCK_JUMP_PAUSE: Duration = Duration::from_secs(10);
 
 /// The most reads that wait for a leadership confirmation. Further reads fail with a retriable error.
 pub const READS_WAITING_MAX: usize = 10_000;
+
+/// The delay before a failed group coordinator restarts.
+pub const GROUP_RESTART_PAUSE: Duration = Duration::from_millis(200);

@@ -1,8 +1,8 @@
 //! The banner that `raftlined --dev` prints when it is ready, with its addresses and commands to try.
 
-use crate::config::Config;
-use crate::security::SecurityConfig;
 use crate::server::Ready;
+use raftline_config::Config;
+use raftline_config::security::SecurityConfig;
 use std::fmt::Write as _;
 use std::io::Write as _;
 

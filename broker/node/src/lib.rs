@@ -1,42 +1,21 @@
-//! Raftline's broker daemon: the threads, queues, sockets and clock around the pure shards.
+//! `raftlined`, Raftline's broker daemon. This crate wires the other crates under `broker/` together; ARCHITECTURE.md has their map.
 //!
-//! This crate makes no protocol decisions: `raftline-shard` decides, and this crate performs the effects. The entry
-//! point is [`run`], which is all that the `raftlined` binary calls.
-//!
-//! There are three layers. Each may use only the layers below it, which a house rules test enforces:
-//! - `doors`: the gRPC, Kafka and HTTP APIs, which only translate requests;
-//! - `services`: the logic that the APIs share;
-//! - [`engine`]: the shard, heartbeat and disk threads, and the state that they publish. Beside it is [`peer`], the
-//!   transport between brokers.
-//!
-//! [`server`] assembles, starts and stops the layers, using [`config`], [`identity`], [`logging`], [`shutdown`] and
-//! `greeting`. All layers may use [`allocator`], [`clock`], [`limits`], [`security`], `log_limit`, `ballast` and
-//! `capacity`. [`free_addresses`] is for clusters on one machine.
+//! [`run`] is the whole binary. [`server`] starts and stops a broker, and [`shutdown`] handles signals. The re-exports are for the CLI
+//! and for tests that embed a broker.
 
-pub mod allocator;
-mod ballast;
-mod capacity;
-pub mod clock;
-pub mod config;
-mod doors;
-mod eager;
-pub mod engine;
 pub mod free_addresses;
 mod greeting;
-pub mod identity;
-pub mod limits;
-mod log_limit;
-pub mod logging;
-pub mod peer;
-pub mod restore;
-pub mod security;
+mod limits;
 pub mod server;
-mod services;
 pub mod shutdown;
 
-pub use services::admission::gate;
+pub use raftline_common::{allocator, clock};
+pub use raftline_config::{self as config, logging, security};
+pub use raftline_executor::restore;
+pub use raftline_services::admission::gate;
 
 use config::{Config, ConfigError, Invocation};
+use raftline_common::build::Build;
 use sd_notify::NotifyState;
 use shutdown::Stop;
 use std::ffi::OsString;
@@ -46,9 +25,13 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `raftlined` with a command line, whose first item is the program name, until the broker is asked to stop.
 ///
+/// The version that `--version` prints, with the commit if that is known.
+pub const VERSION: &str = env!("RAFTLINE_BUILD_VERSION");
+
 /// The exit code is 0 after a clean stop, 1 if the broker could not run or its cluster rejected it, and 2 if the
 /// configuration is invalid.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    Build { version: VERSION, commit: env!("RAFTLINE_BUILD_COMMIT") }.register();
     let parsed = config::parse(args);
     let unread = config::variables_that_nobody_reads();
     if !matches!(parsed, Ok(Invocation::Run(_))) {

@@ -1,25 +1,25 @@
 //! Runs a whole broker. Startup opens the listeners last, and shutdown transfers leadership first.
 
-use crate::capacity::{Connections, RequestedConnections};
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::engine::clock_note::ClockNote;
-use crate::engine::resharding::{self, Resharding};
-use crate::engine::view::NodeView;
-use crate::engine::{Engine, EngineOptions};
-use crate::identity::{Identity, IdentityError, witness};
 use crate::limits;
-use crate::peer::Peers;
-use crate::security::Security;
-use crate::services::admission::gate::Gate;
-use crate::services::broker::{Broker, ServiceOptions};
-use crate::services::cluster::NewTopics;
-use crate::services::connection_slots::ListenerSlots;
-use crate::services::local_node::LocalNode;
-use crate::services::registration::{self, Addresses};
-use crate::services::request::{GRPC, HTTP};
 use crate::shutdown::Stop;
+use raftline_common::clock::Clock;
+use raftline_config::Config;
+use raftline_config::security::Security;
+use raftline_engine::background::clock_note::ClockNote;
+use raftline_engine::capacity::{Connections, RequestedConnections};
+use raftline_engine::view::NodeView;
+use raftline_engine::{Engine, EngineOptions};
+use raftline_executor::resharding::{self, Resharding};
+use raftline_identity::{Identity, IdentityError};
+use raftline_peer::Peers;
 use raftline_proto::ids::{BootId, GroupId, Incarnation};
+use raftline_services::admission::gate::Gate;
+use raftline_services::broker::{Broker, ServiceOptions};
+use raftline_services::cluster::NewTopics;
+use raftline_services::connection_slots::ListenerSlots;
+use raftline_services::local_node::LocalNode;
+use raftline_services::registration::{self, Addresses};
+use raftline_services::request::{GRPC, HTTP};
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
 use raftline_storage::RealDisk;
 use std::net::SocketAddr;
@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio_util::sync::CancellationToken;
 
+mod directory_watch;
 mod error;
 mod joining;
 mod listeners;
@@ -129,7 +130,7 @@ async fn open_and_run(
         Ok(()) => {
             let mut keeping = tokio::task::JoinSet::new();
             keeping.spawn(clock_note.keep(Arc::clone(engine.view())));
-            keeping.spawn(witness::keep(Arc::clone(&identity)));
+            keeping.spawn(directory_watch::keep(Arc::clone(&identity)));
             let ended = run(gate, &config, &asked, own, &peers, &mut engine, ready).await;
             keeping.shutdown().await;
             ended
@@ -155,7 +156,7 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
     let identity =
         Identity::claim_even(&config.data_dir, config.node, &config.cluster_name, drawn, config.copies)?;
     if config.security.tells_users_apart {
-        crate::identity::keep_others_out(&config.data_dir)?;
+        raftline_identity::keep_others_out(&config.data_dir)?;
     }
     Ok(identity)
 }
@@ -315,7 +316,7 @@ async fn run(
         message = registering => Err(ServeError::Unwanted(message)),
         Err(error) = Box::pin(arriving) => Err(error),
         error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
-        error = witness::until_gone(own.identity) => Err(error.into()),
+        error = directory_watch::until_gone(own.identity) => Err(error.into()),
         error = serving.failed() => Err(error),
     };
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));

@@ -142,7 +142,7 @@ impl Copy {
     /// Builds what the chosen ones are tried with, and sees the tests pass while no fault is switched on.
     fn build(&self, chosen: &[&PlantedFault]) -> Result<()> {
         if chosen.iter().any(|fault| fault.test.is_none()) {
-            said(self.cargo("build").args(["-q", "--bin", "raftline-tests"]))?;
+            said(self.cargo("build").args(["-q", "--bin", "raftline-sim"]))?;
         }
         let mut targets: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (target, names) in chosen.iter().filter_map(|fault| fault.target()) {
@@ -179,10 +179,8 @@ impl Copy {
 
     /// The first bad seed, and the property that did not hold.
     fn simulate(&self, fault: &PlantedFault) -> Result<Option<String>> {
-        let mut sim = Command::new(self.target.join("debug/raftline-tests"));
-        sim.args(["sim", "--seeds", &fault.seeds.to_string()])
-            .env(SWITCH, &fault.name)
-            .env("RUST_BACKTRACE", "0");
+        let mut sim = Command::new(self.target.join("debug/raftline-sim"));
+        sim.args(["--seeds", &fault.seeds.to_string()]).env(SWITCH, &fault.name).env("RUST_BACKTRACE", "0");
         let done = within(CAMPAIGN_SECONDS, &sim).output()?;
         let text = text(&done);
         let verdict = text.lines().find_map(|line| line.strip_prefix("RED: "));

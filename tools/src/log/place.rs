@@ -2,8 +2,8 @@
 
 use super::disk::ReadOnlyDisk;
 use anyhow::{Context as _, bail};
-use raftline_broker::engine::shard_dirs::{self, check_promised, current_dir, is_staged};
-use raftline_broker::identity::{Copies, Identity};
+use raftline_executor::shard_dirs::{self, check_promised, current_dir, is_staged};
+use raftline_identity::{Copies, Identity};
 use raftline_proto::ids::{GroupId, Position};
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
 use raftline_storage::{Disk, DiskFile, Log, OpenError, Overlay, StateFile, log_dir};

@@ -1,8 +1,8 @@
 //! The reasons why a broker does not start, or stops.
 
-use crate::engine::EngineError;
-use crate::engine::shard_dirs::ShardDirsError;
-use crate::identity::IdentityError;
+use raftline_engine::EngineError;
+use raftline_executor::shard_dirs::ShardDirsError;
+use raftline_identity::IdentityError;
 use raftline_proto::ids::NodeId;
 use raftline_security::files::FileError;
 

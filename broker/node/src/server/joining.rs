@@ -2,14 +2,14 @@
 //! connects to them, because brokers accept only peers that the metadata lists.
 
 use super::ServeError;
-use crate::config::Config;
-use crate::engine::view::NodeView;
-use crate::identity::Identity;
-use crate::peer::forwarding::{Members, OtherBroker};
-use crate::peer::{PeerState, Peers};
-use crate::services::registration::Addresses;
+use raftline_config::Config;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_peer::forwarding::{Members, OtherBroker};
+use raftline_peer::{PeerState, Peers};
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::BrokerRecord;
+use raftline_services::registration::Addresses;
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
@@ -199,7 +199,7 @@ async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Memb
         for address in &config.join {
             let asked = match peers.connect(address).await {
                 Ok(broker) => broker.describe_members(config.node).await,
-                Err(error) => Err(Status::unavailable(crate::peer::chain(&error))),
+                Err(error) => Err(Status::unavailable(raftline_peer::chain(&error))),
             };
             let why = match asked {
                 Ok(members) => {

@@ -7,9 +7,9 @@ use raftline_security::resolver::Resolver;
 use tokio::net::TcpListener;
 
 use super::{Ready, ServeError, io};
-use crate::config::{Config, KafkaListener};
-use crate::doors::kafka;
-use crate::security::{AclMode, ListenerSecurity, SecurityConfig};
+use raftline_api_kafka as kafka;
+use raftline_config::security::{AclMode, ListenerSecurity, SecurityConfig};
+use raftline_config::{Config, KafkaListener};
 
 /// The bound sockets of all listeners.
 pub(super) struct Listeners {
@@ -39,7 +39,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let http = config.http.iter().map(|bind| ("http", bind, security.http));
     let binds_strangers = security.acls == AclMode::Enforce
         && !security.allows_without_acl
-        && !security.super_users.iter().any(|user| user == crate::services::request::ANONYMOUS);
+        && !security.super_users.iter().any(|user| user == raftline_services::request::ANONYMOUS);
     let is_guarded =
         |listener: ListenerSecurity| listener.authenticates() || (listener.needs_tls() && binds_strangers);
     let (mut local, mut exposed) = (Vec::new(), Vec::new());

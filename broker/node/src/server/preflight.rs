@@ -1,12 +1,13 @@
 //! Checks that run before a start changes the data directory, or before a new cluster accepts records.
 
 use super::ServeError;
-use crate::config::Config;
-use crate::engine::EngineError;
-use crate::engine::shard_dirs::ShardDirsError;
-use crate::identity::{self, Copies, Identity, IdentityError};
 use crate::limits;
-use crate::peer::forwarding::runs_first_release;
+use raftline_config::Config;
+use raftline_engine::EngineError;
+use raftline_executor::shard_dirs::ShardDirsError;
+use raftline_identity as identity;
+use raftline_identity::{Copies, Identity, IdentityError};
+use raftline_peer::forwarding::runs_first_release;
 use std::path::Path;
 use tokio::task::JoinSet;
 

@@ -7,16 +7,16 @@
 
 use super::ServeError;
 use super::joining::Newcomer;
-use crate::config::Config;
-use crate::engine::EngineError;
-use crate::engine::executor::open_journal;
-use crate::engine::handle::Shards;
-use crate::engine::readmission::{
+use raftline_config::Config;
+use raftline_engine::EngineError;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::view::NodeView;
+use raftline_executor::open_journal;
+use raftline_executor::readmission::{
     Readmission, Readmitted, ReplicaTerms, Survey, Unknown, WaitingLog, floors_of,
 };
-use crate::engine::view::NodeView;
-use crate::identity::{Copies, Identity};
-use crate::peer::Peers;
+use raftline_identity::{Copies, Identity};
+use raftline_peer::Peers;
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;

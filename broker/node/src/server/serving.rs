@@ -2,25 +2,26 @@
 
 use super::listeners::Listeners;
 use super::{Own, ServeError, io};
-use crate::ballast;
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::doors::brokers::ForwardingService;
-use crate::doors::frames::ForGrpc;
-use crate::doors::grpc::{BrokerService, HealthService, LoginService, gated::Gated};
-use crate::doors::incoming::Incoming;
-use crate::doors::wrong_door::Signposts;
-use crate::doors::{http, kafka};
-use crate::engine::Engine;
-use crate::engine::leader_news;
 use crate::limits;
-use crate::peer::Peers;
-use crate::services::broker::Broker;
+use raftline_api_grpc::brokers::ForwardingService;
+use raftline_api_grpc::frames::ForGrpc;
+use raftline_api_grpc::{BrokerService, HealthService, LoginService, gated::Gated};
+use raftline_api_http as http;
+use raftline_api_kafka as kafka;
+use raftline_common::clock::Clock;
+use raftline_config::Config;
+use raftline_engine::Engine;
+use raftline_engine::view::leader_news;
+use raftline_identity::ballast;
+use raftline_listener::incoming::Incoming;
+use raftline_listener::wrong_door::Signposts;
+use raftline_peer::Peers;
 use raftline_proto::api::authentication_server::AuthenticationServer;
 use raftline_proto::api::broker_server::BrokerServer;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::peer::forwarding_server::ForwardingServer;
 use raftline_proto::peer::peer_server::PeerServer;
+use raftline_services::broker::Broker;
 use std::sync::Arc;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -147,7 +148,7 @@ fn grpc(
     let service = BrokerServer::new(BrokerService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let of_strangers = limits::security::LOGIN_MESSAGE_BYTES_MAX as usize;
+    let of_strangers = limits::LOGIN_MESSAGE_BYTES_MAX as usize;
     let health = HealthServer::new(HealthService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
     let logins =
         AuthenticationServer::new(LoginService(Arc::clone(broker))).max_decoding_message_size(of_strangers);

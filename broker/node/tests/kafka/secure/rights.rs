@@ -369,7 +369,7 @@ ResetMode DELETE /mode/t-value alter-configs topic:t";
 
 #[test]
 fn permission_table_covers_every_http_route() {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/doors/http")).unwrap();
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api-http/src")).unwrap();
     let sources: String =
         files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok()).collect();
     let named = sources.split(".serve(").skip(1).map(|call| {

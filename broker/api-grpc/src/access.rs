@@ -1,0 +1,161 @@
+//! Listing and changing users, ACLs and quotas, and testing an ACL decision.
+
+use super::{Broker, errors};
+use raftline_config::security::AclMode;
+use raftline_proto::access::{
+    AccessRecord, Acl, Operation, QuotaRate, Resource, ResourceType, ScramMechanism,
+};
+use raftline_proto::api::{self as pb, AdminReply, Error, ErrorCode};
+use raftline_services::admission::rights::Ground;
+use raftline_services::cluster::access::credential;
+use raftline_services::request::RequestContext;
+use std::collections::BTreeMap;
+
+pub(crate) async fn list_users(
+    broker: &Broker,
+    context: &RequestContext,
+    _: pb::ListUsersRequest,
+) -> Result<pb::ListUsersReply, Error> {
+    let mut users: BTreeMap<String, BTreeMap<String, u32>> = BTreeMap::new();
+    for ((user, mechanism), credential) in
+        &broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?.credentials
+    {
+        users.entry(user.to_string()).or_default().insert(mechanism.to_string(), credential.iterations);
+    }
+    Ok(pb::ListUsersReply {
+        users: users.into_iter().map(|(name, iterations)| pb::UserInfo { name, iterations }).collect(),
+        error: None,
+    })
+}
+
+pub(crate) async fn set_user(
+    broker: &Broker,
+    context: &RequestContext,
+    mut request: pb::SetUserRequest,
+) -> Result<AdminReply, Error> {
+    broker.admission.demand_credential(context, &request.name).map_err(errors::not_authorized)?;
+    let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
+        let made = request
+            .credentials
+            .remove(mechanism.name())
+            .map(|it| credential(mechanism, &it.salted_password, &it.salt, it.iterations));
+        Ok(AccessRecord::Credential {
+            user: request.name.as_str().into(),
+            mechanism,
+            credential: made.transpose()?,
+        })
+    });
+    let changes = changes.collect();
+    if !request.credentials.is_empty() {
+        return Err(invalid("unknown mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512"));
+    }
+    change(broker, context, changes).await
+}
+
+pub(crate) async fn list_acls(
+    broker: &Broker,
+    context: &RequestContext,
+    _: pb::ListAclsRequest,
+) -> Result<pb::ListAclsReply, Error> {
+    let acls = broker
+        .cluster
+        .confirmed_access(context)
+        .await
+        .map_err(errors::rejection)?
+        .acls
+        .iter()
+        .map(pb::Acl::from)
+        .collect();
+    Ok(pb::ListAclsReply { acls, enforced: broker.security.config.acls == AclMode::Enforce, error: None })
+}
+
+pub(crate) async fn alter_acls(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::AlterAclsRequest,
+) -> Result<AdminReply, Error> {
+    let created = request.create.iter().map(|acl| Acl::try_from(acl).map(AccessRecord::AclCreated));
+    let deleted = request.delete.iter().map(|acl| Acl::try_from(acl).map(AccessRecord::AclDeleted));
+    let changes = deleted.chain(created).collect();
+    change(broker, context, changes).await
+}
+
+pub(crate) async fn test_acl(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::TestAclRequest,
+) -> Result<pb::TestAclReply, Error> {
+    let operation = Operation::from_code(request.operation).filter(|operation| *operation != Operation::All);
+    let (operation, resource_type) = operation
+        .zip(ResourceType::from_code(request.resource_type))
+        .ok_or_else(|| invalid("the request must name one operation and one resource type"))?;
+    let address = (!request.host.is_empty())
+        .then(|| request.host.parse())
+        .transpose()
+        .map_err(|_| invalid("the host must be an IP address"))?;
+    let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
+    let ground = broker.admission.ground(
+        &access.acls,
+        (&request.principal, address),
+        operation,
+        Resource { resource_type, name: &request.resource_name },
+    );
+    let (reason, acl) = match ground {
+        Ground::SuperUser => ("the principal is among the super-users".to_owned(), None),
+        Ground::Acl(acl) => (format!("by the ACL `{acl}`"), Some(acl.into())),
+        Ground::Uncovered => {
+            ("no ACL covers the resource, and allow-everyone-if-no-acl-found is set".to_owned(), None)
+        }
+        Ground::NothingAllows => ("no ACL allows it".to_owned(), None),
+    };
+    Ok(pb::TestAclReply {
+        allowed: ground.allows(),
+        reason,
+        acl,
+        enforced: broker.security.config.acls == AclMode::Enforce,
+        error: None,
+    })
+}
+
+pub(crate) async fn list_quotas(
+    broker: &Broker,
+    context: &RequestContext,
+    _: pb::ListQuotasRequest,
+) -> Result<pb::ListQuotasReply, Error> {
+    let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
+    let quotas = access.quotas.iter().map(|((entity, kind), rate)| pb::Quota {
+        entity: pb::QuotaEntityPart::split(entity),
+        key: kind.to_string(),
+        rate: Some(rate.get()),
+    });
+    Ok(pb::ListQuotasReply { quotas: quotas.collect(), error: None })
+}
+
+pub(crate) async fn alter_quotas(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::AlterQuotasRequest,
+) -> Result<AdminReply, Error> {
+    let changes = request.quotas.iter().map(|quota| {
+        Ok(AccessRecord::Quota {
+            entity: pb::QuotaEntityPart::join(&quota.entity)?,
+            kind: quota.key.parse()?,
+            rate: quota.rate.map(QuotaRate::new).transpose()?,
+        })
+    });
+    let changes = changes.collect();
+    change(broker, context, changes).await
+}
+
+async fn change(
+    broker: &Broker,
+    context: &RequestContext,
+    changes: Result<Vec<AccessRecord>, String>,
+) -> Result<AdminReply, Error> {
+    broker.cluster.change_access(context, &changes.map_err(invalid)?).await.map_err(errors::rejection)?;
+    Ok(AdminReply { error: None })
+}
+
+fn invalid(why: impl Into<String>) -> Error {
+    errors::error(ErrorCode::InvalidRequest, why)
+}

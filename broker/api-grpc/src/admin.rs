@@ -1,0 +1,236 @@
+//! Administrative requests, translated into controller commands.
+
+use super::{Broker, errors};
+use raftline_proto::api;
+use raftline_proto::api::{
+    AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
+    CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply,
+    FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest, PrioritizeBrokerRequest,
+    RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest, Replicas, SnapshotMetadataRequest,
+};
+use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
+use raftline_proto::time::Monotonic;
+use raftline_shard::coordinator::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning, Removal};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(crate) async fn create_topic(
+    broker: &Broker,
+    request: CreateTopicRequest,
+    deadline: Option<Monotonic>,
+) -> CreateTopicReply {
+    let numbers = (request.partitions, request.replication);
+    let creation =
+        broker.cluster.creation(request.name, numbers, request.configs, assignment(request.assignment));
+    let error = match broker.cluster.execute(creation, deadline).await {
+        Ok(CoordinatorReply::TopicCreated { id, partitions }) => {
+            return CreateTopicReply { id: id.to_string(), partitions, error: None };
+        }
+        Ok(other) => errors::unexpected(&other),
+        Err(refused) => errors::rejection(refused),
+    };
+    CreateTopicReply { error: Some(error), ..CreateTopicReply::default() }
+}
+
+pub(crate) async fn delete_topic(
+    broker: &Broker,
+    request: DeleteTopicRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let id = match request.id.as_str() {
+        "" => Ok(None),
+        id => topic_id(id).map(Some),
+    };
+    execute(broker, id.map(|id| CoordinatorCommand::DeleteTopic { name: request.name, id }), deadline).await
+}
+
+pub(crate) async fn add_partitions(
+    broker: &Broker,
+    request: AddPartitionsRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let AddPartitionsRequest { name, total, assignment: replicas } = request;
+    let command = CoordinatorCommand::AddPartitions { name, total, assignment: assignment(replicas) };
+    execute(broker, Ok(command), deadline).await
+}
+
+pub(crate) async fn move_partition(
+    broker: &Broker,
+    request: MovePartitionRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let command = CoordinatorCommand::PlacePartition {
+        pinning: match request.pinning() {
+            api::Pinning::Pinned => Pinning::Pinned,
+            api::Pinning::Unpinned => Pinning::Unpinned,
+            api::Pinning::Unchanged => Pinning::Unchanged,
+        },
+        name: request.topic,
+        index: PartitionIndex(request.partition),
+        replicas: request.replicas.into_iter().map(NodeId).collect(),
+        witness: request.witness.map(NodeId),
+    };
+    execute(broker, Ok(command), deadline).await
+}
+
+pub(crate) async fn remove_broker(
+    broker: &Broker,
+    request: RemoveBrokerRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss } = request;
+    let (node, removal) = (NodeId(node), Removal::from_flags(is_lost, accepts_loss));
+    let command = async {
+        let incarnation = disk(&incarnation)?;
+        if removal != Removal::Drained {
+            broker.disk_loss.check_loss((node, incarnation), deadline).await.map_err(errors::rejection)?;
+        }
+        Ok(CoordinatorCommand::RemoveBroker { node, incarnation, removal })
+    };
+    execute(broker, command.await, deadline).await
+}
+
+pub(crate) async fn snapshot_metadata(
+    broker: &Broker,
+    _: SnapshotMetadataRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    execute(broker, Ok(CoordinatorCommand::SnapshotMetadata), deadline).await
+}
+
+pub(crate) async fn count_voters(
+    broker: &Broker,
+    request: CountVotersRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    execute(broker, Ok(CoordinatorCommand::CountVoters { wanted: request.wanted }), deadline).await
+}
+
+pub(crate) async fn cordon_broker(
+    broker: &Broker,
+    request: CordonBrokerRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let configs = [(CORDONED_LOG_DIRS.name.to_owned(), request.cordoned.then(|| "*".to_owned()))].into();
+    execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
+        .await
+}
+
+pub(crate) async fn prioritize_broker(
+    broker: &Broker,
+    request: PrioritizeBrokerRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let configs = [(LEADER_PRIORITY.name.to_owned(), Some(request.leader_priority.to_string()))].into();
+    execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
+        .await
+}
+
+pub(crate) async fn recover_partition(
+    broker: &Arc<Broker>,
+    request: RecoverPartitionRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let command = CoordinatorCommand::RecoverPartition {
+        name: request.topic,
+        index: PartitionIndex(request.partition),
+        survivor: NodeId(request.node),
+        term: Term(request.term),
+        wish: request.change,
+    };
+    let checked = broker.recovery.check_recovery(&command).await.map_err(errors::rejection);
+    execute(broker, checked.map(|()| command), deadline).await
+}
+
+pub(crate) async fn recover_metadata(
+    broker: &Broker,
+    request: RecoverMetadataRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let lost: Result<_, Error> =
+        request.lost.iter().map(|lost| Ok((NodeId(lost.node), disk(&lost.incarnation)?))).collect();
+    execute(broker, lost.map(|lost| CoordinatorCommand::RecoverCoordinator { lost }), deadline).await
+}
+
+pub(crate) async fn alter_topic(
+    broker: &Broker,
+    request: AlterTopicRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let mut configs: BTreeMap<String, Option<String>> =
+        request.set.into_iter().map(|(name, value)| (name, Some(value))).collect();
+    let mut twice = None;
+    for name in request.reset {
+        if let Some(Some(_)) = configs.insert(name.clone(), None) {
+            twice = Some(name);
+        }
+    }
+    let command = match twice {
+        None => Ok(CoordinatorCommand::AlterTopic { name: request.name, configs }),
+        Some(name) => {
+            let text = format!("config `{}` is both set and reset: choose one", errors::shown(&name));
+            Err(errors::error(ErrorCode::InvalidRequest, text))
+        }
+    };
+    execute(broker, command, deadline).await
+}
+
+pub(crate) async fn finalize_upgrade(
+    broker: &Broker,
+    request: FinalizeUpgradeRequest,
+    deadline: Option<Monotonic>,
+) -> FinalizeUpgradeReply {
+    let command = CoordinatorCommand::RaiseFeatureLevel { level: request.feature_level };
+    let error = match broker.cluster.execute(command, deadline).await {
+        Ok(CoordinatorReply::FeatureLevel(feature_level)) => {
+            return FinalizeUpgradeReply { feature_level, error: None };
+        }
+        Ok(other) => errors::unexpected(&other),
+        Err(refused) => errors::rejection(refused),
+    };
+    FinalizeUpgradeReply { feature_level: 0, error: Some(error) }
+}
+
+pub(crate) async fn init_producer(broker: &Broker) -> InitProducerReply {
+    match broker.cluster.producer_id().await {
+        Ok(producer_id) => InitProducerReply { producer_id, ..InitProducerReply::default() },
+        Err(refused) => {
+            InitProducerReply { error: Some(errors::rejection(refused)), ..InitProducerReply::default() }
+        }
+    }
+}
+
+/// Executes a command whose reply carries only success or an error.
+async fn execute(
+    broker: &Broker,
+    command: Result<CoordinatorCommand, Error>,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let error = match command {
+        Ok(command) => broker.cluster.execute(command, deadline).await.err().map(errors::rejection),
+        Err(error) => Some(error),
+    };
+    AdminReply { error }
+}
+
+fn assignment(replicas: Vec<Replicas>) -> Vec<Vec<NodeId>> {
+    replicas.into_iter().map(|replicas| replicas.nodes.into_iter().map(NodeId).collect()).collect()
+}
+
+/// Parses a topic id in the hexadecimal form that metadata replies use.
+fn topic_id(id: &str) -> Result<TopicId, Error> {
+    let parsed = u128::from_str_radix(id, 16);
+    parsed.map(TopicId).map_err(|_| {
+        let text = format!("`{id}` is not a topic id: expected 32 hexadecimal digits");
+        errors::error(ErrorCode::InvalidRequest, text)
+    })
+}
+
+/// Parses a broker's incarnation (its disk id) in the hexadecimal form that metadata replies use.
+fn disk(name: &str) -> Result<Incarnation, Error> {
+    u64::from_str_radix(name, 16).map(Incarnation).map_err(|_| {
+        let text = format!("`{}` is not a disk id: expected 16 hexadecimal digits", errors::shown(name));
+        errors::error(ErrorCode::InvalidRequest, text)
+    })
+}

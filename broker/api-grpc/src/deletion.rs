@@ -1,0 +1,51 @@
+//! DeleteRecords: deletes the oldest records of a partition on every replica.
+
+use super::errors::{self, PartitionName};
+use super::{Broker, find_topic, hosted_group};
+use crate::limits;
+use raftline_proto::api::{DeleteRecordsReply, DeleteRecordsRequest, Error, ErrorCode};
+use raftline_proto::ids::Offset;
+use raftline_proto::time::Monotonic;
+use raftline_services::partitions::Writable;
+use raftline_shard::types::{DeleteError, DeleteUpTo};
+
+pub(crate) async fn delete_records(
+    broker: &Broker,
+    request: DeleteRecordsRequest,
+    deadline: Option<Monotonic>,
+) -> Result<DeleteRecordsReply, Error> {
+    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let topic = find_topic(broker, place.topic)?;
+    let writable = Writable::of(&topic)
+        .ok_or_else(|| errors::internal_topic(place.topic, "only brokers can write to it"))?;
+    let (group, up_to) = (hosted_group(broker, &topic, place)?, DeleteUpTo::Offset(Offset(request.up_to)));
+    let deadline = broker.clock.no_later_than(deadline, limits::PRODUCE_TIMEOUT);
+    let deleted = broker.partitions.delete_records(writable, group, up_to, deadline).await;
+    let start = deleted.unwrap_or(Err(DeleteError::Busy)).map_err(|why| refusal(place, &why))?;
+    Ok(DeleteRecordsReply { start_offset: start.0, error: None })
+}
+
+fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
+    match *why {
+        DeleteError::UnknownGroup => errors::not_leader(place, None),
+        DeleteError::NotLeader { leader, .. } => errors::not_leader(place, leader),
+        DeleteError::OffsetOutOfRange { asked, high_watermark } => errors::error(
+            ErrorCode::OffsetOutOfRange,
+            format!(
+                "{place} ends at offset {high_watermark}, before {asked}: choose an offset up to its end"
+            ),
+        ),
+        DeleteError::CompactedOnly => errors::error(
+            ErrorCode::InvalidRequest,
+            format!("{place} is only compacted: add `delete` to its cleanup.policy first"),
+        ),
+        DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => errors::error(
+            ErrorCode::TimedOut,
+            format!(
+                "the deletion in {place} was not confirmed by a majority and may still take effect: try again"
+            ),
+        ),
+        DeleteError::Busy => errors::busy(),
+        DeleteError::Stopping => errors::stopping(),
+    }
+}

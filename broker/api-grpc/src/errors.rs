@@ -1,0 +1,327 @@
+//! Converts the broker's typed errors into gRPC errors: a code for programs, and a message that gives the outcome, the
+//! cause and the next step.
+
+use raftline_proto::api::{self, Error, ErrorCode};
+use raftline_proto::batch::BatchError;
+use raftline_proto::ids::NodeId;
+use raftline_services::admission::logins::LoginError;
+use raftline_services::admission::rights::Denial;
+use raftline_services::cluster::{NoTopic, Reason, Refused};
+use raftline_services::request::RequestContext;
+use raftline_shard::types::{CoordinatorError, FetchError, ProduceError, Shown};
+use std::fmt;
+
+/// A topic name and partition index from a request. Displays as `topic/partition`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartitionName<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) partition: u32,
+}
+
+impl fmt::Display for PartitionName<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", shown(self.topic), self.partition)
+    }
+}
+
+/// Escapes and shortens a name from a client, for use in a message.
+pub(crate) fn shown(name: &str) -> String {
+    Shown(name).to_string()
+}
+
+/// A reply message that has an `error` field.
+pub(crate) trait Refusable {
+    fn refused(error: Error) -> Self;
+    fn is_refusal(&self) -> bool;
+}
+
+/// Marks a response whose gRPC status is OK but whose reply contains an error.
+#[derive(Clone)]
+pub(crate) struct HasError;
+
+macro_rules! refusable {
+    ($($reply:ident)+) => {
+        $(impl Refusable for api::$reply {
+            #[allow(clippy::needless_update, reason = "some replies have nothing but an error")]
+            fn refused(error: Error) -> Self {
+                Self { error: Some(error), ..Self::default() }
+            }
+
+            fn is_refusal(&self) -> bool {
+                self.error.is_some()
+            }
+        })+
+    };
+}
+
+refusable!(AdminReply DescribeConsumerGroupReply ConsumerGroupHeartbeatReply CommitOffsetsReply FetchOffsetsReply DeleteOffsetsReply);
+refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply DeleteSchemaReply DescribeSubjectReply);
+refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
+refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
+
+/// Converts an ACL denial to the error inside a reply.
+pub(crate) fn not_authorized(Denial(why): Denial) -> Error {
+    error(ErrorCode::NotAuthorized, why)
+}
+
+/// Converts an ACL denial to the status of a whole call.
+pub(crate) fn denial_status(Denial(why): Denial) -> tonic::Status {
+    tonic::Status::permission_denied(why)
+}
+
+/// Converts a failed login to the status of a whole call.
+pub(crate) fn login_status(found: LoginError) -> tonic::Status {
+    match found {
+        LoginError::Refused(why) => tonic::Status::unauthenticated(why),
+        LoginError::Unavailable => tonic::Status::unavailable(found.to_string()),
+    }
+}
+
+/// Returns the error that ends a stream whose login has expired. The request had no effect, and clients retry after a
+/// new login.
+pub(crate) fn login_expired() -> Error {
+    error(ErrorCode::Busy, "the authentication of this stream has expired: open a new stream")
+}
+
+/// Builds an error that has only a code and a message.
+pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {
+    Error { code: code.into(), message: message.into(), ..Error::default() }
+}
+
+pub(crate) fn unknown_topic(name: &str) -> Error {
+    coordinator(CoordinatorError::UnknownTopic { name: name.to_owned() })
+}
+
+pub(crate) fn no_topic(name: &str, why: NoTopic) -> Error {
+    match why {
+        NoTopic::Unknown => unknown_topic(name),
+        NoTopic::PerhapsThere => error(
+            ErrorCode::NotCoordinator,
+            format!(
+                "this broker's metadata is not current, so it cannot confirm whether topic `{}` exists: \
+                 try again, or use another broker",
+                shown(name)
+            ),
+        ),
+        NoTopic::Denied => error(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("there is no topic `{}`, and you lack permission to create it", shown(name)),
+        ),
+        NoTopic::Refused(refused) => rejection(refused),
+    }
+}
+
+pub(crate) fn internal_topic(name: &str, reason: &'static str) -> Error {
+    coordinator(CoordinatorError::InternalTopic { name: name.to_owned(), reason })
+}
+
+pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
+    error(
+        ErrorCode::UnknownTopicOrPartition,
+        format!(
+            "topic `{}` has partitions 0 to {}, there is no partition {}",
+            shown(place.topic),
+            partitions.saturating_sub(1),
+            place.partition
+        ),
+    )
+}
+
+pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
+    let message = match leader {
+        Some(leader) => {
+            format!("{what} is led by node {leader}, not by this one: send the request to the leader")
+        }
+        None => format!("{what} has no leader that this node knows of: try again in a moment"),
+    };
+    let leader_node = leader.map(|node| node.0);
+    Error { leader_node, ..error(ErrorCode::NotLeader, message) }
+}
+
+pub(crate) fn busy() -> Error {
+    coordinator(CoordinatorError::Busy)
+}
+
+pub(crate) fn stopping() -> Error {
+    error(
+        ErrorCode::Stopping,
+        "the broker is stopping and did not process the request: refresh the metadata and try the new leader",
+    )
+}
+
+/// Returns the error for a request that the gate denied.
+pub(crate) fn denied(context: &RequestContext) -> Error {
+    error(ErrorCode::NotAuthorized, format!("{} is not authorized for {}", context.principal, context.api))
+}
+
+pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
+    error(ErrorCode::StorageError, format!("internal error: unexpected response {found:?}"))
+}
+
+pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
+    let code = match found {
+        BatchError::Crc { .. } => ErrorCode::CorruptBatch,
+        BatchError::TooLarge { .. } => ErrorCode::BatchTooLarge,
+        _ => ErrorCode::InvalidBatch,
+    };
+    error(code, format!("the batch for {place} was rejected: {found}"))
+}
+
+pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
+    match found {
+        ProduceError::UnknownGroup => not_leader(place, None),
+        ProduceError::NotLeader { leader, .. } => not_leader(place, *leader),
+        ProduceError::LeadershipLost { leader } => {
+            let message = format!(
+                "this node lost the leadership of {place} before a majority answered, so the batch may or may not \
+                 have been written: an idempotent producer can send it again"
+            );
+            let leader_node = leader.map(|node| node.0);
+            Error { leader_node, ..error(ErrorCode::LeadershipLost, message) }
+        }
+        ProduceError::TimedOut => error(
+            ErrorCode::TimedOut,
+            format!(
+                "no majority of {place}'s replicas answered in time, so the batch may or may not have been \
+                 written: an idempotent producer can send it again"
+            ),
+        ),
+        ProduceError::Busy => busy(),
+        ProduceError::DiskFull { free_bytes, reserve_bytes } => error(
+            ErrorCode::DiskFull,
+            format!(
+                "the batch was rejected: the disk of {place}'s leader has {free_bytes} bytes free and \
+                 keeps {reserve_bytes} in reserve. Free disk space (lower retention, delete topics or grow \
+                 the disk), then try again"
+            ),
+        ),
+        ProduceError::TooLarge { batch_bytes, bytes_max } => error(
+            ErrorCode::BatchTooLarge,
+            format!(
+                "a batch of {batch_bytes} bytes exceeds the limit of {bytes_max} for {place}: send smaller \
+                 batches, or raise the topic's max.message.bytes"
+            ),
+        ),
+        ProduceError::OutOfOrderSequence { expected, found } => error(
+            ErrorCode::OutOfOrderSequence,
+            format!(
+                "{place} expected sequence {expected} of this producer and got {found}: an earlier batch is \
+                 missing, or this batch is older than the producer's last five"
+            ),
+        ),
+        ProduceError::ProducerFenced { current, found } => error(
+            ErrorCode::ProducerFenced,
+            format!(
+                "the producer is fenced: {place} has seen its epoch {current}, but the batch has epoch {found}. A \
+                 newer instance of the producer took over"
+            ),
+        ),
+        ProduceError::Stopping => stopping(),
+    }
+}
+
+pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
+    match found {
+        FetchError::UnknownGroup => not_leader(place, None),
+        FetchError::NotLeader { leader, .. } => not_leader(place, *leader),
+        FetchError::OffsetOutOfRange { asked, start_offset, high_watermark } => Error {
+            start_offset: Some(start_offset.0),
+            high_watermark: Some(high_watermark.0),
+            ..error(
+                ErrorCode::OffsetOutOfRange,
+                format!(
+                    "offset out of range: {place} has offsets {start_offset} up to {high_watermark}, there \
+                     is no {asked} to read from"
+                ),
+            )
+        },
+        FetchError::NotYet => error(
+            ErrorCode::Busy,
+            format!("{place} has a new leader that does not know its high watermark yet: try again"),
+        ),
+        FetchError::UnknownTerm { asked, term } => error(
+            ErrorCode::InvalidRequest,
+            format!("{place} is in term {term}: there is no term {asked} yet"),
+        ),
+        FetchError::Busy => busy(),
+        FetchError::Storage(reason) => {
+            error(ErrorCode::StorageError, format!("{place} cannot be read on this node: {reason}"))
+        }
+    }
+}
+
+/// Converts a rejection by the controller or a group coordinator.
+pub(crate) fn rejection(found: Refused) -> Error {
+    let code = match found.reason {
+        Reason::NotLeader => ErrorCode::NotCoordinator,
+        Reason::OutcomeUnknown => ErrorCode::TimedOut,
+        Reason::Busy => ErrorCode::Busy,
+        Reason::TopicExists => ErrorCode::TopicExists,
+        Reason::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
+        Reason::InvalidTopicName => ErrorCode::InvalidTopicName,
+        Reason::InternalTopic => ErrorCode::InternalTopic,
+        Reason::InvalidPartitions => ErrorCode::InvalidPartitions,
+        Reason::InvalidReplication => ErrorCode::InvalidReplication,
+        Reason::InvalidConfig => ErrorCode::InvalidConfig,
+        // The gRPC API reports schema errors through `schemas.rs`, so they need no code of their own here.
+        Reason::InvalidRequest
+        | Reason::SchemasChanged
+        | Reason::SchemaReferenced
+        | Reason::UnknownReference
+        | Reason::NothingMoves
+        | Reason::SchemaIdTaken => ErrorCode::InvalidRequest,
+        Reason::LimitExceeded => ErrorCode::LimitExceeded,
+    };
+    Error { leader_node: found.leader.map(|node| node.0), ..error(code, found.text) }
+}
+
+fn coordinator(found: CoordinatorError) -> Error {
+    rejection(found.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::{Offset, Term};
+
+    const PLACE: PartitionName<'_> = PartitionName { topic: "orders", partition: 3 };
+
+    #[test]
+    fn errors_carry_the_leader_and_the_valid_offset_range() {
+        let found = produce(PLACE, &ProduceError::NotLeader { leader: Some(NodeId(2)), term: Term(5) });
+        assert_eq!((found.code(), found.leader_node), (ErrorCode::NotLeader, Some(2)));
+        assert!(found.message.contains("orders/3 is led by node 2"), "{}", found.message);
+        let range = FetchError::OffsetOutOfRange {
+            asked: Offset(9),
+            start_offset: Offset(1),
+            high_watermark: Offset(5),
+        };
+        let found = fetch(PLACE, &range);
+        assert_eq!((found.start_offset, found.high_watermark), (Some(1), Some(5)));
+        assert!(found.message.contains("no 9 to read from"), "{}", found.message);
+    }
+
+    #[test]
+    fn client_supplied_names_are_escaped_and_shortened() {
+        let found = unknown_topic("\u{1b}[31m/../\n");
+        assert!(!found.message.contains('\u{1b}') && !found.message.contains('\n'), "{}", found.message);
+        let found = unknown_topic(&"x".repeat(100_000));
+        assert!(found.message.len() < 300);
+    }
+
+    #[test]
+    fn error_messages_give_a_next_step() {
+        let texts = [
+            coordinator(CoordinatorError::InvalidPartitions { asked: 0, min: 1, max: 10 }).message,
+            coordinator(CoordinatorError::InvalidReplication { asked: 5, brokers: 3 }).message,
+            produce(PLACE, &ProduceError::DiskFull { free_bytes: 1, reserve_bytes: 2 }).message,
+            produce(PLACE, &ProduceError::TooLarge { batch_bytes: 9, bytes_max: 5 }).message,
+        ];
+        for text in texts {
+            assert!(
+                text.contains("must be from") || text.contains("Free disk space") || text.contains("raise"),
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Consumer group requests. Any broker serves them, and forwards them to the group's coordinator if needed.
+//!
+//! In reading order: `requests` (requests about one group), `listing` (the groups of all brokers), `refusals` (errors).
+
+mod listing;
+mod refusals;
+mod requests;
+
+pub(crate) use listing::list;
+pub(crate) use requests::{
+    commit_offsets, consumer_group_heartbeat, delete_consumer_group, delete_offsets, describe_consumer_group,
+    fetch_offsets, hold_heartbeat,
+};

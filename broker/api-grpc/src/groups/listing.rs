@@ -1,0 +1,55 @@
+//! Lists the consumer groups of all group coordinators.
+
+use crate::errors;
+use raftline_machines::consumer_groups::types::{GroupListing, ListGroups};
+use raftline_proto::api::{
+    ConsumerGroupInfo, Error, ErrorCode, ListConsumerGroupsReply, ListConsumerGroupsRequest,
+};
+use raftline_proto::ids::NodeId;
+use raftline_services::broker::Broker;
+use raftline_services::request::RequestContext;
+
+pub(crate) async fn list(
+    broker: &Broker,
+    context: &RequestContext,
+    request: ListConsumerGroupsRequest,
+    here_only: bool,
+) -> ListConsumerGroupsReply {
+    let ListConsumerGroupsRequest { states, types } = request;
+    let asked = ListGroups { states, types };
+    let found = match here_only {
+        true => broker.group_router.list_groups_here(&asked).await,
+        false => broker.group_router.list_groups(&asked, context.deadline).await,
+    };
+    let groups = found
+        .groups
+        .into_values()
+        .filter(|(found, _)| broker.admission.shows_group(context, &found.group))
+        .map(|(group, coordinator)| info(group, coordinator));
+    ListConsumerGroupsReply {
+        groups: groups.collect(),
+        partitions: found.partitions.into_iter().collect(),
+        error: (found.missing > 0).then(|| no_group_coordinators(found.missing)),
+    }
+}
+
+/// Converts a group's summary for a list or describe reply.
+pub(super) fn info(listing: GroupListing, coordinator: NodeId) -> ConsumerGroupInfo {
+    ConsumerGroupInfo {
+        group: listing.group,
+        state: listing.state,
+        r#type: listing.group_type.name().to_owned(),
+        protocol_type: listing.protocol_type,
+        coordinator_node: coordinator.0,
+    }
+}
+
+fn no_group_coordinators(missing: usize) -> Error {
+    errors::error(
+        ErrorCode::NotCoordinator,
+        format!(
+            "the list of groups is incomplete: {missing} partitions of the consumer offsets topic have no \
+             available coordinator. Check `raftline cluster health`, then try again"
+        ),
+    )
+}

@@ -1,0 +1,410 @@
+//! Translates each consumer group request for the group coordinator, and its response for the client.
+
+use super::listing::info;
+use super::refusals::{not_empty, other_protocol, refusal};
+use crate::errors;
+use crate::limits::HEARTBEAT_HOLD_MAX;
+use raftline_machines::consumer_groups::limits::NAME_BYTES_MAX;
+use raftline_machines::consumer_groups::record::Assignment;
+use raftline_machines::consumer_groups::types::{
+    ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription, ConsumerHeartbeat,
+    ConsumerMemberDescription, FetchedOffset, GroupError, GroupListing, GroupRequest, GroupResponse,
+    GroupType, OffsetCommit, OffsetDelete, OffsetFetch, PartitionOutcome, TopicPartition,
+};
+use raftline_proto::api::{
+    AdminReply, CommitOffsetsReply, CommitOffsetsRequest, CommittedOffset, ConsumerGroupHeartbeatReply,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupMember, DeleteConsumerGroupRequest, DeleteOffsetsReply,
+    DeleteOffsetsRequest, DescribeConsumerGroupReply, DescribeConsumerGroupRequest, Error, ErrorCode,
+    FetchOffsetsReply, FetchOffsetsRequest, HoldHeartbeatReply, HoldHeartbeatRequest, PartitionFailure,
+    TopicPartitions,
+};
+use raftline_proto::cursor::Reader;
+use raftline_proto::ids::NodeId;
+use raftline_services::audit::{self, changes};
+use raftline_services::broker::Broker;
+use raftline_services::groups::Coordinated;
+use raftline_services::request::RequestContext;
+
+/// Sends a request to its group's coordinator, on whichever broker that runs, and audits any change.
+async fn ask(broker: &Broker, context: &RequestContext, request: GroupRequest) -> Result<Coordinated, Error> {
+    let size = request.group().map_or(0, str::len);
+    if size == 0 || size > NAME_BYTES_MAX {
+        let text = format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
+        return Err(errors::error(ErrorCode::InvalidRequest, text));
+    }
+    let change = changes::of_group(&request);
+    let outcome = |asked: &Result<Coordinated, _>| {
+        asked.as_ref().map_or(changes::decided(asked), |it| changes::outcome(&it.answer))
+    };
+    Ok(audit::recorded(
+        || change,
+        Box::pin(broker.group_router.ask_group_coordinator(request, context.deadline)),
+        outcome,
+    )
+    .await
+    .map_err(errors::rejection)?)
+}
+
+pub(crate) async fn describe_consumer_group(
+    broker: &Broker,
+    context: &RequestContext,
+    request: DescribeConsumerGroupRequest,
+) -> Result<DescribeConsumerGroupReply, Error> {
+    let shown = |mut reply: DescribeConsumerGroupReply| {
+        for member in &mut reply.members {
+            member.subscribed_topics.retain(|topic| broker.admission.shows_topic(context, topic));
+            for topics in [&mut member.assignment, &mut member.target] {
+                topics.retain(|it| broker.admission.shows_topic(context, &it.topic));
+            }
+        }
+        reply
+    };
+    let group = request.group;
+    let Coordinated { answer, coordinator } =
+        ask(broker, context, GroupRequest::ConsumerDescribe { group: group.clone() }).await?;
+    match answer {
+        Ok(GroupResponse::ConsumerDescribed(found)) => return Ok(shown(consumer(coordinator, group, found))),
+        Err(GroupError::GroupIdNotFound) => {}
+        other => return Err(failed(&group, other)),
+    }
+    let Coordinated { answer, coordinator } =
+        ask(broker, context, GroupRequest::Describe { group: group.clone() }).await?;
+    match answer {
+        Ok(GroupResponse::Described(found)) => Ok(shown(classic(coordinator, group, found))),
+        other => Err(failed(&group, other)),
+    }
+}
+
+fn consumer(coordinator: NodeId, group: String, found: ConsumerDescription) -> DescribeConsumerGroupReply {
+    let listing = GroupListing {
+        group,
+        protocol_type: "consumer".to_owned(),
+        state: found.state,
+        group_type: GroupType::Consumer,
+        members: u32::try_from(found.members.len()).unwrap_or(u32::MAX),
+    };
+    let member = |member: ConsumerMemberDescription| ConsumerGroupMember {
+        member_id: member.member_id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        member_epoch: member.member_epoch,
+        subscribed_topics: member.subscribed_topics,
+        subscribed_regex: member.subscribed_regex,
+        assignment: told(&member.assignment),
+        target: told(&member.target),
+    };
+    DescribeConsumerGroupReply {
+        group: Some(info(listing, coordinator)),
+        assignor: found.assignor,
+        group_epoch: found.group_epoch,
+        members: found.members.into_iter().map(member).collect(),
+        error: None,
+    }
+}
+
+fn classic(coordinator: NodeId, group: String, found: ClassicDescription) -> DescribeConsumerGroupReply {
+    let member = |member: ClassicMemberDescription| ConsumerGroupMember {
+        member_id: member.member_id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        // Other kinds of groups, such as Kafka Connect's, use another assignment format or none.
+        assignment: assignment_of(&member.assignment).unwrap_or_default(),
+        ..ConsumerGroupMember::default()
+    };
+    let members: Vec<_> = found.members.into_iter().map(member).collect();
+    let listing = GroupListing {
+        group,
+        protocol_type: found.protocol_type,
+        state: found.state,
+        group_type: GroupType::Classic,
+        members: u32::try_from(members.len()).unwrap_or(u32::MAX),
+    };
+    DescribeConsumerGroupReply {
+        group: Some(info(listing, coordinator)),
+        assignor: found.protocol,
+        group_epoch: 0,
+        members,
+        error: None,
+    }
+}
+
+pub(crate) async fn consumer_group_heartbeat(
+    broker: &Broker,
+    context: &RequestContext,
+    request: ConsumerGroupHeartbeatRequest,
+    host: String,
+) -> Result<ConsumerGroupHeartbeatReply, Error> {
+    let group = request.group;
+    if request.member_id.is_empty() || request.rebalance_timeout_ms == 0 {
+        let text = "a heartbeat needs the member's id and a rebalance timeout of at least 1 ms: set both";
+        return Err(errors::error(ErrorCode::InvalidRequest, text));
+    }
+    let joins = request.member_epoch == 0;
+    let asked = ConsumerHeartbeat {
+        group: group.clone(),
+        member_id: request.member_id,
+        member_epoch: request.member_epoch,
+        instance_id: request.instance_id,
+        rack_id: None,
+        rebalance_timeout_ms: i32::try_from(request.rebalance_timeout_ms).unwrap_or(i32::MAX),
+        subscribed_topics: Some(request.subscribed_topics),
+        subscribed_regex: request.subscribed_regex,
+        topic_filter: broker.admission.topic_filter(&context.principal, context.ip()),
+        server_assignor: Some(request.assignor).filter(|assignor| !assignor.is_empty()),
+        owned: Some(taken(&request.owned)?),
+        client_id: request.client_id,
+        client_host: host,
+        fresh_id: rand::random(),
+    };
+    match ask(broker, context, GroupRequest::ConsumerHeartbeat(asked)).await?.answer {
+        Ok(GroupResponse::ConsumerHeartbeat(answer)) => Ok(ConsumerGroupHeartbeatReply {
+            member_epoch: answer.member_epoch,
+            heartbeat_interval_ms: number(answer.heartbeat_interval_ms),
+            session_timeout_ms: number(answer.session_timeout_ms),
+            // A regex subscription may match topics that the client is not allowed to see.
+            assignment: told(&answer.assignment.unwrap_or_default())
+                .into_iter()
+                .filter(|it| broker.admission.shows_topic(context, &it.topic))
+                .collect(),
+            error: None,
+        }),
+        Err(GroupError::GroupIdNotFound) if joins => Err(other_protocol(&group)),
+        Err(GroupError::GroupIdNotFound) => Err(refusal(&group, &GroupError::UnknownMemberId)),
+        other => Err(failed(&group, other)),
+    }
+}
+
+pub(crate) async fn hold_heartbeat(
+    broker: &Broker,
+    context: &RequestContext,
+    request: HoldHeartbeatRequest,
+) -> Result<HoldHeartbeatReply, Error> {
+    let HoldHeartbeatRequest { group, member_id, member_epoch } = request;
+    let held =
+        ask(broker, context, GroupRequest::HoldHeartbeat { group: group.clone(), member_id, member_epoch });
+    let held = broker.stop.run_until_cancelled(tokio::time::timeout(HEARTBEAT_HOLD_MAX, held)).await;
+    let Ok(held) = held.ok_or_else(errors::stopping)? else { return Ok(HoldHeartbeatReply::default()) };
+    match held?.answer {
+        Ok(GroupResponse::Done) => Ok(HoldHeartbeatReply { has_news: true, error: None }),
+        other => Err(failed(&group, other)),
+    }
+}
+
+pub(crate) async fn commit_offsets(
+    broker: &Broker,
+    context: &RequestContext,
+    request: CommitOffsetsRequest,
+) -> Result<CommitOffsetsReply, Error> {
+    let group = request.group;
+    let from_outside = request.member_id.is_empty();
+    let mut offsets = Vec::with_capacity(request.offsets.len());
+    let (stale, current): (Vec<_>, Vec<_>) =
+        request.offsets.into_iter().partition(|asked| is_of_earlier_topic(broker, context, asked));
+    let stale = stale.into_iter().map(|CommittedOffset { topic, partition, .. }| {
+        let text = format!(
+            "topic `{topic}` was deleted and recreated since this offset was read: continue reading, then \
+             commit again"
+        );
+        PartitionFailure {
+            topic,
+            partition,
+            error: Some(errors::error(ErrorCode::UnknownTopicOrPartition, text)),
+        }
+    });
+    for asked in current {
+        let offset = asked.offset.and_then(|offset| i64::try_from(offset).ok()).ok_or_else(|| {
+            let text = format!("the offset to commit for topic `{}` is missing", errors::shown(&asked.topic));
+            errors::error(ErrorCode::InvalidRequest, text)
+        })?;
+        offsets.push(CommitOffset {
+            topic_partition: place(asked.topic, asked.partition)?,
+            offset,
+            leader_epoch: UNKNOWN_EPOCH,
+            metadata: asked.metadata,
+        });
+    }
+    let commit = OffsetCommit {
+        group: group.clone(),
+        member_id: request.member_id,
+        instance_id: None,
+        generation: if from_outside { NOT_A_MEMBER } else { request.member_epoch },
+        offsets,
+    };
+    match ask(broker, context, GroupRequest::OffsetCommit(commit)).await?.answer {
+        Ok(GroupResponse::Partitions(outcomes)) => Ok(CommitOffsetsReply {
+            failures: stale.chain(failures(&group, outcomes)).collect(),
+            error: None,
+        }),
+        Err(GroupError::UnknownMemberId) if from_outside => Err(not_empty(&group)),
+        other => Err(failed(&group, other)),
+    }
+}
+
+fn is_of_earlier_topic(broker: &Broker, context: &RequestContext, asked: &CommittedOffset) -> bool {
+    let image = broker.view.image();
+    let now =
+        image.topics.named(&asked.topic).and_then(|topic| topic.partitions.get(asked.partition as usize));
+    now.is_some_and(|now| (1..now.group.0).contains(&asked.raft_group))
+        && broker.admission.shows_topic(context, &asked.topic)
+}
+
+pub(crate) async fn fetch_offsets(
+    broker: &Broker,
+    context: &RequestContext,
+    request: FetchOffsetsRequest,
+) -> Result<FetchOffsetsReply, Error> {
+    let group = request.group;
+    let partitions = if request.partitions.is_empty() { None } else { Some(each(request.partitions)?) };
+    let fetch = OffsetFetch { group: group.clone(), member_id: None, member_epoch: NOT_A_MEMBER, partitions };
+    match ask(broker, context, GroupRequest::OffsetFetch(fetch)).await?.answer {
+        Ok(GroupResponse::Offsets(mut offsets)) => {
+            offsets.retain(|found| broker.admission.shows_topic(context, &found.topic_partition.topic));
+            let offset = |found: FetchedOffset| CommittedOffset {
+                partition: number(found.topic_partition.partition),
+                topic: found.topic_partition.topic,
+                offset: u64::try_from(found.offset).ok(),
+                metadata: found.metadata,
+                raft_group: 0,
+            };
+            Ok(FetchOffsetsReply { offsets: offsets.into_iter().map(offset).collect(), error: None })
+        }
+        other => Err(failed(&group, other)),
+    }
+}
+
+pub(crate) async fn delete_offsets(
+    broker: &Broker,
+    context: &RequestContext,
+    request: DeleteOffsetsRequest,
+) -> Result<DeleteOffsetsReply, Error> {
+    let group = request.group;
+    let delete = OffsetDelete { group: group.clone(), partitions: each(request.partitions)? };
+    match ask(broker, context, GroupRequest::OffsetDelete(delete)).await?.answer {
+        Ok(GroupResponse::Partitions(outcomes)) => {
+            Ok(DeleteOffsetsReply { failures: failures(&group, outcomes), error: None })
+        }
+        other => Err(failed(&group, other)),
+    }
+}
+
+pub(crate) async fn delete_consumer_group(
+    broker: &Broker,
+    context: &RequestContext,
+    request: DeleteConsumerGroupRequest,
+) -> Result<AdminReply, Error> {
+    let group = request.group;
+    match ask(broker, context, GroupRequest::DeleteGroup { group: group.clone() }).await?.answer {
+        Ok(GroupResponse::Done) => Ok(AdminReply { error: None }),
+        other => Err(failed(&group, other)),
+    }
+}
+
+/// Converts a coordinator error, or a response of an unexpected type, into a gRPC error.
+fn failed(group: &str, answer: Result<GroupResponse, GroupError>) -> Error {
+    match answer {
+        Ok(other) => errors::unexpected(&other),
+        Err(error) => refusal(group, &error),
+    }
+}
+
+fn failures(group: &str, outcomes: Vec<PartitionOutcome>) -> Vec<PartitionFailure> {
+    let failed = outcomes.into_iter().filter_map(|outcome| {
+        let error = outcome.error?;
+        Some(PartitionFailure {
+            partition: number(outcome.topic_partition.partition),
+            topic: outcome.topic_partition.topic,
+            error: Some(refusal(group, &error)),
+        })
+    });
+    failed.collect()
+}
+
+fn each(topics: Vec<TopicPartitions>) -> Result<Vec<TopicPartition>, Error> {
+    let mut each = Vec::new();
+    for topic in topics {
+        for partition in topic.partitions {
+            each.push(place(topic.topic.clone(), partition)?);
+        }
+    }
+    Ok(each)
+}
+
+fn place(topic: String, partition: u32) -> Result<TopicPartition, Error> {
+    match i32::try_from(partition) {
+        Ok(partition) => Ok(TopicPartition { topic, partition }),
+        Err(_) => {
+            let text = format!("topic `{}` has no partition {partition}", errors::shown(&topic));
+            Err(errors::error(ErrorCode::InvalidRequest, text))
+        }
+    }
+}
+
+fn taken(topics: &[TopicPartitions]) -> Result<Assignment, Error> {
+    let mut assignment = Assignment::new();
+    for topic in topics {
+        for partition in &topic.partitions {
+            let place = place(topic.topic.clone(), *partition)?;
+            assignment.entry(place.topic).or_default().insert(place.partition);
+        }
+    }
+    Ok(assignment)
+}
+
+fn told(assignment: &Assignment) -> Vec<TopicPartitions> {
+    let topics = assignment.iter().map(|(topic, partitions)| TopicPartitions {
+        topic: topic.clone(),
+        partitions: partitions.iter().map(|partition| number(*partition)).collect(),
+    });
+    topics.collect()
+}
+
+/// Parses Kafka's `ConsumerProtocolAssignment` (big-endian): an `i16` version, then an array of topics, each with an
+/// array of `i32` partitions. Returns `None` if the bytes are malformed.
+fn assignment_of(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
+    let mut reader = Reader::new(bytes);
+    let version = i16::from_be_bytes(reader.array().ok()?);
+    let count = i32::from_be_bytes(reader.array().ok()?);
+    if version < 0 || count < 0 {
+        return None;
+    }
+    let mut topics = Vec::new();
+    // The loop stops at the first missing item, so an inflated count is harmless.
+    for _ in 0..count {
+        let size = usize::try_from(i16::from_be_bytes(reader.array().ok()?)).ok()?;
+        let topic = std::str::from_utf8(reader.bytes(size).ok()?).ok()?.to_owned();
+        let mut partitions = Vec::new();
+        for _ in 0..i32::from_be_bytes(reader.array().ok()?) {
+            partitions.push(u32::try_from(i32::from_be_bytes(reader.array().ok()?)).ok()?);
+        }
+        topics.push(TopicPartitions { topic, partitions });
+    }
+    Some(topics)
+}
+
+/// Converts a value that Kafka's protocol declares as signed but that is never negative, such as a partition or a
+/// duration.
+fn number(signed: i32) -> u32 {
+    u32::try_from(signed).unwrap_or(0)
+}
+
+const NOT_A_MEMBER: i32 = -1;
+const UNKNOWN_EPOCH: i32 = -1;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classic_assignment_is_parsed_and_malformed_bytes_are_rejected() {
+        let bytes = [0, 1, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 5, 255, 255, 255, 255];
+        let expected = vec![TopicPartitions { topic: "t".to_owned(), partitions: vec![3, 5] }];
+        assert_eq!(assignment_of(&bytes), Some(expected));
+        for cut in 0..21 {
+            assert_eq!(assignment_of(&bytes[..cut]), None, "cut {cut}");
+        }
+        assert_eq!(assignment_of(&[0, 0, 127, 255, 255, 255]), None);
+        assert_eq!(assignment_of(&[255, 255, 0, 0, 0, 0]), None);
+    }
+}

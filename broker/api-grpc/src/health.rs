@@ -1,0 +1,78 @@
+//! The standard gRPC health service (`grpc.health.v1`). It reports `SERVING` while the broker is ready for clients,
+//! like the HTTP API's `/health/ready`.
+
+use super::ReplyStream;
+use raftline_proto::api::broker_server::SERVICE_NAME;
+use raftline_services::broker::Broker;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_server::Health;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+
+/// The gRPC health service. tonic clones it for every connection.
+#[derive(Clone)]
+pub struct HealthService(pub Arc<Broker>);
+
+/// How often a `Watch` stream checks for a status change.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+#[tonic::async_trait]
+impl Health for HealthService {
+    type WatchStream = ReplyStream<HealthCheckResponse>;
+
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        let service = request.into_inner().service;
+        if !is_known(&service) {
+            let text = format!("unknown service `{service}`: leave the name empty, or use `{SERVICE_NAME}`");
+            return Err(Status::not_found(text));
+        }
+        Ok(Response::new(told(status(&self.0))))
+    }
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let is_known = is_known(&request.into_inner().service);
+        let (sender, replies) = mpsc::channel(1);
+        let broker = Arc::clone(&self.0);
+        tokio::spawn(async move {
+            let mut last = None;
+            loop {
+                // The protocol requires `Watch` to report an unknown service as a status, not as an error.
+                let now = if is_known { status(&broker) } else { ServingStatus::ServiceUnknown };
+                if last != Some(now) && sender.send(Ok(told(now))).await.is_err() {
+                    return;
+                }
+                last = Some(now);
+                tokio::select! {
+                    () = sleep(WATCH_INTERVAL) => {}
+                    () = sender.closed() => return,
+                    () = broker.stop.cancelled() => return,
+                }
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
+    }
+}
+
+/// Returns true for the empty name, which means the whole server, and for the gRPC API's service name.
+fn is_known(service: &str) -> bool {
+    service.is_empty() || service == SERVICE_NAME
+}
+
+fn status(broker: &Broker) -> ServingStatus {
+    if broker.health.not_ready().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
+}
+
+fn told(status: ServingStatus) -> HealthCheckResponse {
+    HealthCheckResponse { status: status.into() }
+}

@@ -1,0 +1,83 @@
+//! The `Authentication` service: a SCRAM exchange that issues a login ticket.
+
+use super::errors::login_status;
+use super::gated::context;
+use super::{Broker, ReplyStream};
+use raftline_proto::api::authentication_server::Authentication;
+use raftline_proto::api::{AuthenticateReply, AuthenticateRequest};
+use raftline_security::sasl::Mechanism;
+use raftline_services::admission::logins::{LoginError, SaslExchange};
+use raftline_services::request::RequestContext;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+#[derive(Clone)]
+pub struct LoginService(pub Arc<Broker>);
+
+#[tonic::async_trait]
+impl Authentication for LoginService {
+    type AuthenticateStream = ReplyStream<AuthenticateReply>;
+
+    async fn authenticate(
+        &self,
+        request: Request<Streaming<AuthenticateRequest>>,
+    ) -> Result<Response<Self::AuthenticateStream>, Status> {
+        let (broker, context) = (Arc::clone(&self.0), context(&request)?);
+        if !broker.security.config.grpc.sasl {
+            return Err(Status::unauthenticated(
+                "SASL is not enabled on this listener: connect without a user",
+            ));
+        }
+        let (sender, replies) = mpsc::channel(2);
+        tokio::spawn(async move {
+            let exchanging = timeout(
+                broker.security.config.login_timeout,
+                exchange(&broker, &context, request.into_inner(), &sender),
+            );
+            tokio::select! {
+                last = exchanging => drop(sender.try_send(last.unwrap_or(Err(login_status(LoginError::Unavailable))))),
+                () = sender.closed() => {}
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
+    }
+}
+
+/// Runs the SCRAM exchange: sends the challenge, and returns the final reply.
+async fn exchange(
+    broker: &Broker,
+    context: &RequestContext,
+    mut requests: Streaming<AuthenticateRequest>,
+    replies: &mpsc::Sender<Result<AuthenticateReply, Status>>,
+) -> Result<AuthenticateReply, Status> {
+    let early = || Status::unauthenticated("the SCRAM exchange is incomplete: it needs two client messages");
+    let first = requests.message().await?.ok_or_else(early)?;
+    let offered = first
+        .mechanism
+        .parse()
+        .map(Mechanism::Scram)
+        .ok()
+        .filter(|it| broker.security.config.mechanisms.contains(it));
+    let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
+        Status::unauthenticated(
+            "the requested mechanism is not one of the SCRAM mechanisms in this broker's sasl-mechanisms",
+        )
+    })?);
+    let (challenge, _) =
+        broker.admission.sasl_step(context, &mut exchange, &first.message).await.map_err(login_status)?;
+    drop(
+        replies.try_send(Ok(AuthenticateReply { message: challenge.into(), ..AuthenticateReply::default() })),
+    );
+    let second = requests.message().await?.ok_or_else(early)?;
+    let (proof, login) =
+        broker.admission.sasl_step(context, &mut exchange, &second.message).await.map_err(login_status)?;
+    let (ticket, lifetime) = login.and_then(|login| broker.admission.ticket(&login)).ok_or_else(early)?;
+    Ok(AuthenticateReply {
+        message: proof.into(),
+        ticket: ticket.expose().to_owned(),
+        lifetime_ms: lifetime.as_millis().try_into().unwrap_or(u64::MAX),
+    })
+}

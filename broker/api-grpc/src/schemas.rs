@@ -1,0 +1,241 @@
+//! Schema registry requests over gRPC.
+
+use super::{Broker, errors};
+use raftline_proto::api as pb;
+use raftline_proto::api::{Error, ErrorCode};
+use raftline_proto::ids::SchemaId;
+use raftline_proto::metadata::{Schema, SchemaReference};
+use raftline_proto::time::Monotonic;
+use raftline_schemas::Language;
+use raftline_services::request::RequestContext;
+use raftline_services::schemas::{
+    Compatibility, Deleted, Deletion, Details, Mode, RegisteredSchema, SchemaDraft, SchemaRefusal, Settings,
+    WhichVersion, find, has_prefix, normal_name, settings, subject_name, versions,
+};
+use std::sync::Arc;
+
+type Deadline = Option<Monotonic>;
+
+fn schema_error(found: SchemaRefusal) -> Error {
+    let code = match found {
+        SchemaRefusal::Undecided(refused) => return errors::rejection(refused),
+        SchemaRefusal::Failed(why) => return errors::unexpected(&why),
+        SchemaRefusal::SubjectNotFound(_)
+        | SchemaRefusal::VersionNotFound(_)
+        | SchemaRefusal::SchemaNotFound(_)
+        | SchemaRefusal::NoCompatibility(_)
+        | SchemaRefusal::NoMode(_) => ErrorCode::SchemaNotFound,
+        SchemaRefusal::SubjectDeleted(_)
+        | SchemaRefusal::SubjectNotDeleted(_)
+        | SchemaRefusal::VersionDeleted(..)
+        | SchemaRefusal::VersionNotDeleted(..)
+        | SchemaRefusal::Incompatible { .. }
+        | SchemaRefusal::InvalidSubject(_)
+        | SchemaRefusal::InvalidSchema(_)
+        | SchemaRefusal::NotPermitted(_)
+        | SchemaRefusal::Referenced(_) => ErrorCode::SchemaRefused,
+    };
+    let text = match &found {
+        // The default texts are those of Confluent's registry, and mention its HTTP query parameters.
+        SchemaRefusal::SubjectDeleted(subject) => {
+            format!(
+                "all versions of `{}` are already soft-deleted: delete them permanently",
+                errors::shown(subject)
+            )
+        }
+        SchemaRefusal::VersionDeleted(subject, version) => {
+            format!(
+                "version {version} of `{}` is already soft-deleted: delete it permanently",
+                errors::shown(subject)
+            )
+        }
+        SchemaRefusal::SubjectNotDeleted(subject) | SchemaRefusal::VersionNotDeleted(subject, _) => {
+            format!("`{}` must be soft-deleted before it can be deleted permanently", errors::shown(subject))
+        }
+        found => found.to_string(),
+    };
+    errors::error(code, text)
+}
+
+pub(crate) async fn register_schema(
+    broker: &Broker,
+    request: pb::RegisterSchemaRequest,
+    deadline: Deadline,
+) -> Result<pb::RegisterSchemaReply, Error> {
+    let subject = subject_name(&request.subject).map_err(schema_error)?;
+    let draft = draft(request.schema)?;
+    let registered =
+        broker.schemas.register(subject, draft, request.normalize, deadline).await.map_err(schema_error)?;
+    Ok(pb::RegisterSchemaReply { registered: Some(told(&registered)), error: None })
+}
+
+pub(crate) async fn check_schema(
+    broker: &Broker,
+    request: pb::CheckSchemaRequest,
+    deadline: Deadline,
+) -> Result<pb::CheckSchemaReply, Error> {
+    let subject = subject_name(&request.subject).map_err(schema_error)?;
+    let beside = Some(request.version).filter(|version| *version > 0).map(WhichVersion::Number);
+    let misfits = broker
+        .schemas
+        .check(subject, draft(request.schema)?, beside, deadline)
+        .await
+        .map_err(schema_error)?;
+    Ok(pb::CheckSchemaReply { misfits, error: None })
+}
+
+pub(crate) async fn get_schema(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::GetSchemaRequest,
+) -> Result<pb::GetSchemaReply, Error> {
+    let deadline = context.deadline;
+    let schema = match request.id {
+        0 => {
+            let image = broker.schemas.current(deadline).await.map_err(schema_error)?;
+            let deleted = deleted(request.deleted);
+            let which = match request.version {
+                0 => WhichVersion::Latest,
+                version => WhichVersion::Number(version),
+            };
+            told(&find(&image.schemas, normal_name(&request.subject), which, deleted).map_err(schema_error)?)
+        }
+        id => {
+            let (schema, within) =
+                broker.schemas.by_id(None, SchemaId(id), deadline).await.map_err(schema_error)?;
+            broker
+                .admission
+                .demand_schema(context, [(&*within, SchemaId(id))])
+                .map_err(errors::not_authorized)?;
+            pb::RegisteredSchema { id, schema: Some(text(&schema)), ..pb::RegisteredSchema::default() }
+        }
+    };
+    Ok(pb::GetSchemaReply { schema: Some(schema), error: None })
+}
+
+pub(crate) async fn list_subjects(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::ListSubjectsRequest,
+) -> Result<pb::ListSubjectsReply, Error> {
+    let image = broker.schemas.current(context.deadline).await.map_err(schema_error)?;
+    let subjects = image.schemas.subjects("").filter(|(name, _)| {
+        has_prefix(name, &request.prefix) && broker.admission.shows_subject(context, name)
+    });
+    let subjects = subjects.filter_map(|(name, _)| {
+        let versions = versions(&image.schemas, name, deleted(request.deleted)).ok()?;
+        Some(pb::SubjectInfo { name: name.to_string(), versions: versions.into_keys().collect() })
+    });
+    Ok(pb::ListSubjectsReply { subjects: subjects.collect(), error: None })
+}
+
+pub(crate) async fn delete_schema(
+    broker: &Broker,
+    request: pb::DeleteSchemaRequest,
+    deadline: Deadline,
+) -> Result<pb::DeleteSchemaReply, Error> {
+    let deletion = if request.permanent { Deletion::ForGood } else { Deletion::Marks };
+    let which = Some(request.version).filter(|version| *version > 0).map(WhichVersion::Number);
+    let versions = broker
+        .schemas
+        .delete(normal_name(&request.subject), which, deletion, deadline)
+        .await
+        .map_err(schema_error)?;
+    Ok(pb::DeleteSchemaReply { versions, error: None })
+}
+
+pub(crate) async fn describe_subject(
+    broker: &Broker,
+    request: pb::DescribeSubjectRequest,
+    deadline: Deadline,
+) -> Result<pb::DescribeSubjectReply, Error> {
+    let image = broker.schemas.current(deadline).await.map_err(schema_error)?;
+    let (schemas, scope) = (&image.schemas, normal_name(&request.subject));
+    Ok(pb::DescribeSubjectReply {
+        compatibility: settings::compatibility(schemas, scope).name().to_owned(),
+        own_compatibility: settings::own_compatibility(schemas, scope).is_some(),
+        mode: settings::mode(schemas, scope).name().to_owned(),
+        own_mode: settings::own_mode(schemas, scope).is_some(),
+        error: None,
+    })
+}
+
+pub(crate) async fn alter_subject(
+    broker: &Broker,
+    request: pb::AlterSubjectRequest,
+    deadline: Deadline,
+) -> Result<pb::AdminReply, Error> {
+    let (schemas, scope) = (&broker.schemas, normal_name(&request.subject));
+    let invalid = |what, name: &str, known| {
+        let text = format!("unknown {what} `{}`: choose one of {known}", errors::shown(name));
+        errors::error(ErrorCode::InvalidRequest, text)
+    };
+    let compatibility = match request.compatibility.as_str() {
+        "" => None,
+        name => Some(
+            Compatibility::named(name)
+                .ok_or_else(|| invalid("compatibility", name, Compatibility::names()))?,
+        ),
+    };
+    let mode = match request.mode.as_str() {
+        "" => None,
+        name => Some(Mode::named(name).ok_or_else(|| invalid("mode", name, Mode::names()))?),
+    };
+    if let Some(compatibility) = compatibility {
+        schemas
+            .configure(
+                scope,
+                settings::NewSettings { compatibility: Some(compatibility), ..Default::default() },
+                deadline,
+            )
+            .await
+            .map_err(schema_error)?;
+    }
+    if let Some(mode) = mode {
+        schemas.set_mode(scope, mode, request.force, deadline).await.map_err(schema_error)?;
+    }
+    if request.reset_compatibility {
+        schemas.reset(scope, Settings::Compatibility, deadline).await.map_err(schema_error)?;
+    }
+    if request.reset_mode {
+        schemas.reset(scope, Settings::Mode, deadline).await.map_err(schema_error)?;
+    }
+    Ok(pb::AdminReply { error: None })
+}
+
+const fn deleted(is_included: bool) -> Deleted {
+    if is_included { Deleted::Included } else { Deleted::LeftOut }
+}
+
+fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
+    let pb::SchemaText { language, text, references } = sent.unwrap_or_default();
+    let language = match language.as_str() {
+        "" => Language::Avro,
+        name => Language::named(name).ok_or_else(|| {
+            let text =
+                format!("unknown schema type `{}`: choose AVRO, JSON or PROTOBUF", errors::shown(name));
+            errors::error(ErrorCode::InvalidRequest, text)
+        })?,
+    };
+    let reference =
+        |pb::SchemaReference { name, subject, version }| SchemaReference { name, subject, version };
+    let references = references.into_iter().map(reference).collect();
+    Ok(SchemaDraft { language, text, references, details: Details::default(), id: None, version: None })
+}
+
+fn told(registered: &RegisteredSchema) -> pb::RegisteredSchema {
+    let RegisteredSchema { subject, version, id, schema } = registered;
+    pb::RegisteredSchema { subject: subject.clone(), version: *version, id: id.0, schema: Some(text(schema)) }
+}
+
+fn text(schema: &Arc<Schema>) -> pb::SchemaText {
+    let reference = |reference: &SchemaReference| {
+        let SchemaReference { name, subject, version } = reference.clone();
+        pb::SchemaReference { name, subject, version }
+    };
+    pb::SchemaText {
+        language: schema.language.clone(),
+        text: schema.text.clone(),
+        references: schema.references.iter().map(reference).collect(),
+    }
+}

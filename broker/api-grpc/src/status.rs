@@ -1,0 +1,225 @@
+//! NodeStatus, which describes this broker and its replicas, and leadership transfers.
+
+use super::errors::{self, PartitionName};
+use super::{Broker, find_group};
+use crate::limits;
+use raftline_proto::api::{
+    AdminReply, AlarmStatus, Condition, Dropped, Error, ErrorCode, FollowerStatus, NodeHealth,
+    NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent, TransferRequest,
+};
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_raft::types::Role;
+use raftline_services::health::TROUBLE_KEPT;
+use raftline_services::host;
+use raftline_services::leadership::NotHandedOver;
+use raftline_services::replicas::{ReplicaReport, WaitingLog};
+use raftline_shard::image::MetadataImage;
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_shard::types;
+use raftline_shard::types::ReplicaDescription;
+use std::collections::BTreeMap;
+
+/// Describes this broker and its replicas of the requested groups, or of all groups if none are named.
+pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> NodeStatusReply {
+    let image = broker.view.image();
+    let own = broker.identity.node();
+    let names = names(&image, own);
+    let mut groups: Vec<GroupId> = if request.groups.is_empty() {
+        names.keys().copied().collect()
+    } else {
+        request.groups.into_iter().map(GroupId).filter(|group| names.contains_key(group)).collect()
+    };
+    groups.truncate(limits::STATUS_GROUPS_MAX);
+    let reports = groups.iter().zip(broker.replicas.reports(&groups).await);
+    let replicas = reports
+        .filter_map(|(group, report)| Some(replica(broker, *group, names.get(group)?, report)))
+        .collect();
+    let not_safe_to_stop = match request.without_safe_to_stop {
+        true => vec!["the request skipped the safe-to-stop check".to_owned()],
+        false => broker.health.not_safe_to_stop().await,
+    };
+    let alive = broker.view.alive();
+    let peers = broker.peers.states().into_iter().map(|(node, (address, state))| PeerStatus {
+        node: node.0,
+        address,
+        connected: state.connected,
+        alive: alive.contains(&node),
+        last_error: state.last_error,
+        condition: Some(condition(&broker.view.condition(node))),
+    });
+    let now = broker.clock.monotonic();
+    let alarms = broker.view.alarms();
+    let (descriptors_open, descriptors_max) = host::descriptors();
+    let slow_sync = broker.view.slow_sync(now, TROUBLE_KEPT).unwrap_or_default();
+    let disk = host::disk(broker.identity.directory());
+    NodeStatusReply {
+        node: own.0,
+        incarnation: broker.identity.incarnation().to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_ms: now.0 / 1000,
+        files_free: disk.files_free,
+        files_max: disk.files_max,
+        disk_free_bytes: disk.free_bytes,
+        disk_reserve_bytes: broker.reserve_bytes,
+        replicas,
+        peers: peers.collect(),
+        condition: Some(condition(&broker.view.condition(own))),
+        alarm_count: alarms.count,
+        alarms: alarms.last.into_iter().map(|(group, text)| alarm(&names, group, text)).collect(),
+        descriptors_open,
+        descriptors_max,
+        slow_sync_ms: u64::try_from(slow_sync.as_millis()).unwrap_or(u64::MAX),
+        descriptors_short: broker.view.was_short_of_descriptors(now, TROUBLE_KEPT),
+        feature_level: image.feature_level,
+        feature_level_max: FEATURE_LEVEL_MAX,
+        dropped: Some(Dropped {
+            to_unknown_groups: broker.view.drops.to_unknown_groups(),
+            to_closed_groups: broker.view.drops.to_closed_groups(),
+            to_busy_peers: broker.peers.dropped(),
+            damaged: broker.view.drops.damaged(),
+        }),
+        health: Some(NodeHealth {
+            not_live: broker.health.not_live(),
+            not_ready: broker.health.not_ready(),
+            warnings: broker.health.warnings(),
+            not_safe_to_stop,
+        }),
+        spent: Some(Spent {
+            boot: broker.peers.boot().0,
+            cpu_us: host::cpu_time().as_micros().try_into().unwrap_or(u64::MAX),
+            sync_rounds: broker.view.counts.syncs.measured().count,
+            synced_files: broker.view.counts.synced_files.get(),
+            appended_bytes: broker.view.counts.appended_bytes.get(),
+        }),
+        connections_refused: broker.health.has_refused_connections(),
+    }
+}
+
+fn condition(condition: &types::Condition) -> Condition {
+    let types::Condition { stuck, full, slow, clock_off, .. } = condition;
+    Condition { stuck_shards: stuck.clone(), disk_full: *full, disk_slow: *slow, clock_off: *clock_off }
+}
+
+fn alarm(names: &BTreeMap<GroupId, (String, u32)>, group: GroupId, text: String) -> AlarmStatus {
+    let (topic, partition) = names.get(&group).cloned().unwrap_or_default();
+    AlarmStatus { group: group.0, topic, partition, text }
+}
+
+/// Maps every group with a replica on `own` to its topic and partition. The metadata group has an empty topic name.
+fn names(image: &MetadataImage, own: NodeId) -> BTreeMap<GroupId, (String, u32)> {
+    let mut names = BTreeMap::from([(GroupId::COORDINATOR, (String::new(), 0))]);
+    for topic in image.topics.iter() {
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            if partition.replicas.contains(&own) {
+                names.insert(partition.group, (topic.name.clone(), index));
+            }
+        }
+    }
+    names
+}
+
+fn replica(
+    broker: &Broker,
+    group: GroupId,
+    (topic, partition): &(String, u32),
+    report: ReplicaReport,
+) -> ReplicaStatus {
+    let mut status = match report {
+        ReplicaReport::Open(description) => describe(*description),
+        ReplicaReport::Opening => untold(group, "opening"),
+        ReplicaReport::Stuck => untold(group, "stuck"),
+        ReplicaReport::Busy => untold(group, "busy"),
+    };
+    if let Some(failure) = broker.view.failure(group) {
+        status.failure = failure;
+    }
+    if let Some(Some(WaitingLog { last, offsets })) = broker.view.waiting_logs.read().get(&group) {
+        "voteless".clone_into(&mut status.role);
+        (status.term, status.last_term, status.last_index) = (last.term.0, last.term.0, last.index.0);
+        (status.start_offset, status.high_watermark, status.end_offset) =
+            (offsets.start.0, offsets.start.0, offsets.end.0);
+    }
+    if let Some((since, last_leader)) = broker.view.counts.leaderless.lock().get(&group) {
+        status.leaderless_ms = broker.clock.monotonic().since(*since).as_millis().try_into().ok();
+        status.last_leader_node = last_leader.map(NodeId::get);
+    }
+    status.topic.clone_from(topic);
+    status.partition = *partition;
+    status
+}
+
+/// Returns the status of a replica that is not closed but provided no details.
+fn untold(group: GroupId, role: &str) -> ReplicaStatus {
+    ReplicaStatus { group: group.0, role: role.to_owned(), ..ReplicaStatus::default() }
+}
+
+fn describe(description: ReplicaDescription) -> ReplicaStatus {
+    let role = match description.role {
+        Role::Follower if description.is_joining => "joining",
+        Role::Follower => "follower",
+        Role::PreCandidate => "pre-candidate",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+    };
+    let followers = description.followers.iter().map(|follower| FollowerStatus {
+        node: follower.node.0,
+        matched_index: follower.matched.0,
+        alive: follower.alive,
+        bytes_behind: follower.bytes_behind,
+        bytes_per_second: follower.bytes_per_second,
+    });
+    ReplicaStatus {
+        group: description.group.0,
+        topic: String::new(),
+        partition: 0,
+        role: role.to_owned(),
+        term: description.term.0,
+        leader_node: description.leader.map(|node| node.0),
+        voters: description.membership.voters.iter().map(|node| node.0).collect(),
+        voters_before: description.voters_before.iter().map(|node| node.0).collect(),
+        learners: description.membership.learners.iter().map(|node| node.0).collect(),
+        last_index: description.last.index.0,
+        last_term: description.last.term.0,
+        commit_index: description.commit.0,
+        durable_index: description.durable.0,
+        start_offset: description.start_offset.0,
+        high_watermark: description.high_watermark.0,
+        end_offset: description.end_offset.0,
+        followers: followers.collect(),
+        failure: description.failure.unwrap_or_default(),
+        ..ReplicaStatus::default()
+    }
+}
+
+/// Starts transferring a partition's leadership. Any broker with a replica of the partition can serve this.
+pub(crate) async fn transfer(broker: &Broker, request: TransferRequest) -> AdminReply {
+    AdminReply { error: try_transfer(broker, request).await.err() }
+}
+
+async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), Error> {
+    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let group = find_group(broker, place)?;
+    let to = request.to_node.map(NodeId);
+    let invalid = |text| errors::error(ErrorCode::InvalidRequest, text);
+    let wanted = to.map_or_else(String::new, |node| node.to_string());
+    broker.leadership.transfer_leadership(group, to).await.map(drop).map_err(|why| match why {
+        NotHandedOver::NoReplica(replicas) => {
+            let replicas: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
+            invalid(format!("node {wanted} has no replica of {place}: choose one of {}", replicas.join(", ")))
+        }
+        NotHandedOver::Closed(why) => {
+            let why = why.map_or_else(String::new, |why| format!(" ({why})"));
+            invalid(format!(
+                "the replica of {place} on node {wanted} is closed, so it cannot lead{why}: see `raftline cluster \
+                 health`"
+            ))
+        }
+        NotHandedOver::Leads(node) => invalid(format!("node {node} leads {place} already")),
+NotHandedOver::Nobody if to.is_some() => invalid(format!("{place} was not handed over: node {wanted} is down, is still catching up, or is a witness")),
+NotHandedOver::Nobody => {
+            invalid(format!("{place} was not handed over: no other replica that could lead is up"))
+        }
+        NotHandedOver::NotLeader(leader) => errors::not_leader(place, leader),
+        NotHandedOver::Busy => errors::busy(),
+    })
+}

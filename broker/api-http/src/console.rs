@@ -1,0 +1,253 @@
+//! The web console at `/console`, and the JSON API behind it (docs/console.md). Its static files are in
+//! `broker/node/console`.
+//!
+//! In reading order: this file (routes, and the viewer's identity), `sessions` (cookies), `live` (views as event
+//! streams), `views`, `groups`, `records`, `changes`.
+
+mod changes;
+mod groups;
+mod live;
+mod records;
+mod sessions;
+mod views;
+
+use super::Paths;
+use super::answers::{HttpRefusal, Params};
+use crate::limits::ROWS_MAX;
+use axum::Extension;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, delete, get, put};
+use parking_lot::Mutex;
+use raftline_listener::visitor::Visitor;
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::NodeId;
+use raftline_services::admission::logins::Login;
+use raftline_services::admission::rights::Right::{self, ByName, OnCluster, Public};
+use raftline_services::broker::Broker;
+use raftline_services::groups::routing::AllGroups;
+use raftline_services::inquiry::json_text;
+use raftline_services::inspection::ToldLog;
+use raftline_services::inspection::recent::RecentAnswers;
+use raftline_services::request::RequestContext;
+use raftline_services::request::Work::{Alter, Describe, Fetch};
+use raftline_shard::image::TopicImage;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+pub(crate) use sessions::BrowserSession;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock, Weak};
+
+#[derive(Default)]
+pub(crate) struct Console {
+    /// Login sessions, oldest first.
+    sessions: Mutex<VecDeque<Arc<BrowserSession>>>,
+    /// The principal of each open event stream. An entry expires when its stream ends.
+    streams: Mutex<Vec<Weak<Arc<str>>>>,
+    /// Allows one decompression at a time, because a batch can expand a thousandfold.
+    unpacking: Arc<tokio::sync::Mutex<()>>,
+    /// The cached broker configs view, which does not change while the broker runs.
+    broker_configs: OnceLock<String>,
+    /// Recent replica states, keyed by the Raft groups on one page of partitions.
+    replicas: RecentAnswers<Vec<u64>, ToldLogs>,
+    groups: RecentAnswers<(), AllGroups>,
+}
+
+/// Each broker's response: one replica state per requested group, or an error.
+type ToldLogs = BTreeMap<NodeId, Result<Vec<Option<ToldLog>>, String>>;
+
+/// An admitted console request and the identity of its user.
+#[derive(Clone)]
+pub(crate) struct Viewer {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) context: Arc<RequestContext>,
+    pub(crate) console: Arc<Console>,
+    pub(crate) visitor: Arc<Visitor>,
+    pub(crate) right: Right,
+    /// The session, if the request authenticated with a cookie.
+    pub(crate) session: Option<Arc<BrowserSession>>,
+    /// The login, if the request authenticated with an `Authorization` header.
+    pub(crate) login: Option<Login>,
+}
+
+/// The query parameters of all views. Each view reads the ones that apply to it.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ViewQuery {
+    /// The name of the topic, group or subject.
+    name: String,
+    /// A substring that names, or record keys, must contain.
+    filter: String,
+    /// Zero-based index of the first row to return.
+    first: usize,
+    partition: Option<usize>,
+    /// Where to start reading: `start`, `end`, `offset` or `time`. The default is the latest records.
+    from: String,
+    /// An offset, a timestamp, a subject's version or a schema id, depending on the view.
+    number: Option<u64>,
+    /// The position at which to continue reading records, from an earlier response.
+    cursor: String,
+}
+
+/// A rendered view: one line of JSON, or an error.
+type Viewed = Result<String, HttpRefusal>;
+
+/// A list view whose rows are serialised directly to text.
+#[derive(Serialize)]
+struct ListView<Row> {
+    rows: Vec<Row>,
+    /// A JSON object with the view's other fields.
+    #[serde(flatten)]
+    rest: Value,
+}
+
+/// A function that renders a view. It may advance the query's cursor for the next refresh.
+type ConsoleView =
+    for<'a> fn(&'a Viewer, &'a mut ViewQuery) -> Pin<Box<dyn Future<Output = Viewed> + Send + 'a>>;
+
+macro_rules! view {
+    ($make:path) => {
+        route(|viewer, query| Box::pin($make(viewer, query)))
+    };
+}
+
+pub(crate) fn paths(paths: Paths) -> Paths {
+    paths
+        .serve("/console", ("ConsoleFile", Describe, Public), get(file))
+        .serve("/console/{file}", ("ConsoleFile", Describe, Public), get(file))
+        .serve("/console/api/session", ("ConsoleSession", Describe, Public), get(sessions::describe))
+        .serve("/console/api/session", ("ConsoleLogIn", Describe, ByName), put(sessions::log_in))
+        .serve("/console/api/session", ("ConsoleLogOut", Describe, ByName), delete(sessions::log_out))
+        .serve(
+            "/console/api/overview",
+            ("ConsoleOverview", Describe, OnCluster(Operation::Describe)),
+            view!(views::overview),
+        )
+        .serve("/console/api/topics", ("ConsoleTopics", Describe, ByName), view!(views::topics))
+        .serve("/console/api/partitions", ("ConsolePartitions", Describe, ByName), view!(views::partitions))
+        .serve("/console/api/records", ("ConsoleRecords", Fetch, ByName), view!(records::records))
+        .serve(
+            "/console/api/topic-configs",
+            ("ConsoleTopicConfigs", Describe, ByName),
+            view!(views::topic_configs),
+        )
+        .serve(
+            "/console/api/broker-configs",
+            ("ConsoleBrokerConfigs", Describe, OnCluster(Operation::DescribeConfigs)),
+            view!(views::broker_configs),
+        )
+        .serve("/console/api/groups", ("ConsoleGroups", Describe, ByName), view!(groups::groups))
+        .serve("/console/api/group", ("ConsoleGroup", Describe, ByName), view!(groups::group))
+        .serve("/console/api/subjects", ("ConsoleSubjects", Describe, ByName), view!(views::subjects))
+        .serve("/console/api/subject", ("ConsoleSubject", Describe, ByName), view!(views::subject))
+        .serve("/console/api/schema", ("ConsoleSchema", Describe, ByName), get(schema))
+        .serve(
+            "/console/api/users",
+            ("ConsoleUsers", Describe, OnCluster(Operation::Describe)),
+            view!(views::users),
+        )
+        .serve(
+            "/console/api/acls",
+            ("ConsoleAcls", Describe, OnCluster(Operation::Describe)),
+            view!(views::acls),
+        )
+        .serve("/console/api/topic-configs", ("ConsoleAlterTopic", Alter, ByName), put(changes::alter_topic))
+        .serve(
+            "/console/api/leader",
+            ("ConsoleTransfer", Alter, OnCluster(Operation::Alter)),
+            put(changes::transfer),
+        )
+}
+
+fn route(view: ConsoleView) -> MethodRouter<Arc<Broker>> {
+    get(move |Extension(viewer), Params(query), headers| live::respond(view, viewer, query, headers))
+}
+
+/// Returns a schema as one document. A schema never changes, so it needs no stream.
+async fn schema(
+    Extension(viewer): Extension<Viewer>,
+    Params(query): Params<ViewQuery>,
+) -> Result<Response, HttpRefusal> {
+    views::schema(&viewer, &query).await.map(live::document)
+}
+
+async fn file(uri: Uri) -> Response {
+    macro_rules! files {
+        ($($path:literal => $name:literal, $media_type:literal;)+) => {
+            match uri.path() {
+                $($path => ([(header::CONTENT_TYPE, $media_type)], include_str!(concat!("../console/", $name))).into_response(),)+
+                _ => not_found("the console has no such file: open /console").into_response(),
+            }
+        };
+    }
+    files! {
+        "/console" => "index.html", "text/html; charset=utf-8";
+        "/console/style.css" => "style.css", "text/css; charset=utf-8";
+        "/console/icon.svg" => "icon.svg", "image/svg+xml";
+        "/console/main.js" => "main.js", "text/javascript";
+        "/console/api.js" => "api.js", "text/javascript";
+        "/console/parts.js" => "parts.js", "text/javascript";
+        "/console/pages.js" => "pages.js", "text/javascript";
+        "/console/records.js" => "records.js", "text/javascript";
+        "/console/decode.js" => "decode.js", "text/javascript";
+    }
+}
+
+/// Adds security headers to every console response, including errors. Names and records are untrusted input, and
+/// Trusted Types prevents any text from becoming markup.
+pub(crate) fn harden(headers: &mut HeaderMap) {
+    const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+                          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+    for (name, value) in [
+        ("content-security-policy", POLICY),
+        ("x-content-type-options", "nosniff"),
+        ("referrer-policy", "no-referrer"),
+        ("cross-origin-resource-policy", "same-origin"),
+        ("cache-control", "no-store"),
+    ] {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    // With a Basic challenge, the browser would show its own login dialog and remember the password after logout.
+    if let Some(challenge) = headers.get_mut(header::WWW_AUTHENTICATE) {
+        *challenge = HeaderValue::from_static(r#"Bearer realm="raftline""#);
+    }
+}
+
+impl Viewer {
+    /// Looks up a topic. The permission is checked first, so that a denial does not reveal whether the topic exists.
+    fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpRefusal> {
+        self.broker.admission.demand(&self.context, operation, Resource::topic(name))?;
+        self.broker.cluster.topic(name).ok_or_else(|| not_found(format!("there is no topic `{name:.255}`")))
+    }
+
+    fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.broker.admission.may(&self.context, operation, resource)
+    }
+}
+
+impl ViewQuery {
+    /// Returns the total number of rows, and the rows of the requested page.
+    fn window<T>(&self, all: impl IntoIterator<Item = T>) -> (usize, Vec<T>) {
+        let (mut total, mut rows) = (0, Vec::new());
+        for row in all {
+            if total >= self.first && rows.len() < ROWS_MAX {
+                rows.push(row);
+            }
+            total += 1;
+        }
+        (total, rows)
+    }
+}
+
+fn list_view(rows: impl IntoIterator<Item: Serialize>, rest: Value) -> String {
+    json_text(&ListView { rows: rows.into_iter().collect(), rest })
+}
+
+fn not_found(why: impl Into<String>) -> HttpRefusal {
+    HttpRefusal::new(StatusCode::NOT_FOUND, 404, why)
+}
+
+fn unavailable(why: impl Into<String>) -> HttpRefusal {
+    HttpRefusal::new(StatusCode::SERVICE_UNAVAILABLE, 503, why)
+}

@@ -1,0 +1,58 @@
+//! The changes that the console can make. All use PUT, which another site cannot make a browser send without a CORS
+//! preflight.
+
+use super::{ViewQuery, Viewer, not_found, unavailable};
+use crate::answers::{HttpRefusal, JsonBody, Params};
+use axum::{Extension, Json};
+use raftline_proto::access::Operation;
+use raftline_services::cluster::NoTopic;
+use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
+use raftline_services::leadership::NotHandedOver;
+use raftline_shard::coordinator::broker_configs::preferred_leader;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Changes a topic's configs. A null value resets a config to its default.
+pub(super) async fn alter_topic(
+    Extension(viewer): Extension<Viewer>,
+    Params(query): Params<ViewQuery>,
+    JsonBody(configs): JsonBody<BTreeMap<String, Option<String>>>,
+) -> Result<Json<Value>, HttpRefusal> {
+    let topic = viewer.topic(Operation::AlterConfigs, &query.name)?;
+    let changes = configs
+        .into_iter()
+        .map(|(name, value)| (name, value.map_or(ConfigChange::Reset, ConfigChange::Set)))
+        .collect();
+    match viewer.broker.cluster.alter_configs(ConfigOwner::Topic(&topic.name), changes, false).await {
+        Ok(()) => Ok(Json(json!({}))),
+        Err(NoTopic::Refused(refused)) => Err(HttpRefusal::unprocessable(422, refused.text)),
+        Err(_) => Err(not_found("the topic no longer exists")),
+    }
+}
+
+/// Transfers a partition's leadership to the best candidate. Responds once that replica leads, and names the preferred
+/// leader, which may take the leadership back.
+pub(super) async fn transfer(
+    Extension(viewer): Extension<Viewer>,
+    Params(query): Params<ViewQuery>,
+) -> Result<Json<Value>, HttpRefusal> {
+    let topic = viewer.broker.cluster.topic(&query.name);
+    let partition = topic
+        .as_ref()
+        .and_then(|topic| topic.partitions.get(query.partition?))
+        .ok_or_else(|| not_found("there is no such partition"))?;
+    match viewer.broker.leadership.have_lead(partition.group, None).await {
+        Ok(Some(leader)) => {
+            let preferred = preferred_leader(&viewer.broker.view.image(), partition).unwrap_or(leader);
+            Ok(Json(json!({ "leader": leader.0, "preferred": preferred.0 })))
+        }
+        Ok(None) => Err(unavailable(
+            "the leadership transfer started, but no other replica has taken over yet: if the leader does not \
+                 change, try again",
+        )),
+        Err(NotHandedOver::Nobody) => {
+            Err(HttpRefusal::unprocessable(422, "no other replica that could lead is up"))
+        }
+        Err(_) => Err(unavailable("the partition's leader is unavailable: try again")),
+    }
+}

@@ -1,0 +1,163 @@
+//! The console's consumer group views: members and lag.
+
+use super::{ViewQuery, Viewed, Viewer, list_view, not_found, unavailable};
+use crate::answers::HttpRefusal;
+use crate::limits::ENDS_MAX;
+use crate::limits::{INQUIRY_WAIT, ROWS_MAX};
+use raftline_machines::consumer_groups::assignment_of;
+use raftline_machines::consumer_groups::record::Assignment;
+use raftline_machines::consumer_groups::types::{
+    Answer, GroupError, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
+};
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::GroupId;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// The group list shows lag only up to this many groups, because each lookup needs a round trip to a majority.
+const LAGS_MAX: usize = 20;
+
+/// A group's progress, keyed by topic and partition.
+type GroupProgress = BTreeMap<(String, i32), PartitionProgress>;
+
+#[derive(Default)]
+struct PartitionProgress {
+    committed: Option<u64>,
+    end: Option<u64>,
+    member: Option<String>,
+}
+
+impl PartitionProgress {
+    fn lag(&self) -> Option<u64> {
+        Some(self.end?.saturating_sub(self.committed?))
+    }
+}
+
+pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> Viewed {
+    let Viewer { broker, context, .. } = viewer;
+    let (now, list) = (broker.clock.monotonic(), ListGroups { states: Vec::new(), types: Vec::new() });
+    let all =
+        viewer.console.groups.get(now, (), Box::pin(broker.group_router.list_groups(&list, Some(now)))).await;
+    let (total, shown) = query.window(all.groups.values().filter(|(it, _)| {
+        it.group.contains(&query.filter) && broker.admission.shows_group(context, &it.group)
+    }));
+    let mut rows = Vec::new();
+    for (listed, coordinator) in shown {
+        let mut lag = None;
+        if total <= LAGS_MAX
+            && viewer.may(Operation::Describe, Resource::group(&listed.group))
+            && let Ok(mut progress) = committed(viewer, &listed.group).await
+        {
+            find_ends(viewer, &mut progress, 0).await;
+            lag = total_lag(&progress);
+        }
+        rows.push(json!({
+            "name": listed.group, "state": listed.state, "type": listed.group_type.name(), "members": listed.members,
+            "coordinator": coordinator.0, "lag": lag,
+        }));
+    }
+    Ok(list_view(
+        rows,
+        json!({ "total": total, "is_whole": all.missing == 0, "has_lags": total <= LAGS_MAX }),
+    ))
+}
+
+pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> Viewed {
+    viewer.broker.admission.demand(&viewer.context, Operation::Describe, Resource::group(&query.name))?;
+    let (state, described) = members(viewer, &query.name).await?;
+    let (mut progress, mut members) = (committed(viewer, &query.name).await?, Vec::new());
+    for ([id, client, host], mut assignment) in described {
+        assignment.retain(|topic, _| viewer.broker.admission.shows_topic(&viewer.context, topic));
+        let owned: Vec<_> = assignment
+            .iter()
+            .flat_map(|(topic, partitions)| partitions.iter().map(|it| (topic.clone(), *it)))
+            .collect();
+        members.push(json!({ "id": id, "client": client, "host": host, "partitions": owned.len() }));
+        owned
+            .into_iter()
+            .for_each(|partition| progress.entry(partition).or_default().member = Some(id.clone()));
+    }
+    find_ends(viewer, &mut progress, query.first.saturating_sub(ENDS_MAX - ROWS_MAX)).await;
+    let (total, shown) = query.window(&progress);
+    let rows = shown.into_iter().map(|((topic, partition), it)| json!({
+        "topic": topic, "partition": partition, "committed": it.committed, "end": it.end, "lag": it.lag(), "member": it.member,
+    }));
+    Ok(list_view(
+        rows,
+        json!({ "state": state, "members": members, "lag": total_lag(&progress), "total": total }),
+    ))
+}
+
+/// Returns a group's state and, for each member, its id, client id, host and assignment.
+async fn members(
+    viewer: &Viewer,
+    group: &str,
+) -> Result<(String, Vec<([String; 3], Assignment)>), HttpRefusal> {
+    let mut answer = ask(viewer, GroupRequest::ConsumerDescribe { group: group.to_owned() }).await?;
+    if answer == Err(GroupError::GroupIdNotFound) {
+        answer = ask(viewer, GroupRequest::Describe { group: group.to_owned() }).await?;
+    }
+    match answer {
+        Ok(GroupResponse::ConsumerDescribed(found)) => {
+            let members = found
+                .members
+                .into_iter()
+                .map(|it| ([it.member_id, it.client_id, it.client_host], it.assignment));
+            Ok((found.state, members.collect()))
+        }
+        Ok(GroupResponse::Described(found)) => {
+            let members = found.members.into_iter().map(|it| {
+                (
+                    [it.member_id, it.client_id, it.client_host],
+                    assignment_of(&it.assignment).unwrap_or_default(),
+                )
+            });
+            Ok((found.state, members.collect()))
+        }
+        Ok(_) | Err(GroupError::GroupIdNotFound | GroupError::InvalidGroupId) => {
+            Err(not_found("there is no such consumer group"))
+        }
+        Err(error) => Err(unavailable(error.message())),
+    }
+}
+
+async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpRefusal> {
+    let fetch = OffsetFetch { group: group.to_owned(), member_id: None, member_epoch: -1, partitions: None };
+    let Ok(GroupResponse::Offsets(offsets)) = ask(viewer, GroupRequest::OffsetFetch(fetch)).await? else {
+        return Err(unavailable("the group's coordinator cannot return offsets at the moment"));
+    };
+    let shown = offsets
+        .into_iter()
+        .filter(|it| viewer.broker.admission.shows_topic(&viewer.context, &it.topic_partition.topic));
+    let progress =
+        |offset: i64| PartitionProgress { committed: offset.try_into().ok(), ..PartitionProgress::default() };
+    Ok(shown
+        .map(|it| ((it.topic_partition.topic, it.topic_partition.partition), progress(it.offset)))
+        .collect())
+}
+
+/// Fills in the end offsets of up to `ENDS_MAX` partitions, starting at index `first`.
+async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) {
+    let image = viewer.broker.view.image();
+    let group_of = |(topic, partition): &(String, i32)| -> Option<GroupId> {
+        Some(image.topics.named(topic)?.partitions.get(usize::try_from(*partition).ok()?)?.group)
+    };
+    let asked = progress.keys().skip(first).take(ENDS_MAX).filter_map(group_of).collect();
+    let ends = viewer.broker.replicas.ends(asked).await;
+    for (partition, it) in progress {
+        it.end = group_of(partition).and_then(|group| ends.get(&group)).map(|end| end.0);
+    }
+}
+
+/// Returns the group's total lag, or `None` if any part is unknown, as for an assigned partition without a committed
+/// offset.
+fn total_lag(progress: &GroupProgress) -> Option<u64> {
+    let counted = progress.values().filter(|it| it.committed.is_some() || it.member.is_some());
+    counted.map(PartitionProgress::lag).reduce(|sum, lag| Some(sum? + lag?))?
+}
+
+async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<Answer, HttpRefusal> {
+    let asked =
+        Box::pin(broker.group_router.ask_group_coordinator(request, Some(broker.clock.after(INQUIRY_WAIT))));
+    Ok(asked.await.map_err(|refused| unavailable(refused.text))?.answer)
+}

@@ -1,0 +1,283 @@
+//! The record browser. Values are sent unparsed, in base64, and decoded in the browser, so that decoding a record
+//! cannot harm the broker.
+
+use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
+use crate::answers::HttpRefusal;
+use crate::limits::{
+    BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX,
+    SCANNED_IN_PLACE_BYTES_MAX, VALUE_BYTES_MAX,
+};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raftline_proto::access::{Operation, QuotaKind};
+use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec};
+use raftline_proto::ids::NodeId;
+use raftline_services::inquiry::{BrowseFrom, Inquiry};
+use raftline_services::inspection::excerpts::Excerpt;
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The scan of one partition for one response.
+struct PartitionScan {
+    partition: usize,
+    group: u64,
+    from: BrowseFrom,
+    filter: String,
+    records_max: usize,
+    bytes_left: usize,
+    /// The first offset that has not been scanned.
+    next: u64,
+    /// True if the scan reached the current end of the partition.
+    is_at_end: bool,
+    /// The matching records, each a serialised [`RecordRow`].
+    found: Vec<Box<RawValue>>,
+}
+
+/// Each partition's finished scan, or a message that explains why it was not read.
+type ScanOutcomes = BTreeMap<usize, Result<PartitionScan, String>>;
+
+#[derive(Serialize)]
+struct RecordRow {
+    partition: usize,
+    offset: u64,
+    time: i64,
+    key: Option<String>,
+    value: Option<String>,
+    /// Size of the whole value in bytes. `value` may be truncated.
+    size: Option<usize>,
+    headers: Vec<[Option<String>; 2]>,
+}
+
+pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
+    let topic = viewer.topic(Operation::Read, &query.name)?;
+    let mut chosen: Vec<_> = topic
+        .partitions
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| query.partition.is_none_or(|it| it == *index))
+        .collect();
+    let (mut rows, mut remarks, mut is_at_end) = (Vec::new(), Vec::new(), true);
+    if chosen.len() > BROWSED_PARTITIONS_MAX {
+        chosen.truncate(BROWSED_PARTITIONS_MAX);
+        remarks.push(format!(
+            "Only the first {BROWSED_PARTITIONS_MAX} partitions are shown together. To read another partition, \
+             enter its number."
+        ));
+    }
+    let records_max =
+        ROWS_MAX.checked_div(chosen.len()).ok_or_else(|| not_found("the topic has no such partition"))?;
+    let (beginning, mut cursor, bytes_left) =
+        (beginning(query, records_max)?, read_cursor(&query.cursor)?, PAGE_BYTES_MAX / chosen.len());
+    if !cursor.is_empty() && chosen.iter().all(|(_, record)| !cursor.contains_key(&record.group.0)) {
+        remarks.push("The topic was deleted and recreated. Reading from its start.".to_owned());
+        cursor = chosen.iter().map(|(_, record)| (record.group.0, BrowseFrom::Offset(0))).collect();
+    }
+    if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
+        remarks.push(format!("Only the last {records_max} offsets of each partition were searched. To search all records, read \
+         from the start."));
+    }
+    let (outlook, mut by_leader) = (viewer.broker.liveness.outlook(), BTreeMap::<_, VecDeque<_>>::new());
+    for (partition, record) in chosen {
+        let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
+        if matches!(from, BrowseFrom::Last(0)) {
+            // If the partition cannot be read now, its end will have moved by the time it can be. So remember the time
+            // instead.
+            cursor.insert(record.group.0, BrowseFrom::Time(viewer.broker.clock.now().wall.0));
+        }
+        by_leader.entry(viewer.broker.liveness.standing(&outlook, record).0).or_default().push_back(
+            PartitionScan {
+                partition,
+                group: record.group.0,
+                from,
+                filter: query.filter.clone(),
+                records_max,
+                bytes_left,
+                next: if let Some(BrowseFrom::Offset(next)) = cursor.get(&record.group.0) {
+                    *next
+                } else {
+                    0
+                },
+                is_at_end: true,
+                found: Vec::new(),
+            },
+        );
+    }
+    for (partition, outcome) in scan_all(viewer, by_leader).await {
+        match outcome {
+            Ok(scan) => {
+                cursor.insert(scan.group, BrowseFrom::Offset(scan.next));
+                rows.extend(scan.found);
+                is_at_end &= scan.is_at_end;
+            }
+            Err(why) => remarks.push(format!("Partition {partition} was not read: {why}.")),
+        }
+    }
+    query.cursor = write_cursor(&cursor);
+    Ok(list_view(rows, json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks })))
+}
+
+fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRefusal> {
+    Ok(match (&*query.from, query.number) {
+        ("" | "latest", _) => BrowseFrom::Last(records_max as u64),
+        ("start", _) => BrowseFrom::Offset(0),
+        ("end", _) => BrowseFrom::Last(0),
+        ("offset", Some(offset)) => BrowseFrom::Offset(offset),
+        ("time", Some(time)) => BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX)),
+        _ => {
+            return Err(HttpRefusal::malformed(
+                "`from` must be latest, start or end, or else offset or time with a `number`",
+            ));
+        }
+    })
+}
+
+/// Parses a cursor. It is keyed by Raft group, because a recreated topic has new groups.
+fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpRefusal> {
+    let places = text.split_terminator(',').map(|place| {
+        let (group, next) = place.split_once(':')?;
+        let from = match next.strip_prefix('t') {
+            Some(time) => BrowseFrom::Time(time.parse().ok()?),
+            None => BrowseFrom::Offset(next.parse().ok()?),
+        };
+        Some((group.parse().ok()?, from))
+    });
+    places
+        .collect::<Option<_>>()
+        .ok_or_else(|| HttpRefusal::malformed("`cursor` must be a value from an earlier response"))
+}
+
+fn write_cursor(cursor: &BTreeMap<u64, BrowseFrom>) -> String {
+    let places = cursor.iter().filter_map(|(group, from)| match from {
+        BrowseFrom::Offset(next) => Some(format!("{group}:{next}")),
+        BrowseFrom::Time(time) => Some(format!("{group}:t{time}")),
+        BrowseFrom::Last(_) => None,
+    });
+    places.collect::<Vec<_>>().join(",")
+}
+
+/// Runs all scans. An unresponsive leader costs one timeout, however many partitions it leads.
+async fn scan_all(
+    viewer: &Viewer,
+    by_leader: BTreeMap<Option<NodeId>, VecDeque<PartitionScan>>,
+) -> ScanOutcomes {
+    let mut outcomes = ScanOutcomes::new();
+    for (leader, mut scans) in by_leader {
+        while !scans.is_empty() {
+            match scan_first(viewer, leader, &mut scans).await {
+                Ok(some) => outcomes.extend(some),
+                Err(why) => outcomes.extend(scans.drain(..).map(|scan| (scan.partition, Err(why.clone())))),
+            }
+        }
+    }
+    outcomes
+}
+
+/// Removes and runs as many of `scans` as the leader serves in one response, which is at least one.
+async fn scan_first(
+    viewer: &Viewer,
+    leader: Option<NodeId>,
+    scans: &mut VecDeque<PartitionScan>,
+) -> Result<ScanOutcomes, String> {
+    let inquiry = Inquiry::Excerpts {
+        places: scans.iter().map(|scan| (scan.group, scan.from)).collect(),
+        records_max: if scans[0].filter.is_empty() { scans[0].records_max as u64 } else { u64::MAX },
+    };
+    let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
+        viewer.broker.inspection.inquire(leader.ok_or("it has no leader")?, inquiry).await?;
+    if !(1..=scans.len()).contains(&excerpts.len()) {
+        return Err("its leader sent an unexpected response".to_owned());
+    }
+    let (mut batches, mut outcomes) = (batches.into_iter(), ScanOutcomes::new());
+    for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {
+        let partition = scan.partition;
+        let outcome = match excerpt {
+            Ok(it) => scan.run(viewer, it.offsets, batches.by_ref().take(it.batches).collect()).await,
+            Err(why) => Err(why),
+        };
+        outcomes.insert(partition, outcome);
+    }
+    Ok(outcomes)
+}
+
+impl PartitionScan {
+    async fn run(
+        mut self,
+        viewer: &Viewer,
+        offsets: Range<u64>,
+        batches: Vec<Bytes>,
+    ) -> Result<Self, String> {
+        let broker = &viewer.broker;
+        self.next = self.next.max(offsets.start);
+        if batches.is_empty() {
+            return Ok(self);
+        }
+        tokio::time::sleep(BROWSING_PAUSE).await;
+        let bytes = batches.iter().map(Bytes::len).sum();
+        broker.admission.hold_up(broker.admission.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
+        let is_light = bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
+        let scan = move || {
+            self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;
+            self.is_at_end = self.next >= offsets.end;
+            Ok(self)
+        };
+        if is_light {
+            return scan();
+        }
+        let turn = Arc::clone(&viewer.console.unpacking).lock_owned().await;
+        let scanned = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            scan()
+        });
+        scanned.await.map_err(|error| error.to_string())?
+    }
+
+    fn take(&mut self, batches: &[Bytes]) -> Result<(), BatchError> {
+        let (filter, mut unpacked) = (memchr::memmem::Finder::new(&self.filter), 0);
+        for batch in batches {
+            let view = BatchView::open(batch)?;
+            for record in view.records() {
+                let record = record?;
+                if self.found.len() >= self.records_max || self.bytes_left == 0 {
+                    return Ok(());
+                }
+                if record.offset.0 >= self.next && filter.find(record.key.unwrap_or_default()).is_some() {
+                    let (size, small) =
+                        (record.value.map(<[u8]>::len), |bytes| encoded(bytes, VALUE_BYTES_MAX / 64));
+                    let headers: Vec<_> = record
+                        .headers
+                        .take(HEADERS_MAX)
+                        .map(|header| [small(Some(header.name)), small(header.value)])
+                        .collect();
+                    let (key, value) = (small(record.key), encoded(record.value, VALUE_BYTES_MAX));
+                    let shown =
+                        headers.iter().flatten().chain([&key, &value]).flatten().map(String::len).sum();
+                    self.bytes_left = self.bytes_left.saturating_sub(shown);
+                    let (offset, time) = (record.offset.0, record.timestamp.0);
+                    let row =
+                        RecordRow { partition: self.partition, offset, time, key, value, size, headers };
+                    self.found.push(to_raw_value(&row).expect("it has no map"));
+                }
+                self.next = self.next.max(record.offset.0.saturating_add(1));
+            }
+            self.next = self.next.max(view.header().next_offset().0);
+            unpacked += view.unpacked_bytes();
+            if unpacked > PAGE_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_uncompressed(batch: &[u8]) -> bool {
+    BatchHeader::decode(batch).is_ok_and(|header| matches!(header.attributes.codec(), Ok(Codec::None)))
+}
+
+fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {
+    bytes.map(|bytes| STANDARD.encode(&bytes[..bytes.len().min(bytes_max)]))
+}

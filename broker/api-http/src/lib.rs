@@ -1,0 +1,329 @@
+//! The HTTP API: a Confluent-compatible schema registry, health checks, metrics and the web console.
+//!
+//! In reading order: this file (connections and request admission), `answers` (JSON and errors), `schemas` (the
+//! registry's routes), `paths` (path aliases), `health`, `metrics`, `console`, `origins` (cross-site checks),
+//! `patience` (the write timeout).
+
+mod answers;
+mod console;
+mod health;
+mod limits;
+mod metrics;
+mod origins;
+mod paths;
+mod patience;
+mod schemas;
+
+use answers::HttpRefusal;
+use axum::RequestExt;
+use axum::Router;
+use axum::body::HttpBody;
+use axum::extract::{DefaultBodyLimit, RawPathParams, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::MethodRouter;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use patience::Patient;
+use raftline_config::security::TlsMode;
+use raftline_listener::incoming::{Connection, Incoming};
+use raftline_listener::securing::Reception;
+use raftline_listener::visitor::Visitor;
+use raftline_listener::wrong_door::{Caller, Signposts, go_away};
+use raftline_services::admission::logins::LoginError;
+use raftline_services::admission::rights::Right;
+use raftline_services::broker::Broker;
+use raftline_services::request::{HTTP, RequestContext, Work};
+use std::sync::Arc;
+use tokio::io::AsyncWriteExt;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tokio_util::sync::CancellationToken;
+
+/// Serves the listener's connections until `closes` is cancelled, and then finishes the requests in progress.
+pub async fn serve(
+    mut incoming: Incoming,
+    broker: Arc<Broker>,
+    signposts: Arc<Signposts>,
+    closes: CancellationToken,
+) {
+    let router = router(&broker);
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = incoming.next() => accepted,
+            Some(_) = connections.join_next() => continue,
+            () = closes.cancelled() => break,
+        };
+        // A failed connection does not affect the listener.
+        let Some(Ok(connection)) = accepted else { continue };
+        connections.spawn(connected(
+            Arc::clone(&broker),
+            connection,
+            router.clone(),
+            Arc::clone(&signposts),
+            closes.clone(),
+        ));
+    }
+    // Close the socket, so that new clients are refused instead of waiting in the backlog.
+    drop(incoming);
+    if !connections.is_empty() {
+        tracing::info!(connections = connections.len(), "finishing HTTP requests in progress");
+    }
+    let all = async { while connections.join_next().await.is_some() {} };
+    // No request may take longer than this. A client that does not read its response by then is disconnected.
+    drop(timeout(limits::HTTP_REQUEST_TIMEOUT, all).await);
+}
+
+async fn connected(
+    broker: Arc<Broker>,
+    mut connection: Connection,
+    router: Router,
+    signposts: Arc<Signposts>,
+    closes: CancellationToken,
+) {
+    let from = connection.peer();
+
+    let Some(reception) =
+        Reception::begin(&broker, HTTP.into(), broker.security.config.http, &mut connection).await
+    else {
+        return;
+    };
+    let caller = tokio::select! {
+        // Prefer reading: a request that was sent before the listener closed is still served.
+        biased;
+        said = timeout(limits::HTTP_HEADER_TIMEOUT, connection.caller()) => said,
+        () = closes.cancelled() => return,
+    };
+    // The client sent nothing in time, or disconnected.
+    let Ok(Ok(caller)) = caller else { return };
+    if let Some(why) = signposts.at_http(caller)
+        && (caller != Caller::Tls || broker.security.config.http.tls == TlsMode::Off)
+    {
+        signposts.warn_at_http(from, &why);
+        if caller == Caller::Grpc {
+            drop(timeout(limits::WRONG_DOOR_WAIT, connection.write_all(&go_away(&why))).await);
+        }
+        return;
+    }
+    let Some(connection) = reception.finish(connection).await else { return };
+    let visitor = Arc::clone(&connection.visitor);
+    let service = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        paths::make_plain(request.uri_mut());
+        request.extensions_mut().insert(Arc::clone(&visitor));
+        service.call(request)
+    });
+    let mut server = http1::Builder::new();
+    server
+        .timer(TokioTimer::new())
+        .header_read_timeout(limits::HTTP_HEADER_TIMEOUT)
+        .max_buf_size(limits::HTTP_HEADER_BYTES_MAX);
+    let patient = Patient::new(connection, limits::HTTP_WRITE_TIMEOUT);
+    let mut serving = std::pin::pin!(server.serve_connection(TokioIo::new(patient), service));
+    let served = tokio::select! {
+        biased;
+        served = serving.as_mut() => served,
+        () = closes.cancelled() => {
+            serving.as_mut().graceful_shutdown();
+            serving.await
+        }
+    };
+    if let Err(error) = served {
+        tracing::debug!(peer = from.map(tracing::field::display), %error, "an HTTP connection ended");
+    }
+}
+
+fn router(broker: &Arc<Broker>) -> Router {
+    let paths = Paths { broker: Arc::clone(broker), router: Router::new(), audience: Audience::Programs };
+    let paths =
+        schemas::paths(Paths { audience: Audience::RegistryClients, ..metrics::paths(health::paths(paths)) });
+    let paths = console::paths(Paths { audience: Audience::Browsers(Arc::default()), ..paths });
+    let router = paths.router.with_state(Arc::clone(broker));
+    router.method_not_allowed_fallback(answers::no_such_method).fallback(answers::no_such_path)
+}
+
+/// Builds the router. Every route that it adds passes admission; there is no way to add one that does not.
+struct Paths {
+    broker: Arc<Broker>,
+    router: Router<Arc<Broker>>,
+    /// The audience of the routes that are added next.
+    audience: Audience,
+}
+
+#[derive(Clone)]
+enum Audience {
+    Programs,
+    /// Schema registry clients, whose responses use the registry media type that they accept.
+    RegistryClients,
+    /// Browsers, which may authenticate with a session cookie. No other routes accept that cookie.
+    Browsers(Arc<console::Console>),
+}
+
+impl Audience {
+    fn recognize(
+        &self,
+        broker: &Broker,
+        request: &Request,
+    ) -> Result<Option<Arc<console::BrowserSession>>, HttpRefusal> {
+        origins::check(broker, request, matches!(self, Self::Browsers(_)))?;
+        match self {
+            Self::Browsers(console) => console.recognize(broker, request),
+            Self::Programs | Self::RegistryClients => Ok(None),
+        }
+    }
+}
+
+impl Paths {
+    /// Adds a route for `methods` of `path`. Admission receives the route's API name, kind of work and required
+    /// permission.
+    fn serve(
+        mut self,
+        path: &str,
+        (api, work, right): (&'static str, Work, Right),
+        methods: MethodRouter<Arc<Broker>>,
+    ) -> Self {
+        let asked =
+            Endpoint { broker: Arc::clone(&self.broker), api, work, right, audience: self.audience.clone() };
+        self.router = self.router.route(path, methods.layer(from_fn_with_state(asked, admit)));
+        self
+    }
+}
+
+/// The fixed properties of a route that admission needs.
+#[derive(Clone)]
+struct Endpoint {
+    broker: Arc<Broker>,
+    api: &'static str,
+    work: Work,
+    right: Right,
+    audience: Audience,
+}
+
+/// The middleware for every route. It is a single layer because, on each request, every layer clones all the layers
+/// below it.
+async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> Response {
+    let is_for_browsers = matches!(asked.audience, Audience::Browsers(_));
+    let mut response = answer(asked, request, next).await;
+    if is_for_browsers {
+        console::harden(response.headers_mut());
+    }
+    response
+}
+
+async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
+    let Endpoint { broker, api, work, right, audience } = asked;
+    let visitor: Arc<Visitor> = request.extensions_mut().remove().expect("its connection has put it there");
+    let deadline = Some(broker.clock.after(limits::HTTP_REQUEST_TIMEOUT));
+    let mut context = RequestContext {
+        client_id: header_text(request.headers(), "user-agent").into(),
+        api,
+        work,
+        deadline,
+        ..visitor.client.clone()
+    };
+    let authorization = request.headers_mut().remove(header::AUTHORIZATION);
+    let session = match audience.recognize(&broker, &request) {
+        Ok(session) => session.filter(|_| authorization.is_none()),
+        Err(refusal) => {
+            broker.admission.count_stranger(&context);
+            return refusal.into_response();
+        }
+    };
+    let needed = if session.is_some() { Right::Public } else { right };
+    if let Err(error) = visitor
+        .identify(&broker, &mut context, needed, authorization.as_ref().map(|value| value.as_bytes()))
+        .await
+    {
+        broker.admission.count_stranger(&context);
+        return not_logged_in(&visitor, error);
+    }
+    if let Some(session) = &session {
+        (context.principal, context.expires) = (Arc::clone(&session.login.principal), session.login.expires);
+        visitor.trusted.cancel();
+    }
+    let mut context = Arc::new(context);
+    let Ok(admitted) = broker.admission.admit_in_time(&mut context).await else {
+        let text = format!("{} is not authorized for this request ({api})", context.principal);
+        return HttpRefusal::new(StatusCode::FORBIDDEN, 40301, text).into_response();
+    };
+    let named = request.extract_parts::<RawPathParams>().await;
+    let subject = named.iter().flatten().find(|(name, _)| *name == "subject");
+    if let Err(denial) =
+        broker.admission.demand_declared(&context, right, subject.map(|(_, subject)| subject))
+    {
+        admitted.count_error();
+        return HttpRefusal::from(denial).into_response();
+    }
+    request.extensions_mut().insert(Arc::clone(&context));
+    let negotiates = matches!(audience, Audience::RegistryClients);
+    if let Audience::Browsers(console) = audience {
+        let (broker, context, login) =
+            (Arc::clone(&broker), Arc::clone(&context), authorization.and_then(|_| visitor.last_login()));
+        request.extensions_mut().insert(console::Viewer {
+            broker,
+            context,
+            console,
+            visitor,
+            right,
+            session,
+            login,
+        });
+    }
+    DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX).apply(&mut request);
+    let answer = async {
+        let _memory = match body_bytes_max(&request) {
+            0..=limits::UNCOUNTED_BYTES_MAX => None,
+            bytes => Some(
+                broker.admission.reserve_memory(&broker.budgets.http_bodies, &context.principal, bytes).await,
+            ),
+        };
+        if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await }
+    };
+    match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.admission.serve(&context, std::pin::pin!(answer)))
+        .await
+    {
+        Ok(response) if response.status() < StatusCode::BAD_REQUEST => response,
+        Ok(refusal) => {
+            admitted.count_error();
+            refusal
+        }
+        Err(_) => {
+            admitted.count_error();
+            let text = "the request timed out and may or may not have taken effect: check, then try again";
+            HttpRefusal::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
+        }
+    }
+}
+
+/// Returns the most memory that a request's body can take. A chunked body does not state its size.
+fn body_bytes_max(request: &Request) -> usize {
+    let announced = request.body().size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+    announced.unwrap_or(usize::MAX).min(limits::HTTP_BODY_BYTES_MAX)
+}
+
+fn not_logged_in(visitor: &Visitor, error: LoginError) -> Response {
+    match error {
+        LoginError::Unavailable => {
+            HttpRefusal::new(StatusCode::SERVICE_UNAVAILABLE, 503, error.to_string()).into_response()
+        }
+        // Sends no password challenge: the password would travel in plain text and be rejected anyway.
+        LoginError::Refused(why) if visitor.refusal.is_some() => {
+            HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why).into_response()
+        }
+        LoginError::Refused(why) => (
+            [(header::WWW_AUTHENTICATE, r#"Basic realm="raftline", charset="UTF-8""#)],
+            HttpRefusal::new(StatusCode::UNAUTHORIZED, 401, why),
+        )
+            .into_response(),
+    }
+}
+
+/// Returns a header's value, or an empty string if the header is missing or is not text.
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}

@@ -1,0 +1,52 @@
+//! The sizes, counts and timeouts that this crate enforces.
+
+pub(crate) use raftline_listener::limits::{UNCOUNTED_BYTES_MAX, WRONG_DOOR_WAIT};
+pub(crate) use raftline_services::limits::{
+    ENDS_MAX, HTTP_BODY_BYTES_MAX, INQUIRY_WAIT, ROWS_MAX, STREAMS_MAX,
+};
+use std::time::Duration;
+
+/// The maximum size of an HTTP request's headers.
+pub const HTTP_HEADER_BYTES_MAX: usize = 64 << 10;
+
+/// The timeout for receiving a request's headers, and for a connection without a request.
+pub const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The timeout for receiving a request's body and answering it.
+pub const HTTP_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An HTTP connection is closed if its client reads nothing of a response for this long.
+pub const HTTP_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The maximum pages with live updates for one login.
+pub const STREAMS_PER_USER_MAX: usize = 16;
+
+/// How often a live page is rebuilt. It is sent only if it has changed.
+pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The maximum partitions that the message browser reads for one response.
+pub const BROWSED_PARTITIONS_MAX: usize = 32;
+
+/// Uncompressed batches up to this total size are scanned inline, because a thread switch would cost more.
+pub const SCANNED_IN_PLACE_BYTES_MAX: usize = 16 << 10;
+
+/// The pause per non-empty partition, about ten times the longest read, so that a search cannot occupy a whole core.
+pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);
+
+/// The maximum displayed bytes of a value. A key and each header get a sixty-fourth of this.
+pub const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum displayed headers of a record.
+pub const HEADERS_MAX: usize = 32;
+
+/// The maximum bytes of keys, values and headers in one response, beyond one record per partition.
+pub const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// How long a console login lasts, unless the session limit or the token's lifetime is shorter.
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
+
+/// The maximum sessions per user. A further login ends that user's oldest session.
+pub const SESSIONS_PER_USER_MAX: usize = 16;
+
+/// The maximum sessions of all users. A further login ends the oldest session.
+pub const SESSIONS_MAX: usize = 1024;

@@ -1,0 +1,31 @@
+//! `/metrics`, in OpenMetrics format if the client accepts it, and otherwise in the Prometheus text format.
+
+use super::Paths;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use raftline_proto::access::Operation;
+use raftline_services::admission::rights::Right;
+use raftline_services::broker::Broker;
+use raftline_services::metrics::exposition::ExpositionFormat;
+use raftline_services::request::Work::Describe;
+use std::sync::Arc;
+
+pub(crate) fn paths(paths: Paths) -> Paths {
+    paths.serve(
+        "/metrics",
+        ("DescribeMetrics", Describe, Right::OnCluster(Operation::Describe)),
+        get(metrics),
+    )
+}
+
+async fn metrics(State(broker): State<Arc<Broker>>, headers: HeaderMap) -> impl IntoResponse {
+    let (format, media_type) = match super::header_text(&headers, "accept")
+        .contains("application/openmetrics-text")
+    {
+        true => (ExpositionFormat::OpenMetrics, "application/openmetrics-text; version=1.0.0; charset=utf-8"),
+        false => (ExpositionFormat::Prometheus, "text/plain; version=0.0.4; charset=utf-8"),
+    };
+    ([(header::CONTENT_TYPE, media_type)], broker.metrics.text(format).await)
+}

@@ -1,0 +1,125 @@
+//! The schema registry's routes, as in version 1 of Confluent's API reference.
+//!
+//! In reading order: this file (the routes), `shapes` (request and response types), `subjects`, `ids`, `settings`.
+
+mod ids;
+mod settings;
+mod shapes;
+mod subjects;
+
+use super::Paths;
+use super::answers::{Answer, HttpRefusal};
+use axum::Extension;
+use axum::extract::State;
+use axum::routing::{delete, get, post, put};
+use raftline_proto::access::Operation;
+use raftline_schemas::Language;
+use raftline_services::admission::rights::Right::{self, ByName};
+use raftline_services::broker::Broker;
+use raftline_services::request::RequestContext;
+use raftline_services::request::Work::{Alter, Describe};
+use raftline_services::schemas::WhichVersion;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+pub(crate) fn paths(mut paths: Paths) -> Paths {
+    const SUBJECT: &str = "/subjects/{subject}";
+    const VERSIONS: &str = "/subjects/{subject}/versions";
+    const VERSION: &str = "/subjects/{subject}/versions/{version}";
+    paths = paths
+        .serve("/", ("DescribeRegistry", Describe, ByName), get(async || Answer(json!({}))))
+        .serve("/v1/metadata/id", ("DescribeRegistry", Describe, ByName), get(cluster_id))
+        .serve("/v1/metadata/version", ("DescribeRegistry", Describe, ByName), get(server_version))
+        .serve("/schemas/types", ("ListSchemaTypes", Describe, ByName), get(types))
+        .serve("/schemas", ("ListSchemas", Describe, ByName), get(subjects::schemas))
+        .serve("/schemas/ids/{id}", ("GetSchema", Describe, ByName), get(ids::schema))
+        .serve("/schemas/ids/{id}/schema", ("GetSchema", Describe, ByName), get(ids::text))
+        .serve("/schemas/ids/{id}/subjects", ("ListSchemaSubjects", Describe, ByName), get(ids::subjects))
+        .serve("/schemas/ids/{id}/versions", ("ListSchemaVersions", Describe, ByName), get(ids::versions))
+        .serve("/schemas/guids/{guid}", ("GetSchema", Describe, ByName), get(ids::by_guid))
+        .serve("/schemas/guids/{guid}/ids", ("ListSchemaIds", Describe, ByName), get(ids::of_guid))
+        .serve("/contexts", ("ListContexts", Describe, ByName), get(subjects::contexts))
+        .serve("/subjects", ("ListSubjects", Describe, ByName), get(subjects::list))
+        .serve(SUBJECT, ("LookUpSchema", Describe, READS), post(subjects::look_up))
+        .serve(SUBJECT, ("DeleteSubject", Alter, DELETES), delete(subjects::delete))
+        .serve(&format!("{SUBJECT}/metadata"), ("GetVersion", Describe, READS), get(subjects::with_metadata))
+        .serve(VERSIONS, ("ListVersions", Describe, READS), get(subjects::versions))
+        .serve(VERSIONS, ("RegisterSchema", Alter, WRITES), post(subjects::register))
+        .serve(VERSION, ("GetVersion", Describe, READS), get(subjects::version))
+        .serve(VERSION, ("DeleteVersion", Alter, DELETES), delete(subjects::delete_version))
+        .serve(&format!("{VERSION}/schema"), ("GetVersion", Describe, READS), get(subjects::text))
+        .serve(
+            &format!("{VERSION}/referencedby"),
+            ("ListReferrers", Describe, READS),
+            get(subjects::referrers),
+        )
+        .serve(
+            &format!("/compatibility{VERSIONS}"),
+            ("CheckCompatibility", Describe, READS),
+            post(subjects::check_all),
+        )
+        .serve(
+            &format!("/compatibility{VERSION}"),
+            ("CheckCompatibility", Describe, READS),
+            post(subjects::check),
+        );
+    for path in ["/config", "/config/{subject}"] {
+        paths = paths
+            .serve(path, ("GetCompatibility", Describe, READS_CONFIGS), get(settings::config))
+            .serve(path, ("SetCompatibility", Alter, CONFIGURES), put(settings::set_config))
+            .serve(path, ("ResetCompatibility", Alter, CONFIGURES), delete(settings::reset_config));
+    }
+    for path in ["/mode", "/mode/{subject}"] {
+        paths = paths
+            .serve(path, ("GetMode", Describe, READS_CONFIGS), get(settings::mode))
+            .serve(path, ("SetMode", Alter, CONFIGURES), put(settings::set_mode))
+            .serve(path, ("ResetMode", Alter, CONFIGURES), delete(settings::reset_mode));
+    }
+    paths
+}
+
+const READS: Right = Right::OnSubject(Operation::Describe);
+const WRITES: Right = Right::OnSubject(Operation::Write);
+const DELETES: Right = Right::OnSubject(Operation::Delete);
+const READS_CONFIGS: Right = Right::OnSubject(Operation::DescribeConfigs);
+const CONFIGURES: Right = Right::OnSubject(Operation::AlterConfigs);
+
+type BrokerState = State<Arc<Broker>>;
+type Context = Extension<Arc<RequestContext>>;
+type Told<T> = Result<Answer<T>, HttpRefusal>;
+
+/// Formats a context name for a response: `.context`, or `.` for the default context.
+fn context_name(within: &str) -> String {
+    if within.is_empty() { ".".to_owned() } else { within.trim_matches(':').to_owned() }
+}
+
+/// Reports the Kafka cluster's id. The registry has no id of its own, so it uses Confluent's default.
+async fn cluster_id(State(broker): BrokerState) -> Answer<Value> {
+    let id = broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default();
+    let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": "schema-registry" });
+    Answer(json!({ "scope": { "path": [], "clusters": clusters }, "id": "" }))
+}
+
+async fn server_version() -> Answer<Value> {
+    Answer(
+        json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": raftline_common::build::Build::current().commit }),
+    )
+}
+
+async fn types() -> Answer<Vec<&'static str>> {
+    Answer(Language::ALL.iter().rev().map(|language| language.name()).collect())
+}
+
+/// Parses a version: `latest`, `-1`, or a number from 1.
+fn which_version(text: &str) -> Result<WhichVersion, HttpRefusal> {
+    match text {
+        "latest" | "-1" => Ok(WhichVersion::Latest),
+        _ => text.parse().ok().filter(|number| (1..=i32::MAX.unsigned_abs()).contains(number)).map(WhichVersion::Number).ok_or_else(|| {
+            let text = format!(
+                "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and the \
+                 string \"latest\""
+            );
+            HttpRefusal::unprocessable(42202, text)
+        }),
+    }
+}

@@ -1,0 +1,302 @@
+//! The routes for subjects and their versions.
+
+use super::shapes::{Listing, SentSchema, ToldSchema};
+use super::{BrokerState, Context, Told, context_name, which_version};
+use crate::answers::{Answer, HttpRefusal, JsonBody, Params, Place, SchemaText, flag, written_one_by_one};
+use axum::extract::State;
+use axum::response::Response;
+use raftline_services::broker::Broker;
+use raftline_services::schemas::{
+    Deleted, Deletion, Guid, RegisteredSchema, SchemaDraft, SchemaRefusal, WhichVersion, find, find_anywhere,
+    normal_name, subject_name, versions as versions_of,
+};
+use raftline_shard::image::schemas::{SubjectImage, context_of};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// The query parameters of the routes that change a subject or return a schema.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct VersionOptions {
+    #[serde(deserialize_with = "flag")]
+    normalize: bool,
+    #[serde(deserialize_with = "flag")]
+    permanent: bool,
+    #[serde(deserialize_with = "flag")]
+    deleted: bool,
+    #[serde(deserialize_with = "flag")]
+    verbose: bool,
+    format: Option<String>,
+}
+
+impl VersionOptions {
+    const fn deleted(&self) -> Deleted {
+        if self.deleted { Deleted::Included } else { Deleted::LeftOut }
+    }
+
+    const fn deletion(&self) -> Deletion {
+        if self.permanent { Deletion::ForGood } else { Deletion::Marks }
+    }
+}
+
+pub(super) async fn list(
+    State(broker): BrokerState,
+    context: Context,
+    Params(listing): Params<Listing>,
+) -> Told<Vec<String>> {
+    let image = broker.schemas.current(context.deadline).await?;
+    let deleted = listing.deleted();
+    // `deletedOnly` lists only subjects whose versions are all deleted.
+    let is_told = |subject: &SubjectImage| match deleted {
+        Deleted::Only => !subject.versions.is_empty() && subject.versions.values().all(|v| v.is_deleted),
+        _ => subject.versions.values().any(|version| deleted.admits(version)),
+    };
+    let subjects = image
+        .schemas
+        .subjects("")
+        .filter(|(name, _)| listing.names(name) && broker.admission.shows_subject(&context, name));
+    let names = subjects.filter(|(_, subject)| is_told(subject)).map(|(name, _)| name.to_string());
+    Ok(Answer(listing.page(names)))
+}
+
+pub(super) async fn contexts(
+    State(broker): BrokerState,
+    context: Context,
+    Params(listing): Params<Listing>,
+) -> Told<Vec<String>> {
+    let image = broker.schemas.current(context.deadline).await?;
+    let is_shown = |within: &str| {
+        broker.admission.shows_subject(&context, within)
+            || image
+                .schemas
+                .subjects(within)
+                .any(|(name, _)| name.starts_with(within) && broker.admission.shows_subject(&context, name))
+    };
+    // The default context is always listed.
+    let names = image
+        .schemas
+        .contexts()
+        .filter(|name| !name.is_empty() && is_shown(name))
+        .map(|name| context_name(name));
+    let names = std::iter::once(context_name("")).chain(names);
+    Ok(Answer(listing.page(names.filter(|name| name.starts_with(&listing.context_prefix)))))
+}
+
+/// The most schemas in one response, whatever limit is requested. Confluent's registry has the same cap.
+const SCHEMAS_LISTED_MAX: usize = 1000;
+
+/// Lists the versions of all subjects, ordered by subject name.
+pub(super) async fn schemas(
+    State(broker): BrokerState,
+    context: Context,
+    Params(listing): Params<Listing>,
+) -> Result<Response, HttpRefusal> {
+    let image = broker.schemas.current(context.deadline).await?;
+    let schemas = &image.schemas;
+    let subjects = schemas
+        .subjects("")
+        .filter(|(name, _)| listing.names(name) && broker.admission.shows_subject(&context, name));
+    let all = subjects.flat_map(|(name, _)| {
+        let versions = versions_of(schemas, name, listing.deleted()).unwrap_or_default();
+        let before = if listing.latest_only { versions.len().saturating_sub(1) } else { 0 };
+        versions.into_keys().skip(before).map(move |number| (Arc::clone(name), number))
+    });
+    let page = listing.page_of(all, SCHEMAS_LISTED_MAX);
+    let found = page.into_iter().filter_map(move |(name, number)| {
+        let found = find(&image.schemas, &name, WhichVersion::Number(number), Deleted::Included).ok()?;
+        Some(ToldSchema::of(&found, found.schema.text.clone()))
+    });
+    Ok(written_one_by_one(found))
+}
+
+pub(super) async fn versions(
+    State(broker): BrokerState,
+    context: Context,
+    Place(subject): Place<String>,
+    Params(listing): Params<Listing>,
+) -> Told<Vec<u32>> {
+    let image = broker.schemas.current(context.deadline).await?;
+    let found = versions_of(&image.schemas, normal_name(&subject), listing.deleted())?;
+    Ok(Answer(listing.page(found.into_keys())))
+}
+
+/// Looks up a version, and renders its text in the requested format.
+async fn found(
+    State(broker): BrokerState,
+    context: Context,
+    (subject, version): (String, String),
+    options: &VersionOptions,
+) -> Result<(RegisteredSchema, String), HttpRefusal> {
+    let which = which_version(&version)?;
+    let image = broker.schemas.current(context.deadline).await?;
+    let found = find_anywhere(&image.schemas, normal_name(&subject), which, options.deleted())?;
+    let text =
+        broker.schemas.text(context_of(&found.subject), &found.schema, options.format.as_deref()).await?;
+    Ok((found, text))
+}
+
+pub(super) async fn version(
+    broker: BrokerState,
+    context: Context,
+    Place(place): Place<(String, String)>,
+    Params(options): Params<VersionOptions>,
+) -> Told<ToldSchema> {
+    let (found, text) = found(broker, context, place, &options).await?;
+    Ok(Answer(ToldSchema::of(&found, text)))
+}
+
+/// Returns the latest version whose metadata has the requested properties. The pair `?key=major&value=2` can be
+/// repeated.
+pub(super) async fn with_metadata(
+    State(broker): BrokerState,
+    context: Context,
+    Place(subject): Place<String>,
+    Params(asked): Params<Vec<(String, String)>>,
+    Params(options): Params<VersionOptions>,
+) -> Told<ToldSchema> {
+    let all =
+        |name: &str| asked.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect();
+    let (keys, values): (Vec<String>, Vec<String>) = (all("key"), all("value"));
+    let properties: Vec<(String, String)> = keys.into_iter().zip(values).collect();
+    let subject = normal_name(&subject);
+    let found =
+        broker.schemas.with_metadata(subject, properties, options.deleted(), context.deadline).await?;
+    let text = broker.schemas.text(context_of(subject), &found.schema, options.format.as_deref()).await?;
+    Ok(Answer(ToldSchema::of(&found, text)))
+}
+
+/// Returns only the schema's text.
+pub(super) async fn text(
+    broker: BrokerState,
+    context: Context,
+    Place(place): Place<(String, String)>,
+    Params(options): Params<VersionOptions>,
+) -> Result<SchemaText, HttpRefusal> {
+    Ok(SchemaText(found(broker, context, place, &options).await?.1))
+}
+
+/// Returns the ids of the schemas that reference a version.
+pub(super) async fn referrers(
+    State(broker): BrokerState,
+    context: Context,
+    Place((subject, version)): Place<(String, String)>,
+    Params(listing): Params<Listing>,
+) -> Told<Vec<u32>> {
+    let which = which_version(&version)?;
+    let image = broker.schemas.current(context.deadline).await?;
+    let schemas = &image.schemas;
+    let found = find(schemas, normal_name(&subject), which, Deleted::Included)?;
+    let is_told = |name: &str, number: u32| {
+        let version = schemas.subject(name).and_then(|subject| subject.versions.get(&number));
+        version.is_some_and(|version| listing.deleted().admits(version))
+    };
+    let referrers = schemas.referrers(&found.subject, found.version).filter(|(within, id)| {
+        schemas
+            .versions_of(within, *id)
+            .any(|(name, number)| is_told(name, number) && broker.admission.shows_subject(&context, name))
+    });
+    Ok(Answer(listing.page(referrers.map(|(_, id)| id.0))))
+}
+
+fn draft(broker: &Broker, context: &Context, sent: SentSchema) -> Result<SchemaDraft, HttpRefusal> {
+    let draft = sent.into_draft()?;
+    broker.admission.demand_references(context, &draft.references)?;
+    Ok(draft)
+}
+
+pub(super) async fn register(
+    State(broker): BrokerState,
+    context: Context,
+    Place(subject): Place<String>,
+    Params(options): Params<VersionOptions>,
+    JsonBody(sent): JsonBody<SentSchema>,
+) -> Told<Value> {
+    let subject = subject_name(&subject)?;
+    let registered = broker
+        .schemas
+        .register(subject, draft(&broker, &context, sent)?, options.normalize, context.deadline)
+        .await?;
+    let guid = Guid::from(&*registered.schema).to_string();
+    Ok(Answer(json!({ "id": registered.id.0, "version": registered.version, "guid": guid })))
+}
+
+pub(super) async fn look_up(
+    State(broker): BrokerState,
+    context: Context,
+    Place(subject): Place<String>,
+    Params(options): Params<VersionOptions>,
+    JsonBody(sent): JsonBody<SentSchema>,
+) -> Told<ToldSchema> {
+    let subject = normal_name(&subject);
+    let found = broker
+        .schemas
+        .look_up(subject, draft(&broker, &context, sent)?, options.deleted(), context.deadline)
+        .await?;
+    let text =
+        broker.schemas.text(context_of(&found.subject), &found.schema, options.format.as_deref()).await?;
+    Ok(Answer(ToldSchema::of(&found, text)))
+}
+
+pub(super) async fn delete(
+    State(broker): BrokerState,
+    context: Context,
+    Place(subject): Place<String>,
+    Params(options): Params<VersionOptions>,
+) -> Told<Vec<u32>> {
+    let subject = normal_name(&subject);
+    Ok(Answer(broker.schemas.delete(subject, None, options.deletion(), context.deadline).await?))
+}
+
+pub(super) async fn delete_version(
+    State(broker): BrokerState,
+    context: Context,
+    Place((subject, version)): Place<(String, String)>,
+    Params(options): Params<VersionOptions>,
+) -> Told<Option<u32>> {
+    let (subject, which) = (normal_name(&subject), which_version(&version)?);
+    let deleted = broker.schemas.delete(subject, Some(which), options.deletion(), context.deadline).await?;
+    Ok(Answer(deleted.first().copied()))
+}
+
+pub(super) async fn check(
+    broker: BrokerState,
+    context: Context,
+    Place((subject, version)): Place<(String, String)>,
+    Params(options): Params<VersionOptions>,
+    JsonBody(sent): JsonBody<SentSchema>,
+) -> Told<Value> {
+    let which = which_version(&version)?;
+    compare(broker, context, (&subject, Some(which)), &options, sent).await
+}
+
+pub(super) async fn check_all(
+    broker: BrokerState,
+    context: Context,
+    Place(subject): Place<String>,
+    Params(options): Params<VersionOptions>,
+    JsonBody(sent): JsonBody<SentSchema>,
+) -> Told<Value> {
+    compare(broker, context, (&subject, None), &options, sent).await
+}
+
+async fn compare(
+    State(broker): BrokerState,
+    context: Context,
+    (subject, which): (&str, Option<WhichVersion>),
+    options: &VersionOptions,
+    sent: SentSchema,
+) -> Told<Value> {
+    let subject = normal_name(subject);
+    let found =
+        match broker.schemas.check(subject, draft(&broker, &context, sent)?, which, context.deadline).await {
+            // In verbose mode, an invalid schema is reported as an incompatibility, with the reason.
+            Err(SchemaRefusal::InvalidSchema(why)) if options.verbose => vec![why],
+            found => found?,
+        };
+    let mut answer = json!({ "is_compatible": found.is_empty() });
+    if options.verbose {
+        answer["messages"] = found.into();
+    }
+    Ok(Answer(answer))
+}

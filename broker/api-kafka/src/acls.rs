@@ -1,0 +1,190 @@
+//! DescribeAcls, CreateAcls and DeleteAcls (KIP-140). With `--acls off`, each returns `SECURITY_DISABLED`, as on a
+//! Kafka broker without an authorizer.
+
+use super::call::Call;
+use super::errors::{self, Refusal, invalid, outcome};
+use super::listener::{ListenerState, text};
+use raftline_config::security::AclMode;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::create_acls_response::AclCreationResult;
+use raftline_kafka::kafka_protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl,
+};
+use raftline_kafka::kafka_protocol::messages::describe_acls_response::{
+    AclDescription, DescribeAclsResource,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
+    DescribeAclsResponse,
+};
+use raftline_kafka::kafka_protocol::protocol::StrBytes;
+use raftline_proto::access::{
+    AccessRecord, Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType,
+};
+use raftline_shard::image::access::Access;
+
+/// Handles DescribeAcls. The ACLs are grouped by resource pattern.
+pub(crate) async fn describe(
+    listener: &ListenerState,
+    call: &Call,
+    request: DescribeAclsRequest,
+) -> DescribeAclsResponse {
+    let codes = [
+        request.resource_type_filter,
+        request.pattern_type_filter,
+        request.operation,
+        request.permission_type,
+    ];
+    let found = matching(
+        &current(listener, call).await,
+        codes,
+        [request.resource_name_filter, request.principal_filter, request.host_filter],
+    );
+    let resources =
+        found.as_deref().unwrap_or_default().chunk_by(|one, next| one.pattern == next.pattern).map(|acls| {
+            let described = acls.iter().map(|acl| {
+                AclDescription::default()
+                    .with_principal(text(&acl.principal))
+                    .with_host(text(acl.hosts.as_str()))
+                    .with_operation(acl.operation.code())
+                    .with_permission_type(acl.permission.code())
+            });
+            let pattern = &acls[0].pattern;
+            DescribeAclsResource::default()
+                .with_resource_type(pattern.resource_type.code())
+                .with_resource_name(text(&pattern.name))
+                .with_pattern_type(pattern.pattern_type.code())
+                .with_acls(described.collect())
+        });
+    let answer = DescribeAclsResponse::default().with_resources(resources.collect());
+    let (error, why) = outcome(found.map(drop));
+    answer.with_error_code(error).with_error_message(why)
+}
+
+/// Handles CreateAcls, with one result per requested ACL.
+pub(crate) async fn create(
+    listener: &ListenerState,
+    call: &Call,
+    request: CreateAclsRequest,
+) -> CreateAclsResponse {
+    let asked = request.creations.iter().map(|asked| {
+        check_mode(listener)?;
+        let codes =
+            [asked.resource_type, asked.resource_pattern_type, asked.operation, asked.permission_type];
+        Acl::from_parts(codes.map(i32::from), [&asked.resource_name, &asked.principal, &asked.host])
+            .map_err(invalid)
+    });
+    let asked: Vec<_> = asked.collect();
+    let changes: Vec<_> = asked.iter().flatten().cloned().map(AccessRecord::AclCreated).collect();
+    let done = listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused);
+    let results = asked.into_iter().map(|acl| {
+        let (error, why) = outcome(acl.and(done.clone()));
+        AclCreationResult::default().with_error_code(error).with_error_message(why)
+    });
+    CreateAclsResponse::default().with_results(results.collect())
+}
+
+/// Handles DeleteAcls. Each filter reports the ACLs that it matched before any were deleted.
+pub(crate) async fn delete(
+    listener: &ListenerState,
+    call: &Call,
+    request: DeleteAclsRequest,
+) -> DeleteAclsResponse {
+    let (access, mut results) = (current(listener, call).await, Vec::new());
+    for filter in request.filters {
+        let codes = [
+            filter.resource_type_filter,
+            filter.pattern_type_filter,
+            filter.operation,
+            filter.permission_type,
+        ];
+        let found = matching(
+            &access,
+            codes,
+            [filter.resource_name_filter, filter.principal_filter, filter.host_filter],
+        );
+        let changes: Vec<_> = found.iter().flatten().cloned().map(AccessRecord::AclDeleted).collect();
+        let found = listener
+            .broker
+            .cluster
+            .change_access(&call.context, &changes)
+            .await
+            .map_err(errors::refused)
+            .and(found);
+        let result = DeleteAclsFilterResult::default()
+            .with_matching_acls(found.iter().flatten().map(deleted).collect());
+        let (error, why) = outcome(found.map(drop));
+        results.push(result.with_error_code(error).with_error_message(why));
+    }
+    DeleteAclsResponse::default().with_filter_results(results)
+}
+
+fn deleted(acl: &Acl) -> DeleteAclsMatchingAcl {
+    let [resource_type, pattern_type, operation, permission] = acl.codes();
+    DeleteAclsMatchingAcl::default()
+        .with_error_message(None)
+        .with_resource_type(resource_type)
+        .with_resource_name(text(&acl.pattern.name))
+        .with_pattern_type(pattern_type)
+        .with_principal(text(&acl.principal))
+        .with_host(text(acl.hosts.as_str()))
+        .with_operation(operation)
+        .with_permission_type(permission)
+}
+
+fn check_mode(listener: &ListenerState) -> Result<(), Refusal> {
+    match listener.broker.security.config.acls {
+        AclMode::Off => Err((
+            ErrorCode::SecurityDisabled,
+            "there is no authorizer: start the brokers with --acls log or enforce".into(),
+        )),
+        AclMode::Log | AclMode::Enforce => Ok(()),
+    }
+}
+
+async fn current(listener: &ListenerState, call: &Call) -> Result<Access, Refusal> {
+    check_mode(listener)?;
+    listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused)
+}
+
+/// Returns the ACLs that match a filter, whose fields are in the order of [`Acl::from_parts`].
+fn matching(
+    access: &Result<Access, Refusal>,
+    codes: [i8; 4],
+    texts: [Option<StrBytes>; 3],
+) -> Result<Vec<Acl>, Refusal> {
+    let access = access.as_ref().map_err(Clone::clone)?;
+    if codes.iter().any(|code| *code < ANY) {
+        return Err(invalid("a field of the filter is UNKNOWN: use ANY or a specific value"));
+    }
+    // A filter with a value that no ACL can have matches nothing.
+    let Some(filter) = filter(codes, texts) else { return Ok(Vec::new()) };
+    Ok(access.acls.iter().filter(|acl| filter.matches(acl)).cloned().collect())
+}
+
+fn filter(
+    [resource_type, pattern, operation, permission]: [i8; 4],
+    texts: [Option<StrBytes>; 3],
+) -> Option<AclFilter> {
+    fn any_or<T>(code: i8, certain: fn(i8) -> Option<T>) -> Option<Option<T>> {
+        if code == ANY { Some(None) } else { certain(code).map(Some) }
+    }
+    let [name, principal, host] = texts.map(|text| text.map(|text| text.to_string()));
+    let pattern = match pattern {
+        ANY => PatternFilter::Any,
+        MATCH => PatternFilter::Match,
+        code => PatternFilter::Only(PatternType::from_code(code)?),
+    };
+    Some(AclFilter {
+        resource_type: any_or(resource_type, ResourceType::from_code)?,
+        name,
+        pattern,
+        principal,
+        host,
+        operation: any_or(operation, Operation::from_code)?,
+        permission: any_or(permission, Permission::from_code)?,
+    })
+}
+
+const ANY: i8 = 1;
+const MATCH: i8 = 2;

@@ -1,0 +1,114 @@
+//! A Kafka request handler's input, apart from the request body, and its output.
+
+use super::gaps::OwnGaps;
+use super::sessions::ConnectionId;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use raftline_kafka::messages;
+use raftline_proto::time::Monotonic;
+use raftline_services::admission::Admission;
+use raftline_services::admission::trace::Trace;
+use raftline_services::partitions::Permits;
+use raftline_services::request::RequestContext;
+use std::fmt;
+use std::future::ready;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// The context of one request, without its body.
+#[derive(Clone, Debug)]
+pub(crate) struct Call {
+    pub(crate) context: Arc<RequestContext>,
+    /// The client's id for the request, which the response repeats.
+    pub(crate) correlation_id: i32,
+    /// When the request arrived.
+    pub(crate) arrived: Monotonic,
+    pub(crate) trace: Option<Arc<Trace>>,
+    /// The connection that the request arrived on.
+    pub(crate) connection: ConnectionId,
+    /// The producer sequence gaps that this broker has caused on that connection.
+    pub(crate) gaps: Arc<Mutex<OwnGaps>>,
+    /// The budgets that a produce holds until its last batch completes.
+    pub(crate) permits: Option<Permits>,
+}
+
+impl Call {
+    /// Returns the API version of the request and its response.
+    pub(crate) fn version(&self) -> i16 {
+        self.context.version
+    }
+
+    /// Returns the throttle time to report in the response.
+    pub(crate) fn throttle_ms(&self) -> i32 {
+        i32::try_from(self.context.throttled.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Throttles the client for at least `time` after this request.
+    pub(crate) fn throttle(&mut self, time: std::time::Duration) {
+        if time > self.context.throttled {
+            Arc::make_mut(&mut self.context).throttled = time;
+        }
+    }
+}
+
+/// The pieces of one response frame, including its size prefix. Empty if there is no response.
+pub(crate) type ResponseFrames = Vec<Bytes>;
+
+/// A response that completes later.
+pub(crate) type Later = Pin<Box<dyn Future<Output = Result<ResponseFrames, Close>> + Send>>;
+
+/// The return value of a handler.
+pub(crate) trait Decision {
+    /// Converts the value into the future of its encoded response.
+    fn later(self, call: &Call, admission: &Admission) -> Result<Later, Close>;
+}
+
+impl<A: messages::Response> Decision for A {
+    fn later(mut self, call: &Call, admission: &Admission) -> Result<Later, Close> {
+        if self.has_error() {
+            admission.count_error(&call.context);
+        }
+        self.tell_throttle(call.throttle_ms());
+        let frame = messages::encode(call.version(), call.correlation_id, &self).map_err(Close::refused)?;
+        Ok(Box::pin(ready(Ok(vec![frame]))))
+    }
+}
+
+/// A response that its handler has already encoded, and counted if it is an error.
+pub(crate) struct Written(pub(super) Later);
+
+impl Written {
+    pub(crate) fn now(answer: Result<ResponseFrames, Close>) -> Self {
+        Self(Box::pin(ready(answer)))
+    }
+}
+
+impl Decision for Written {
+    fn later(self, _: &Call, _: &Admission) -> Result<Later, Close> {
+        Ok(self.0)
+    }
+}
+
+/// The reason for closing a connection. Kafka clients respond to a closed connection by trying another broker.
+#[derive(Debug)]
+pub(crate) enum Close {
+    /// The client disconnected, or the network failed.
+    Gone(io::Error),
+    /// The client sent something unacceptable, which the text describes.
+    Refused(String),
+    /// The client does not speak Kafka's protocol. This has already been logged.
+    WrongDoor,
+    /// The client failed to authenticate. This has already been recorded.
+    TurnedAway,
+    /// A produce with `acks=0` failed. Closing the connection is the only way to notify the client.
+    Unacknowledged(String),
+    /// The process is stopping.
+    Stopping,
+}
+
+impl Close {
+    pub(crate) fn refused(why: impl fmt::Display) -> Self {
+        Self::Refused(why.to_string())
+    }
+}

@@ -1,0 +1,38 @@
+//! ListConfigResources (KIP-1142).
+
+use super::call::Call;
+use super::configs::{BROKER, TOPIC};
+use super::listener::{ListenerState, text};
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::list_config_resources_response::ConfigResource;
+use raftline_kafka::kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+
+/// Kafka's types for broker loggers, client metrics and groups. They have no configs here, so none are listed.
+const TYPES_WITHOUT_CONFIGS: [i8; 3] = [8, 16, 32];
+
+/// Lists the topics and brokers. An empty list of types asks for all; version 0 asks only for client metrics.
+pub(crate) async fn list(
+    listener: &ListenerState,
+    call: &Call,
+    request: ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
+    let (response, types) = (ListConfigResourcesResponse::default(), request.resource_types);
+    if !types.iter().all(|kind| [TOPIC, BROKER].contains(kind) || TYPES_WITHOUT_CONFIGS.contains(kind)) {
+        return response.with_error_code(ErrorCode::UnsupportedVersion.code());
+    }
+    let is_wanted = |kind| call.version() > 0 && (types.is_empty() || types.contains(&kind));
+    let resource =
+        |kind, name: &str| ConfigResource::default().with_resource_type(kind).with_resource_name(text(name));
+    let (image, mut resources) = (listener.broker.view.image(), Vec::new());
+    if is_wanted(TOPIC) {
+        let shown = image
+            .topics
+            .iter()
+            .filter(|topic| listener.broker.admission.shows_topic(&call.context, &topic.name));
+        resources.extend(shown.map(|topic| resource(TOPIC, &topic.name)));
+    }
+    if is_wanted(BROKER) {
+        resources.extend(image.brokers.keys().map(|node| resource(BROKER, &node.to_string())));
+    }
+    response.with_config_resources(resources)
+}

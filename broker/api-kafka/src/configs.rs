@@ -1,0 +1,288 @@
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs, for topics and brokers.
+
+use super::broker_configs::{self, BrokerConfig};
+use super::call::Call;
+use super::errors::{self, OK, Refusal, outcome};
+use super::listener::{ListenerState, text};
+use super::metadata;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use raftline_kafka::kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
+    incremental_alter_configs_response,
+};
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::NodeId;
+use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
+use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
+use raftline_shard::coordinator::configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
+use std::collections::BTreeMap;
+
+/// Handles DescribeConfigs.
+pub(crate) async fn describe(
+    listener: &ListenerState,
+    call: &Call,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
+    let results = request.resources.into_iter().map(|resource| {
+        let result = DescribeConfigsResult::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name.clone());
+        let allowed = listener.demand(
+            call,
+            Operation::DescribeConfigs,
+            guarded_as(resource.resource_type, &resource.resource_name),
+        );
+        match allowed.and_then(|()| described(listener, &resource, synonyms, documentation)) {
+            Ok(configs) => result.with_error_code(OK).with_error_message(None).with_configs(configs),
+            Err((error, why)) => result.with_error_code(error.code()).with_error_message(Some(text(why))),
+        }
+    });
+    DescribeConfigsResponse::default().with_results(results.collect())
+}
+
+fn described(
+    listener: &ListenerState,
+    resource: &DescribeConfigsResource,
+    synonyms: bool,
+    documentation: bool,
+) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+    let asked = |name: &str| {
+        resource.configuration_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| &**key == name))
+    };
+    match resource.resource_type {
+        TOPIC => {
+            let topic = listener.broker.cluster.find(&resource.resource_name).map_err(errors::no_topic)?;
+            let keys = CONFIG_KEYS.iter().filter(|key| asked(key.name));
+            Ok(keys
+                .map(|key| {
+                    describe_key(
+                        key,
+                        (&topic.configs, FROM_TOPIC),
+                        topic.replication(),
+                        synonyms,
+                        documentation,
+                    )
+                })
+                .collect())
+        }
+        BROKER => {
+            let own = metadata::node_id(listener.broker.identity.node());
+            if !resource.resource_name.is_empty() && *resource.resource_name != own.to_string() {
+                let why = format!(
+                    "send the request to broker {} itself: this is broker {own}",
+                    &*resource.resource_name
+                );
+                return Err((ErrorCode::InvalidRequest, why));
+            }
+            // Settings from the broker's flags and config file are read-only.
+            let values = broker_configs::all(listener).into_iter().filter(|config| asked(config.name));
+            let mut told: Vec<_> = values.map(|config| read_only(config, documentation)).collect();
+            if !resource.resource_name.is_empty() {
+                let set =
+                    listener.broker.cluster.configs_set(ConfigOwner::Broker(listener.broker.identity.node()));
+                let keys = BROKER_CONFIG_KEYS.iter().filter(|key| asked(key.name));
+                told.extend(
+                    keys.map(|key| {
+                        describe_key(key, (&set, FROM_RUNNING_BROKER), 1, synonyms, documentation)
+                    }),
+                );
+            }
+            told.sort_by(|one, other| one.name.cmp(&other.name));
+            Ok(told)
+        }
+        other => Err((ErrorCode::InvalidRequest, format!("resources of type {other} have no configs here"))),
+    }
+}
+
+fn describe_key(
+    key: &ConfigKey,
+    (configs, set_by): (&BTreeMap<String, String>, i8),
+    replicas: usize,
+    synonyms: bool,
+    documentation: bool,
+) -> DescribeConfigsResourceResult {
+    let mut result = DescribeConfigsResourceResult::default()
+        .with_name(text(key.name))
+        .with_value(Some(text(effective(key, configs, replicas))))
+        .with_config_source(if configs.contains_key(key.name) { set_by } else { FROM_DEFAULT })
+        .with_config_type(config_type(key.kind))
+        .with_documentation(documentation.then(|| text(key.documentation)));
+    if synonyms {
+        // The synonyms are in order of precedence, starting with the effective value.
+        let synonym = |value: String, source| {
+            DescribeConfigsSynonym::default()
+                .with_name(text(key.name))
+                .with_value(Some(text(value)))
+                .with_source(source)
+        };
+        let own = configs.get(key.name).map(|value| synonym(value.clone(), set_by));
+        let default = synonym(key.default_for(configs, replicas), FROM_DEFAULT);
+        result.synonyms = own.into_iter().chain([default]).collect();
+    }
+    result
+}
+
+fn read_only(config: BrokerConfig, documentation: bool) -> DescribeConfigsResourceResult {
+    DescribeConfigsResourceResult::default()
+        .with_name(text(config.name))
+        .with_value(Some(text(config.value)))
+        .with_read_only(true)
+        .with_config_source(if config.is_default { FROM_DEFAULT } else { FROM_BROKER })
+        .with_config_type(config.kind)
+        .with_documentation(documentation.then(|| text(config.meaning)))
+}
+
+/// Returns Kafka's code for the source of a topic config's value.
+pub(crate) fn source(key: &ConfigKey, configs: &BTreeMap<String, String>) -> i8 {
+    if configs.contains_key(key.name) { FROM_TOPIC } else { FROM_DEFAULT }
+}
+
+pub(crate) const fn config_type(kind: ConfigKind) -> i8 {
+    match kind {
+        ConfigKind::Boolean => BOOLEAN,
+        ConfigKind::Text => STRING,
+        ConfigKind::Int => INT,
+        ConfigKind::Long => LONG,
+        ConfigKind::Double => DOUBLE,
+        ConfigKind::List => LIST,
+    }
+}
+
+/// Handles AlterConfigs. Configs that the request omits are reset to their defaults.
+pub(crate) async fn alter(
+    listener: &ListenerState,
+    call: &Call,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
+    let mut responses = Vec::with_capacity(request.resources.len());
+    for resource in request.resources {
+        let configs = resource.configs.into_iter();
+        let wanted =
+            configs.map(|config| (config.name.to_string(), config.value.map(|value| value.to_string())));
+        let done = async {
+            listener.demand(
+                call,
+                Operation::AlterConfigs,
+                guarded_as(resource.resource_type, &resource.resource_name),
+            )?;
+            let owner = owner(resource.resource_type, &resource.resource_name)?;
+            let wanted = wanted.filter(|(name, value)| value.is_some() || is_known(owner, name)).collect();
+            let cluster = &listener.broker.cluster;
+            let done = cluster.replace_configs(owner, wanted, request.validate_only).await;
+            done.map_err(errors::no_topic)
+        };
+        let (error, why) = outcome(done.await);
+        responses.push(
+            alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(error)
+                .with_error_message(why)
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    AlterConfigsResponse::default().with_responses(responses)
+}
+
+/// Handles IncrementalAlterConfigs. Configs that the request omits keep their values.
+pub(crate) async fn alter_some(
+    listener: &ListenerState,
+    call: &Call,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let mut responses = Vec::with_capacity(request.resources.len());
+    for resource in request.resources {
+        let changes = resource.configs.into_iter().map(|config| {
+            let name = config.name.to_string();
+            let words = config.value.as_ref().map(|words| words.to_string()).unwrap_or_default();
+            let change = match (config.config_operation, config.value) {
+                (SET, Some(value)) => ConfigChange::Set(value.to_string()),
+                (SET, None) => {
+                    return Err((ErrorCode::InvalidRequest, format!("config `{name}` is set to null")));
+                }
+                (DELETE, _) => ConfigChange::Reset,
+                (APPEND, _) => ConfigChange::List(ListChange::Append, words),
+                (SUBTRACT, _) => ConfigChange::List(ListChange::Subtract, words),
+                (operation, _) => {
+                    let why = format!("unknown config operation {operation}");
+                    return Err((ErrorCode::InvalidRequest, why));
+                }
+            };
+            Ok((name, change))
+        });
+        let changes: Result<Vec<_>, Refusal> = changes.collect();
+        let done = async {
+            listener.demand(
+                call,
+                Operation::AlterConfigs,
+                guarded_as(resource.resource_type, &resource.resource_name),
+            )?;
+            let mut changes = changes?;
+            let owner = owner(resource.resource_type, &resource.resource_name)?;
+            changes.retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
+            let cluster = &listener.broker.cluster;
+            let done = cluster.alter_configs(owner, changes, request.validate_only).await;
+            done.map_err(errors::no_topic)
+        };
+        let (error, why) = outcome(done.await);
+        responses.push(
+            incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(error)
+                .with_error_message(why)
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    IncrementalAlterConfigsResponse::default().with_responses(responses)
+}
+
+/// Returns false for an unknown topic config. As in Kafka, resetting such a config succeeds and has no effect.
+fn is_known(owner: ConfigOwner<'_>, name: &str) -> bool {
+    matches!(owner, ConfigOwner::Broker(_)) || ConfigKey::find(name).is_some()
+}
+
+fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, Refusal> {
+    let owner = match resource_type {
+        TOPIC => Ok(ConfigOwner::Topic(name)),
+        BROKER => name
+            .parse()
+            .map(|node| ConfigOwner::Broker(NodeId(node)))
+            .or(Err("specify one broker by its id: cluster-wide broker configs are not supported")),
+        _ => Err("only the configs of topics and brokers can be changed"),
+    };
+    owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
+}
+
+/// Returns the ACL resource that guards a config resource. Broker configs are guarded by the cluster resource.
+const fn guarded_as(resource_type: i8, name: &str) -> Resource<'_> {
+    if resource_type == TOPIC { Resource::topic(name) } else { Resource::CLUSTER }
+}
+
+// Resource types.
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const BROKER: i8 = 4;
+
+// Config sources.
+const FROM_TOPIC: i8 = 1;
+const FROM_RUNNING_BROKER: i8 = 2;
+const FROM_BROKER: i8 = 4;
+const FROM_DEFAULT: i8 = 5;
+
+// Config value types.
+pub(crate) const BOOLEAN: i8 = 1;
+pub(crate) const STRING: i8 = 2;
+pub(crate) const INT: i8 = 3;
+pub(crate) const LONG: i8 = 5;
+const DOUBLE: i8 = 6;
+pub(crate) const LIST: i8 = 7;
+
+// Operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;

@@ -1,0 +1,478 @@
+//! One Kafka connection: reads request frames, and writes the responses in request order.
+//!
+//! Kafka brokers process one request per connection at a time, and clients rely on that. Here produce requests may
+//! overlap, because they are appended in order and only their waiting is concurrent. Any other request starts after all
+//! earlier ones have completed. The table of APIs gives each API's [`Overlap`]. While a request is being handled, at
+//! most one small buffer is read from the socket, which also detects a disconnect.
+
+use super::call::{Call, Close, Later, ResponseFrames};
+use super::dispatch::{Needs, Overlap};
+use super::gaps::OwnGaps;
+use super::listener::ListenerState;
+use super::sasl::SaslSession;
+use super::sessions::ConnectionId;
+use super::{dispatch, metadata, rights};
+use crate::limits;
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use raftline_kafka::api::Api;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::frame::Splitter;
+use raftline_kafka::limits::FRAME_RESERVE_BYTES_MIN;
+use raftline_kafka::messages::Body;
+use raftline_kafka::request::{self, Header, HeaderError};
+use raftline_kafka::{api_versions, refusals};
+use raftline_listener::incoming::Connection;
+use raftline_listener::securing::{SecuredConnection, secure};
+use raftline_listener::wrong_door::{Caller, go_away};
+use raftline_proto::access::QuotaKind;
+use raftline_services::admission::receive_memory::ReceiveMemory;
+use raftline_services::admission::{Admitted, Denied};
+use raftline_services::eager::eagerly;
+use raftline_services::partitions::{ProduceFlow, calling_once};
+use raftline_services::request::RequestContext;
+use raftline_storage::pages_lost;
+use std::future::{pending, ready};
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::timeout;
+
+/// Serves a connection until it ends.
+pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) {
+    let number = ConnectionId(listener.connections.fetch_add(1, Ordering::Relaxed));
+    let address = connection.peer();
+    let Some(connection) =
+        secure(&listener.broker, Arc::clone(&listener.name), listener.security, connection).await
+    else {
+        return;
+    };
+    let visitor = Arc::clone(&connection.visitor);
+    if let Some(why) = visitor.refusal {
+        return listener.broker.admission.turn_away(&visitor.client, why);
+    }
+    let (reader, writer) = tokio::io::split(connection);
+    let (answers, queue) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
+    let inbound = ConnectionReader {
+        listener: Arc::clone(&listener),
+        number,
+        address,
+        client_id: Arc::default(),
+        session: SaslSession::new(Arc::clone(&listener.broker), visitor),
+        settled: Vec::new(),
+        reader,
+        received: BytesMut::new(),
+        answers,
+        undecided: Arc::new(Semaphore::new(limits::KAFKA_PIPELINE_MAX)),
+        flow: listener.broker.partitions.produce_flow(),
+        muted: Duration::ZERO,
+        gaps: Arc::default(),
+    };
+    let written = tokio::spawn(eagerly(write_answers(writer, queue)));
+    let ended = tokio::select! {
+        ended = calling_once(inbound.run()) => ended,
+        () = listener.stop.cancelled() => Err(Close::Stopping),
+    };
+    let ended = match written.await {
+        Ok(Err(close)) => Err(close),
+        Ok(Ok(())) | Err(_) => ended,
+    };
+    match ended {
+        Ok(()) | Err(Close::Stopping | Close::WrongDoor | Close::TurnedAway) => {}
+        Err(Close::Gone(error)) => {
+            tracing::debug!(peer = address.map(tracing::field::display), %error, "Kafka connection lost")
+        }
+        Err(Close::Refused(why)) => {
+            if let Some(left_out) = listener.closes.admit(listener.broker.clock.monotonic()) {
+                let left_out = (left_out > 0).then_some(left_out);
+                tracing::warn!(peer = address.map(tracing::field::display), %why, left_out, "Kafka connection closed");
+            }
+        }
+        Err(Close::Unacknowledged(why)) => {
+            if let Some(left_out) = listener.closes.admit(listener.broker.clock.monotonic()) {
+                let left_out = (left_out > 0).then_some(left_out);
+                let failed = "Kafka connection closed: a produce with acks=0 failed";
+                tracing::info!(peer = address.map(tracing::field::display), %why, left_out, "{failed}");
+            }
+        }
+    }
+}
+
+/// The half of a connection that reads and dispatches requests.
+struct ConnectionReader {
+    listener: Arc<ListenerState>,
+    number: ConnectionId,
+    address: Option<SocketAddr>,
+    /// The client id of the last request. It rarely changes, so it is reused.
+    client_id: Arc<str>,
+    session: SaslSession,
+    /// The quotas for which any throttle left over from earlier connections has been waited out.
+    settled: Vec<QuotaKind>,
+    reader: ReadHalf<SecuredConnection>,
+    received: BytesMut,
+    answers: mpsc::Sender<QueuedAnswer>,
+    /// One permit is taken for each response that has not completed yet.
+    undecided: Arc<Semaphore>,
+    flow: ProduceFlow,
+    /// How long to pause reading, because the client exceeded a quota. The response reported this throttle time.
+    muted: Duration,
+    gaps: Arc<Mutex<OwnGaps>>,
+}
+
+/// A response that is queued for writing.
+struct QueuedAnswer {
+    later: Later,
+    /// The value of [`pages_lost`] before any records were read for this response.
+    lost_before: u64,
+}
+
+impl ConnectionReader {
+    async fn run(mut self) -> Result<(), Close> {
+        metadata::registered(&self.listener).await;
+
+        let answers = self.answers.clone();
+        loop {
+            let muted = std::mem::take(&mut self.muted);
+            if !muted.is_zero() {
+                tokio::select! {
+                    heard = mute(&self.listener, muted) => heard?,
+                    () = answers.closed() => return Ok(()),
+                }
+            }
+            let splitter = Splitter::new(self.session.bytes_max());
+            let frame = tokio::select! {
+                frame = self.frame(splitter) => frame?,
+                // The writer has ended, so further requests could not be answered.
+                () = answers.closed() => return Ok(()),
+            };
+            let Some((frame, permit)) = frame else { return Ok(()) };
+            self.take(&frame, permit).await?;
+        }
+    }
+
+    /// Reads the next frame, and returns it with the memory reserved for it. Returns `None` when the client closes the
+    /// connection.
+    async fn frame(&mut self, splitter: Splitter) -> Result<Option<(Bytes, Option<ReceiveMemory>)>, Close> {
+        if let Some(frame) = self.split(splitter).await? {
+            return Ok(Some((frame, None)));
+        }
+        let mut permit = None;
+        loop {
+            let expected = announced(&self.received);
+            let arrived = self.received.len();
+            if permit.is_none() && expected > FRAME_RESERVE_BYTES_MIN && arrived >= FRAME_RESERVE_BYTES_MIN {
+                // Reserve before reading more than a small buffer, so that large requests queue instead of exhausting
+                // memory. Do not reserve earlier: a client that announces a large frame and sends nothing must not
+                // block others.
+                let (broker, principal) = (&self.listener.broker, &self.session.client.principal);
+                permit = Some(
+                    broker.admission.reserve_memory(&broker.budgets.kafka_frames, principal, expected).await,
+                );
+                // The frame's memory is now accounted for. Growing the buffer in steps would copy it again.
+                self.received.reserve((size_of::<i32>() + expected).saturating_sub(arrived));
+            }
+            let begun = !self.received.is_empty();
+            let read = self.reader.read_buf(&mut self.received);
+            let read = if begun {
+                timeout(
+                    permit.as_ref().map_or(limits::KAFKA_FRAME_TIMEOUT, ReceiveMemory::read_timeout),
+                    read,
+                )
+                .await
+                .unwrap_or_else(|_| {
+                    Err(io::Error::new(
+                        io::ErrorKind::TimedOut,
+                        "the client stopped sending in the middle of a request",
+                    ))
+                })
+            } else {
+                read.await
+            };
+            match read {
+                Ok(0) if begun => return Err(Close::Gone(io::ErrorKind::UnexpectedEof.into())),
+                Ok(0) => return Ok(None),
+                Ok(_) => {}
+                Err(error) => return Err(Close::Gone(error)),
+            }
+            if let Some(frame) = self.split(splitter).await? {
+                if frame.len() > limits::KAFKA_BUFFER_KEPT_BYTES_MAX {
+                    self.received = BytesMut::from(&self.received[..]);
+                }
+                return Ok(Some((frame, permit)));
+            }
+        }
+    }
+
+    /// Splits off the first complete frame. An invalid frame size may be the start of another protocol.
+    async fn split(&mut self, splitter: Splitter) -> Result<Option<Bytes>, Close> {
+        let first = self.received.first_chunk::<4>().copied().unwrap_or_default();
+        match splitter.next(&mut self.received) {
+            Ok(frame) => Ok(frame),
+            Err(error) => {
+                Err(self.wrong_door(Caller::of(&first)).await.unwrap_or_else(|| Close::refused(error)))
+            }
+        }
+    }
+
+    /// Logs that the client speaks another protocol, and sends the explanation to a gRPC client.
+    async fn wrong_door(&mut self, caller: Caller) -> Option<Close> {
+        let why = self.listener.signposts.at_kafka(caller)?;
+        self.listener.signposts.warn_at_kafka(self.address, &why);
+        if caller == Caller::Grpc && self.answer_now(vec![go_away(&why).into()]).await.is_ok() {
+            // Wait for the client to close after reading that. Closing first, with unread bytes, would reset the
+            // connection and could discard the explanation.
+            self.received.clear();
+            drop(timeout(limits::WRONG_DOOR_WAIT, watch(&mut self.reader, &mut self.received)).await);
+        }
+        Some(Close::WrongDoor)
+    }
+
+    /// Handles one request frame.
+    async fn take(&mut self, frame: &Bytes, memory: Option<ReceiveMemory>) -> Result<(), Close> {
+        if self.session.is_bare()? {
+            let answer = Box::pin(self.session.take_bare(frame)).await?;
+            return self.answer_now(answer).await;
+        }
+        let request = match request::open(frame, dispatch::SERVED) {
+            Ok(request) => request,
+            Err(HeaderError::ApiVersions { correlation_id, .. }) => {
+                let answer = api_versions::unsupported(correlation_id, dispatch::SERVED);
+                return self.answer_now(vec![answer]).await;
+            }
+            Err(error) => return Err(Close::refused(error)),
+        };
+        if self.session.wants(request.header.api)? {
+            let (answer, goes_on) = Box::pin(self.session.take(&request)).await?;
+            return self.answer_now(answer).await.and(goes_on);
+        }
+        let body = Body::decode(&request).map_err(Close::refused)?;
+        let lost_before = pages_lost();
+        let needs = dispatch::needs(request.header.api);
+        let mut call = self.call(&request.header, needs, body.patience());
+        self.settle(request.header.api, &call.context).await?;
+        let admitted = match self.admit(&mut call, &body, frame.len()) {
+            Ok(admitted) => admitted,
+            Err(Denied) => {
+                self.listener.broker.admission.count_error(&call.context);
+                let refusal = refusals::refuse(body, call.version(), call.correlation_id, dispatch::SERVED);
+                let refusal = refusal.map_err(Close::refused)?;
+                if refusal.is_empty() {
+                    return Err(Close::Unacknowledged(ErrorCode::TopicAuthorizationFailed.name().to_owned()));
+                }
+                return self.answer_now(refusal).await;
+            }
+        };
+
+        if needs.overlap == Overlap::Overlaps {
+            let place = Arc::clone(&self.undecided).acquire_owned().await.map_err(|_| Close::Stopping)?;
+            let share = self.flow.take(call.arrived, frame.len() as u64).await;
+            // All batches that await a majority share one budget, including those of the gRPC API.
+            let kibibytes = u32::try_from(frame.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
+            let bytes = Arc::clone(&self.listener.broker.budgets.produce).acquire_many_owned(kibibytes).await;
+            let bytes = bytes.map_err(|_| Close::Stopping)?;
+            call.permits = Some(Arc::new((share, bytes, memory)));
+            let decided = self
+                .listener
+                .broker
+                .admission
+                .metered(&call.context, pin!(dispatch::handle(&self.listener, &call, body)))
+                .await?;
+            drop(call);
+            let later = async move {
+                let answer = decided.await;
+                drop((place, admitted));
+                answer
+            };
+            return self.queue(QueuedAnswer { later: Box::pin(later), lost_before }).await;
+        }
+        // Once every permit has been returned, all earlier requests have completed.
+        let all = u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX);
+        drop(self.undecided.acquire_many(all).await.map_err(|_| Close::Stopping)?);
+        let context = Arc::clone(&call.context);
+        let later = self.serve(needs.overlap, call, body).await?;
+        if request.header.api == Api::Fetch {
+            // The handler has already charged the response to the quota and reported the throttle time.
+            self.muted = self.muted.max(self.listener.broker.admission.charge(&context, QuotaKind::Fetch, 0));
+        }
+        drop((memory, admitted));
+        self.queue(QueuedAnswer { later, lost_before }).await
+    }
+
+    /// Waits out any throttle that the client incurred before this connection. Throttling happens after the response,
+    /// so a client could otherwise evade its quotas by reconnecting for each request.
+    async fn settle(&mut self, api: Api, client: &RequestContext) -> Result<(), Close> {
+        let kinds: &[_] = match api {
+            Api::ApiVersions => &[],
+            Api::Produce => &[QuotaKind::Produce, QuotaKind::RequestTime],
+            Api::Fetch => &[QuotaKind::Fetch, QuotaKind::RequestTime],
+            _ => &[QuotaKind::RequestTime],
+        };
+        for kind in kinds {
+            if !self.settled.contains(kind) {
+                self.settled.push(*kind);
+                Box::pin(mute(&self.listener, self.listener.broker.admission.charge(client, *kind, 0)))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Admits a request, charges a produce to its quota, and checks the permission that the whole request needs.
+    fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
+        let broker = &self.listener.broker;
+        let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
+        call.trace.clone_from(&admitted.arrival.trace);
+        if let Body::Produce(_) = body {
+            call.throttle(broker.admission.charge(&call.context, QuotaKind::Produce, frame_bytes));
+        }
+        self.muted = call.context.throttled;
+        if let Some((operation, resource)) = rights::of_whole(body) {
+            broker.admission.demand(&call.context, operation, resource).or(Err(Denied))?;
+        }
+        Ok(admitted)
+    }
+
+    /// Builds the call for a request from its header.
+    fn call(&mut self, header: &Header, Needs { name, work, .. }: Needs, patience: Option<Duration>) -> Call {
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        if *self.client_id != *client_id {
+            self.settled.clear();
+            self.client_id = client_id.into();
+        }
+        let arrived = self.listener.broker.clock.monotonic();
+        let context = RequestContext {
+            principal: Arc::clone(&self.session.client.principal),
+            expires: self.session.client.expires,
+            client_id: Arc::clone(&self.client_id),
+            address: self.address,
+            listener: Arc::clone(&self.listener.name),
+            api: name,
+            version: header.version,
+            work,
+            // A client whose timeout is shorter than an election usually waits longer than it says.
+            deadline: patience.map(|patience| arrived + patience.max(limits::ELECTION_PATIENCE)),
+            throttled: Duration::ZERO,
+        };
+        tracing::trace!(?context, correlation = header.correlation_id, "Kafka request");
+        let correlation_id = header.correlation_id;
+        Call {
+            context: Arc::new(context),
+            correlation_id,
+            arrived,
+            connection: self.number,
+            gaps: Arc::clone(&self.gaps),
+            permits: None,
+            trace: None,
+        }
+    }
+
+    /// Handles a request that cannot overlap with others on its connection.
+    async fn serve(&mut self, overlap: Overlap, call: Call, body: Body) -> Result<Later, Close> {
+        let handled = pin!(dispatch::handle(&self.listener, &call, body));
+        let deciding = self.listener.broker.admission.serve(&call.context, handled);
+        if overlap == Overlap::RunsOut {
+            return deciding.await;
+        }
+        tokio::select! {
+            decided = deciding => decided,
+            gone = watch(&mut self.reader, &mut self.received) => Err(Close::Gone(gone)),
+            () = self.answers.closed() => Err(Close::Gone(io::ErrorKind::BrokenPipe.into())),
+        }
+    }
+
+    async fn answer_now(&mut self, answer: ResponseFrames) -> Result<(), Close> {
+        self.queue(QueuedAnswer { later: Box::pin(ready(Ok(answer))), lost_before: pages_lost() }).await
+    }
+
+    async fn queue(&mut self, answer: QueuedAnswer) -> Result<(), Close> {
+        let gone = |_| Close::Gone(io::ErrorKind::BrokenPipe.into());
+        self.answers.send(answer).await.map_err(gone)
+    }
+}
+
+/// Pauses the connection for a throttle time. A disconnect is not noticed during the pause, so after `MUTE_MAX` the
+/// connection is closed.
+async fn mute(listener: &ListenerState, time: Duration) -> Result<(), Close> {
+    listener.broker.admission.hold_up(time.min(limits::MUTE_MAX)).await;
+    if time > limits::MUTE_MAX { Err(Close::refused("the client is far over a quota")) } else { Ok(()) }
+}
+
+/// Returns the size prefix of the frame at the start of `received`, or 0 if the prefix is incomplete or negative.
+fn announced(received: &BytesMut) -> usize {
+    let size = received.first_chunk::<4>().map_or(0, |size| i32::from_be_bytes(*size));
+    usize::try_from(size).unwrap_or(0)
+}
+
+/// Reads ahead by a small amount to detect a disconnect. Returns only when the client is gone.
+async fn watch(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut) -> io::Error {
+    while received.len() < FRAME_RESERVE_BYTES_MIN {
+        received.reserve(FRAME_RESERVE_BYTES_MIN - received.len());
+        match reader.read_buf(received).await {
+            Ok(0) => return io::ErrorKind::UnexpectedEof.into(),
+            Ok(_) => {}
+            Err(error) => return error,
+        }
+    }
+    pending().await
+}
+
+/// The writing half: awaits and writes each response in order. Ends once the reader has ended and the queue is empty.
+async fn write_answers(
+    mut writer: WriteHalf<SecuredConnection>,
+    mut queue: mpsc::Receiver<QueuedAnswer>,
+) -> Result<(), Close> {
+    while let Some(QueuedAnswer { later, lost_before }) = queue.recv().await {
+        let answer = later.await?;
+        if pages_lost() != lost_before {
+            // Some of the response's bytes may now be zeros, and not every client verifies checksums.
+            let why = "a log page became unreadable while the response was queued";
+            return Err(Close::refused(why));
+        }
+        let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;
+        match written {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => return Err(Close::Gone(error)),
+            Err(_) => {
+                let why = "the client is not reading its responses";
+                return Err(Close::Gone(io::Error::new(io::ErrorKind::TimedOut, why)));
+            }
+        }
+    }
+    // The connection is finished, so a shutdown error does not matter.
+    drop(writer.shutdown().await);
+    Ok(())
+}
+
+/// Writes all pieces with vectored writes, without copying them.
+async fn write_all(writer: &mut WriteHalf<SecuredConnection>, mut pieces: ResponseFrames) -> io::Result<()> {
+    let (mut first, mut skip) = (0, 0);
+    pieces.retain(|piece| !piece.is_empty());
+    while first < pieces.len() {
+        let mut slices: Vec<_> =
+            pieces[first..].iter().take(SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();
+        slices[0].advance(skip);
+        let mut written = writer.write_vectored(&slices).await?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        while written > 0 {
+            let left = pieces[first].len() - skip;
+            if written < left {
+                skip += written;
+                break;
+            }
+            written -= left;
+            first += 1;
+            skip = 0;
+        }
+    }
+    writer.flush().await
+}
+
+/// The most slices that Linux accepts in one write (`IOV_MAX`).
+const SLICES_MAX: usize = 1024;

@@ -1,0 +1,83 @@
+//! DeleteRecords: deletes the oldest records of partitions on every replica.
+
+use super::call::Call;
+use super::errors::{self, OK};
+use super::listener::ListenerState;
+use super::metadata;
+use crate::limits;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use raftline_kafka::kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use raftline_proto::access::Operation;
+use raftline_proto::ids::Offset;
+use raftline_proto::time::Monotonic;
+use raftline_services::partitions::Writable;
+use raftline_shard::coordinator::internal::is_internal;
+use raftline_shard::image::TopicImage;
+use raftline_shard::types::DeleteUpTo;
+use std::time::Duration;
+
+/// Handles DeleteRecords. Responds once a majority of each partition's replicas has recorded the deletion.
+pub(crate) async fn delete(
+    listener: &ListenerState,
+    call: &Call,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
+    let wait =
+        Duration::from_millis(millis).clamp(limits::KAFKA_PRODUCE_TIMEOUT_MIN, limits::PRODUCE_TIMEOUT_MAX);
+    let deadline = listener.broker.clock.after(wait);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let image = listener
+            .demand_topic(call, Operation::Delete, &topic.name)
+            .map(|()| metadata::topic(listener, &topic.name));
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in topic.partitions {
+            let result = DeleteRecordsPartitionResult::default().with_partition_index(wanted.partition_index);
+            let place: (&str, i32) = (&topic.name, wanted.partition_index);
+            let deleted =
+                async { one(listener, image.clone()?.as_deref(), place, wanted.offset, deadline).await };
+            partitions.push(match deleted.await {
+                Ok(low) => {
+                    let low = i64::try_from(low.0).unwrap_or(i64::MAX);
+                    result.with_error_code(OK).with_low_watermark(low)
+                }
+                Err(error) => result.with_error_code(error.code()).with_low_watermark(-1),
+            });
+        }
+        topics.push(DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions));
+    }
+    DeleteRecordsResponse::default().with_topics(topics)
+}
+
+/// Deletes records from one partition, and returns its new log start offset.
+async fn one(
+    listener: &ListenerState,
+    topic: Option<&TopicImage>,
+    (name, index): (&str, i32),
+    offset: i64,
+    deadline: Monotonic,
+) -> Result<Offset, ErrorCode> {
+    let missing = match is_internal(name) {
+        true => ErrorCode::InvalidTopicException,
+        false => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
+    };
+    let topic = topic.ok_or(missing)?;
+    let writable = Writable::of(topic).ok_or(ErrorCode::InvalidTopicException)?;
+    let record = metadata::here(listener, Some(topic), index)?;
+    let up_to = match offset {
+        ALL => DeleteUpTo::HighWatermark,
+        offset => {
+            let offset = u64::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?;
+            DeleteUpTo::Offset(Offset(offset))
+        }
+    };
+    let deleted = listener.broker.partitions.delete_records(writable, record.group, up_to, deadline).await;
+    deleted.map_err(errors::overloaded)?.map_err(|found| errors::deletion(&found))
+}
+
+/// The offset that means "up to the high watermark".
+const ALL: i64 = -1;

@@ -1,0 +1,142 @@
+//! The table of supported Kafka APIs and their handlers.
+
+use super::call::{Call, Close, Decision, Later, Written};
+use super::listener::ListenerState;
+use super::{
+    acls, commits, config_resources, configs, consumers, deletion, elections, fetch, groups, log_dirs,
+    metadata, offsets, produce, quorum, quotas, reassignments, registrations, sasl, topic_pages, topics,
+    users,
+};
+use raftline_kafka::api::{Api, Served};
+use raftline_kafka::api_versions::ApiVersionsRequest;
+use raftline_kafka::messages::Body;
+use raftline_services::request::Work;
+use std::sync::Arc;
+
+/// The properties of an API, apart from its handler.
+#[derive(Clone, Copy)]
+pub(crate) struct Needs {
+    /// The API's name in Kafka.
+    pub(crate) name: &'static str,
+    pub(crate) work: Work,
+    pub(crate) overlap: Overlap,
+}
+
+/// How a request is ordered with the others on its connection, and whether a disconnect cancels it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Overlap {
+    /// Starts once earlier requests have started, and runs concurrently with later ones.
+    Overlaps,
+    /// Runs alone, and is cancelled if the client disconnects.
+    EndsWithClient,
+    /// Runs alone, and finishes even if the client disconnects, because it makes several changes in sequence.
+    RunsOut,
+}
+
+/// Boxes the futures of all handlers but Produce and Fetch. The future of [`handle`] is as large as its largest inline
+/// handler, and is copied for every request.
+macro_rules! placed {
+    (Produce, $handling:expr) => {
+        $handling
+    };
+    (Fetch, $handling:expr) => {
+        $handling
+    };
+    ($other:ident, $handling:expr) => {
+        Box::pin($handling)
+    };
+}
+
+/// Generates the dispatch code from one row per API in [`Body`]: its handler, its kind of work and its overlap. Each
+/// handler is `async fn(&ListenerState, &Call, Request) -> impl Decision`. A handler whose response outlives the call
+/// takes the `Arc`.
+macro_rules! apis {
+    ($($api:ident: $handler:path, $work:ident, $overlap:ident;)+) => {
+        /// The advertised APIs and versions. All others are rejected.
+        pub(crate) const SERVED: Served = Served::new(&[$(Api::$api.advised(),)+]);
+
+        /// Returns the properties of an API.
+        pub(crate) const fn needs(api: Api) -> Needs {
+            match api {
+                $(Api::$api => Needs { name: stringify!($api), work: Work::$work, overlap: Overlap::$overlap },)+
+            }
+        }
+
+        /// Runs the handler for a request.
+        pub(crate) async fn handle(listener: &Arc<ListenerState>, call: &Call, body: Body) -> Result<Later, Close> {
+            match body {
+                $(Body::$api(body) => placed!($api, $handler(listener, call, body)).await.later(call, &listener.broker.admission),)+
+            }
+        }
+    };
+}
+
+apis! {
+    Produce: produce::submit, Produce, Overlaps;
+    Fetch: fetch::fetch, Fetch, EndsWithClient;
+    ListOffsets: offsets::list, Describe, EndsWithClient;
+    // Metadata may auto-create several topics.
+    Metadata: metadata::metadata, Describe, RunsOut;
+    OffsetCommit: commits::commit, Groups, EndsWithClient;
+    OffsetFetch: commits::fetch, Groups, EndsWithClient;
+    FindCoordinator: groups::find, Groups, EndsWithClient;
+    JoinGroup: groups::join, Groups, EndsWithClient;
+    Heartbeat: groups::heartbeat, Groups, EndsWithClient;
+    LeaveGroup: groups::leave, Groups, EndsWithClient;
+    SyncGroup: groups::sync, Groups, EndsWithClient;
+    DescribeGroups: groups::describe, Describe, EndsWithClient;
+    ListGroups: groups::list, Describe, EndsWithClient;
+    SaslHandshake: sasl::handshake_out_of_turn, Describe, EndsWithClient;
+    ApiVersions: versions, Describe, EndsWithClient;
+    CreateTopics: topics::create, Alter, RunsOut;
+    DeleteTopics: topics::delete, Alter, RunsOut;
+    DeleteRecords: deletion::delete, Alter, RunsOut;
+    InitProducerId: topics::init_producer, Produce, EndsWithClient;
+    OffsetForLeaderEpoch: offsets::of_leader_epochs, Describe, EndsWithClient;
+    DescribeAcls: acls::describe, Describe, EndsWithClient;
+    CreateAcls: acls::create, Alter, RunsOut;
+    DeleteAcls: acls::delete, Alter, RunsOut;
+    DescribeConfigs: configs::describe, Describe, EndsWithClient;
+    AlterConfigs: configs::alter, Alter, RunsOut;
+    DescribeLogDirs: log_dirs::describe, Describe, EndsWithClient;
+    SaslAuthenticate: sasl::authenticate_out_of_turn, Describe, EndsWithClient;
+    CreatePartitions: topics::add_partitions, Alter, RunsOut;
+    DeleteGroups: groups::delete, Alter, RunsOut;
+    ElectLeaders: elections::elect, Alter, RunsOut;
+    IncrementalAlterConfigs: configs::alter_some, Alter, RunsOut;
+    AlterPartitionReassignments: reassignments::alter, Alter, RunsOut;
+    ListPartitionReassignments: reassignments::list, Describe, EndsWithClient;
+    OffsetDelete: commits::delete, Alter, RunsOut;
+    DescribeClientQuotas: quotas::describe, Describe, EndsWithClient;
+    AlterClientQuotas: quotas::alter, Alter, RunsOut;
+    DescribeUserScramCredentials: users::describe, Describe, EndsWithClient;
+    AlterUserScramCredentials: users::alter, Alter, RunsOut;
+    DescribeQuorum: quorum::describe, Describe, EndsWithClient;
+    DescribeCluster: metadata::describe_cluster, Describe, EndsWithClient;
+    UnregisterBroker: registrations::unregister, Alter, RunsOut;
+    ConsumerGroupHeartbeat: consumers::heartbeat, Groups, EndsWithClient;
+    ConsumerGroupDescribe: consumers::describe, Describe, EndsWithClient;
+    ListConfigResources: config_resources::list, Describe, EndsWithClient;
+    DescribeTopicPartitions: topic_pages::describe, Describe, EndsWithClient;
+}
+
+/// Handles ApiVersions.
+async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsRequest) -> Written {
+    let error =
+        request.check(&metadata::cluster_id(listener), metadata::node_id(listener.broker.identity.node()));
+    if error != raftline_kafka::error::ErrorCode::None {
+        listener.broker.admission.count_error(&call.context);
+    }
+    Written::now(Ok(vec![request.answer(call.correlation_id, error, call.throttle_ms(), SERVED)]))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn request_future_is_at_most_4_kib() {
+        fn bytes<A, B, C, F>(_: impl Fn(A, B, C) -> F) -> usize {
+            size_of::<F>()
+        }
+        assert!(bytes(super::handle) <= 4096, "{} bytes", bytes(super::handle));
+    }
+}

@@ -1,0 +1,146 @@
+//! ElectLeaders: moves a partition's leadership back to its preferred replica on request.
+
+use super::call::Call;
+use super::errors::{OK, Refusal};
+use super::listener::{ListenerState, text};
+use super::metadata;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::elect_leaders_response::{
+    PartitionResult, ReplicaElectionResult,
+};
+use raftline_kafka::kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use raftline_proto::ids::NodeId;
+use raftline_services::leadership::NotHandedOver;
+use raftline_shard::coordinator::broker_configs::preferred_leader;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// The election type that chooses the preferred replica.
+const PREFERRED: i8 = 0;
+
+/// The election type that chooses any live replica, even one that lacks records.
+const UNCLEAN: i8 = 1;
+
+/// The most leadership transfers that one request runs concurrently.
+const AT_ONCE: usize = 32;
+
+/// Handles ElectLeaders, and responds once the new leaders have taken over. A request for all partitions omits those
+/// that needed no election.
+pub(crate) async fn elect(
+    listener: &Arc<ListenerState>,
+    call: &Call,
+    request: ElectLeadersRequest,
+) -> ElectLeadersResponse {
+    if !matches!(request.election_type, PREFERRED | UNCLEAN) {
+        return ElectLeadersResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
+    }
+    let is_unclean = request.election_type == UNCLEAN;
+    let wants_all = request.topic_partitions.is_none();
+    let asked: Vec<(TopicName, i32)> = match request.topic_partitions {
+        Some(topics) => {
+            let each = |partitions: Vec<i32>, topic: TopicName| {
+                partitions.into_iter().map(move |index| (topic.clone(), index))
+            };
+            topics.into_iter().flat_map(|topic| each(topic.partitions, topic.topic)).collect()
+        }
+        None => all(listener),
+    };
+    let mut results: BTreeMap<TopicName, Vec<PartitionResult>> = BTreeMap::new();
+    let mut note = |(topic, index, elected): (TopicName, i32, Result<(), Refusal>)| {
+        let result = PartitionResult::default().with_partition_id(index);
+        let result = match elected {
+            Ok(()) => result.with_error_code(OK).with_error_message(None),
+            Err((ErrorCode::ElectionNotNeeded, _)) if wants_all => return,
+            Err((error, why)) => result.with_error_code(error.code()).with_error_message(Some(text(why))),
+        };
+        results.entry(topic).or_default().push(result);
+    };
+    let mut under_way = JoinSet::new();
+    for (topic, index) in asked {
+        if under_way.len() >= AT_ONCE
+            && let Some(Ok(done)) = under_way.join_next().await
+        {
+            note(done);
+        }
+        let (admission, listener) = (&listener.broker.admission, Arc::clone(listener));
+        under_way.spawn(admission.on_behalf(&call.context, async move {
+            let elected = elect_one(&listener, &topic, index, is_unclean).await;
+            (topic, index, elected)
+        }));
+    }
+    while let Some(done) = under_way.join_next().await {
+        done.into_iter().for_each(&mut note);
+    }
+    let results = results.into_iter().map(|(topic, mut partitions)| {
+        partitions.sort_by_key(|partition| partition.partition_id);
+        ReplicaElectionResult::default().with_topic(topic).with_partition_result(partitions)
+    });
+    ElectLeadersResponse::default().with_error_code(OK).with_replica_election_results(results.collect())
+}
+
+/// Returns every partition in the cluster.
+fn all(listener: &ListenerState) -> Vec<(TopicName, i32)> {
+    let image = listener.broker.view.image();
+    let partitions = image.topics.iter().flat_map(|topic| {
+        let name = TopicName(text(topic.name.as_str()));
+        (0..).zip(&topic.partitions).map(move |(index, _)| (name.clone(), index))
+    });
+    partitions.collect()
+}
+
+async fn elect_one(
+    listener: &ListenerState,
+    topic: &TopicName,
+    index: i32,
+    is_unclean: bool,
+) -> Result<(), Refusal> {
+    let refused = |error, why: &str| Err((error, why.to_owned()));
+    let image = metadata::topic(listener, topic);
+    let partition = image
+        .as_ref()
+        .and_then(|image| usize::try_from(index).ok().and_then(|index| image.partitions.get(index)));
+    let Some(partition) = partition else {
+        return refused(ErrorCode::UnknownTopicOrPartition, "there is no such partition");
+    };
+    let leader = listener.broker.view.leader(partition.group).and_then(|known| known.leader);
+    if is_unclean {
+        return match leader {
+            Some(_) => refused(ErrorCode::ElectionNotNeeded, "the partition has a leader"),
+            None => refused(
+                ErrorCode::EligibleLeadersNotAvailable,
+                "no leader can be elected until a majority of the replicas is up: acknowledged records \
+                 would be lost",
+            ),
+        };
+    }
+    let Some(preferred) = preferred_leader(&listener.broker.view.image(), partition) else {
+        return refused(ErrorCode::PreferredLeaderNotAvailable, "the partition has no replicas");
+    };
+    if leader == Some(preferred) {
+        return refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader");
+    }
+    match listener.broker.leadership.have_lead(partition.group, Some(preferred)).await {
+        Ok(Some(_)) => Ok(()),
+        Ok(None) => {
+            let late = format!("leadership transfer to broker {preferred} has started but not finished");
+            refused(ErrorCode::PreferredLeaderNotAvailable, &late)
+        }
+        Err(NotHandedOver::Leads(_)) => {
+            refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader")
+        }
+        Err(why) => refused(ErrorCode::PreferredLeaderNotAvailable, &unavailable(preferred, &why)),
+    }
+}
+
+fn unavailable(preferred: NodeId, why: &NotHandedOver) -> String {
+    let why = match why {
+        NotHandedOver::NoReplica(_) => "has no replica yet",
+        NotHandedOver::Closed(_) => "has closed its replica",
+        NotHandedOver::Nobody => "is down or far behind",
+        NotHandedOver::NotLeader(_) => "cannot take over because the partition has no leader",
+        NotHandedOver::Busy => "is overloaded",
+        NotHandedOver::Leads(_) => "leads",
+    };
+    format!("the preferred replica, on broker {preferred}, {why}")
+}

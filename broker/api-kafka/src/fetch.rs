@@ -1,0 +1,239 @@
+//! Fetch: returns the available records, or waits until all partitions together have enough.
+
+use super::call::{Call, Close, ResponseFrames, Written};
+use super::listener::ListenerState;
+use super::sessions::{self, FetchedPartition, SessionAnswer, TopicKey};
+use super::{errors, metadata};
+use crate::limits;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::fetch::{
+    FetchAnswer, FetchPartition, FetchPartitionAnswer, FetchRequest, FetchTopicAnswer, Isolation,
+};
+use raftline_kafka::kafka_protocol::protocol::StrBytes;
+use raftline_kafka::uuid::Uuid;
+use raftline_proto::access::{Operation, QuotaKind};
+use raftline_proto::ids::{Term, TopicId};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_services::admission::trace;
+use raftline_services::partitions::NotHere;
+use raftline_services::partitions::fetches::{Enough, PartitionFetch, ReadRoute};
+use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::types::FetchError;
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// Handles Fetch.
+pub(crate) async fn fetch(listener: &ListenerState, call: &Call, request: FetchRequest) -> Written {
+    Written::now(decide(listener, call, request).await)
+}
+
+async fn decide(
+    listener: &ListenerState,
+    call: &Call,
+    request: FetchRequest,
+) -> Result<ResponseFrames, Close> {
+    let version = call.version();
+    let begun = listener.sessions.begin(call.arrived, call.connection, version, &request);
+    let (turn, partitions) = match begun {
+        Ok(begun) => begun,
+        Err(error) => {
+            let told = SessionAnswer { error, session_id: 0, partitions: Vec::new() };
+            return Ok(encode(listener, call, told));
+        }
+    };
+    let FetchRequest { wait_ms_max, bytes_min, bytes_max, isolation, rack_id, .. } = request;
+    let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
+    let wait = Duration::from_millis(bytes(wait_ms_max)).min(limits::FETCH_WAIT_MAX);
+    let bytes_max = bytes(bytes_max)
+        .min(limits::KAFKA_FETCH_BYTES_MAX)
+        .min(listener.broker.admission.fetch_bytes_max(&call.context));
+    let (topics, mut reads) = reads(listener, call, partitions, bytes_max, &rack_id);
+    // If any partition has an error, respond at once.
+    let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
+    let deadline = waits.then(|| listener.broker.clock.after(wait));
+    let mut fetches: Vec<_> = reads.iter_mut().filter_map(|read| read.fetch.as_mut().ok()).collect();
+    let enough = Enough { bytes_min: bytes(bytes_min), bytes_max, deadline };
+    let advance = |from, to| {
+        call.trace.as_ref().map(|trace| trace.advance(from, to, listener.broker.clock.monotonic()))
+    };
+    advance(trace::DOOR, trace::READ);
+    listener.broker.partitions.fetch_all(&mut fetches, enough).await;
+    advance(trace::READ, trace::ENCODE);
+    if listener.stop.is_cancelled()
+        && fetches.iter().any(|read| matches!(read.found, Some(Err(FetchError::Busy))))
+    {
+        return Err(Close::Stopping);
+    }
+    let found = topics.into_iter().zip(reads).map(|(topic, read)| FetchedPartition {
+        topic,
+        asked: read.wanted,
+        answer: read.answer(listener, isolation),
+    });
+    let told = listener.sessions.finish(listener.broker.clock.monotonic(), turn, found.collect());
+    Ok(encode(listener, call, told))
+}
+
+/// Prepares the read of each partition. Also returns the name or id by which the request identified each partition's
+/// topic.
+fn reads(
+    listener: &ListenerState,
+    call: &Call,
+    partitions: Vec<sessions::Wanted>,
+    bytes_max: u64,
+    rack: &str,
+) -> (Vec<TopicKey>, Vec<PartitionRead>) {
+    let image = listener.broker.view.image();
+    let mut last: Option<(TopicKey, Result<&TopicImage, ErrorCode>)> = None;
+    let reads = partitions.into_iter().map(|sessions::Wanted { topic, partition }| {
+        let known = match &last {
+            Some((same, known)) if *same == topic => *known,
+            _ => {
+                let known = readable(listener, call, &image, &topic);
+                last = Some((topic.clone(), known));
+                known
+            }
+        };
+        (topic, PartitionRead::new(listener, (partition, bytes_max, rack), known))
+    });
+    reads.unzip()
+}
+
+/// Looks up a topic and checks the `Read` permission. Runs on every fetch, even within a session, because a permission
+/// can be revoked.
+fn readable<'a>(
+    listener: &ListenerState,
+    call: &Call,
+    image: &'a MetadataImage,
+    topic: &TopicKey,
+) -> Result<&'a TopicImage, ErrorCode> {
+    let (name, found) = match topic {
+        TopicKey::Name(name) => (name.as_str(), image.topics.named(name)),
+        TopicKey::Id(id) => {
+            let found = image
+                .topics
+                .get(TopicId(id.as_u128()))
+                .ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicId))?;
+            (found.name.as_str(), Some(found))
+        }
+    };
+    listener.demand_topic(call, Operation::Read, name)?;
+    Ok(found.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?)
+}
+
+/// Charges the response to the fetch quota and encodes it, with the partitions grouped by topic.
+fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> ResponseFrames {
+    let SessionAnswer { error, session_id, partitions } = told;
+    if error != ErrorCode::None || partitions.iter().any(|found| found.answer.error != ErrorCode::None) {
+        listener.broker.admission.count_error(&call.context);
+    }
+    let (mut call, records) = (call.clone(), partitions.iter().flat_map(|found| &found.answer.records));
+    call.throttle(listener.broker.admission.charge(
+        &call.context,
+        QuotaKind::Fetch,
+        records.map(|batch| batch.len()).sum(),
+    ));
+    let leaders: Vec<i32> =
+        partitions.iter().filter_map(|found| Some(found.answer.current_leader?.id)).collect();
+    let node_endpoints = if leaders.is_empty() {
+        Vec::new()
+    } else {
+        metadata::endpoints(listener).filter(|endpoint| leaders.contains(&endpoint.id)).collect()
+    };
+    let mut topics: Vec<FetchTopicAnswer> = Vec::new();
+    let mut places: HashMap<TopicKey, usize> = HashMap::new();
+    for FetchedPartition { topic, answer, .. } in partitions {
+        let place = *places.entry(topic).or_insert_with_key(|topic| {
+            let (name, id) = match topic {
+                TopicKey::Name(name) => (name.clone(), Uuid::nil()),
+                TopicKey::Id(id) => (StrBytes::new(), *id),
+            };
+            topics.push(FetchTopicAnswer { name, id, partitions: Vec::new() });
+            topics.len() - 1
+        });
+        topics[place].partitions.push(answer);
+    }
+    let answer = FetchAnswer { throttle_ms: call.throttle_ms(), error, session_id, topics, node_endpoints };
+    answer.encode(call.version(), call.correlation_id)
+}
+
+/// The read of one partition within a fetch.
+struct PartitionRead {
+    wanted: FetchPartition,
+    record: Option<PartitionRecord>,
+    /// The fetch, or the error that prevents it.
+    fetch: Result<PartitionFetch, ErrorCode>,
+}
+
+impl PartitionRead {
+    fn new(
+        listener: &ListenerState,
+        (wanted, bytes_max, rack): (FetchPartition, u64, &str),
+        topic: Result<&TopicImage, ErrorCode>,
+    ) -> Self {
+        let topic = match topic {
+            Ok(topic) => topic,
+            Err(error) => return Self { wanted, record: None, fetch: Err(error) },
+        };
+        let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
+            Ok(record) => (Some(record), Self::begin(listener, record, (wanted, bytes_max, rack))),
+            Err(NotHere::Elsewhere(record)) => (Some(record), Err(ErrorCode::NotLeaderOrFollower)),
+            Err(NotHere::Unknown) => {
+                (None, Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)))
+            }
+        };
+        Self { wanted, record: record.cloned(), fetch }
+    }
+
+    fn begin(
+        listener: &ListenerState,
+        record: &PartitionRecord,
+        (wanted, bytes_max, rack): (FetchPartition, u64, &str),
+    ) -> Result<PartitionFetch, ErrorCode> {
+        metadata::check_epoch(listener, record, wanted.current_leader_epoch)?;
+        Ok(PartitionFetch {
+            group: record.group,
+            from: wanted.fetch_offset.ok_or(ErrorCode::OffsetOutOfRange)?,
+            bytes_max: u64::try_from(wanted.bytes_max).unwrap_or(0).min(bytes_max).max(1),
+            route: listener.broker.liveness.read_route(record, rack),
+            known_term: wanted.current_leader_epoch.and_then(|epoch| u64::try_from(epoch).ok()).map(Term),
+            found: None,
+        })
+    }
+
+    fn answer(self, listener: &ListenerState, isolation: Isolation) -> FetchPartitionAnswer {
+        let index = self.wanted.index;
+        let preferred_read_replica = match self.fetch {
+            Ok(PartitionFetch { route: ReadRoute::Follower(node), .. }) => Some(metadata::node_id(node)),
+            _ => None,
+        };
+        let found = self.fetch.and_then(|fetch| {
+            if let Some(record) = &self.record {
+                // The leader may have changed while the fetch waited.
+                metadata::check_epoch(listener, record, self.wanted.current_leader_epoch)?;
+            }
+            match fetch.found {
+                Some(found) => found.map_err(|found| errors::fetch(&found)),
+                // The broker is stopping, and another broker will take over.
+                None => Err(ErrorCode::NotLeaderOrFollower),
+            }
+        });
+        match found {
+            Ok(found) => FetchPartitionAnswer {
+                high_watermark: Some(found.high_watermark),
+                last_stable_offset: Some(found.high_watermark),
+                log_start_offset: Some(found.start_offset),
+                aborted_transactions: (isolation == Isolation::ReadCommitted).then(Vec::new),
+                preferred_read_replica,
+                records: found.batches,
+                ..FetchPartitionAnswer::of_error(index, ErrorCode::None)
+            },
+            // Include the current leader in the response (KIP-951).
+            Err(error @ (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)) => {
+                let current_leader =
+                    self.record.as_ref().and_then(|record| metadata::leader_hint(listener, record));
+                FetchPartitionAnswer { current_leader, ..FetchPartitionAnswer::of_error(index, error) }
+            }
+            Err(error) => FetchPartitionAnswer::of_error(index, error),
+        }
+    }
+}

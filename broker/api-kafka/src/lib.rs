@@ -1,0 +1,143 @@
+//! The Kafka API. It serves the same partitions as the gRPC API to clients that speak Kafka's protocol.
+//!
+//! In reading order: this file (the listeners), `connection` (reading requests and writing responses in order),
+//! `dispatch` (the table of APIs and handlers), `call` (a handler's input and output), `listener` (the state that
+//! handlers share), `errors`, `metadata`, `topic_pages`, `produce`, `sessions`, `fetch`, `offsets`, `deletion`,
+//! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumers`, `commits`, `acls`, `users`,
+//! `quotas`. Before any handler runs, a connection passes `sasl` and a request passes `rights`.
+//!
+//! Batches are validated once, on arrival, and never re-encoded. A batch is written from the request frame to the log,
+//! and from the log's memory map to the socket.
+
+mod acls;
+mod broker_configs;
+mod call;
+mod commits;
+mod config_resources;
+mod configs;
+mod connection;
+mod consumers;
+mod deletion;
+mod dispatch;
+mod elections;
+mod errors;
+mod fetch;
+mod gaps;
+mod groups;
+pub mod limits;
+mod listener;
+mod log_dirs;
+mod metadata;
+mod offsets;
+mod produce;
+mod quorum;
+mod quotas;
+mod reassignments;
+mod registrations;
+mod rights;
+mod sasl;
+mod sessions;
+mod topic_pages;
+mod topics;
+mod users;
+
+use listener::ListenerState;
+use raftline_common::log_limit::{LogLimit, OnceEach};
+use raftline_config::security::ListenerSecurity;
+use raftline_listener::incoming::{Connection, Incoming};
+use raftline_listener::wrong_door::Signposts;
+use raftline_services::broker::Broker;
+use raftline_services::connection_slots::ConnectionSlots;
+use raftline_services::groups::GroupCoordinators;
+use sessions::Sessions;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_stream::StreamExt;
+use tokio_util::sync::CancellationToken;
+
+/// A Kafka listener whose socket is bound.
+pub struct Listener {
+    /// The listener's name, such as `PLAINTEXT`.
+    pub name: String,
+    pub socket: TcpListener,
+    /// The address that metadata responses give to clients.
+    pub advertised: String,
+    pub security: ListenerSecurity,
+}
+
+/// Serves Kafka clients until `stop` is cancelled, then lets connections finish writing their responses. Returns early
+/// if a listener ends unexpectedly.
+///
+/// # Panics
+/// Panics if a listener's accept task panicked.
+pub async fn serve(
+    (listeners, places): (Vec<Listener>, Arc<ConnectionSlots>),
+    broker: Arc<Broker>,
+    groups: Arc<GroupCoordinators>,
+    signposts: Arc<Signposts>,
+    stop: CancellationToken,
+) {
+    let (sessions, connections) = (Arc::new(Sessions::default()), Arc::default());
+    let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
+    let transactional = Arc::new(OnceEach::new(limits::REPEATED_LINE_EVERY));
+    let bound = listeners
+        .iter()
+        .filter_map(|listener| Some(format!("{}://{}", listener.name, listener.socket.local_addr().ok()?)));
+    let bound: Arc<str> = bound.collect::<Vec<_>>().join(",").into();
+    let mut listening = JoinSet::new();
+    for Listener { name, socket, security, .. } in listeners {
+        let listener = Arc::new(ListenerState {
+            name: name.into(),
+            security,
+            bound: Arc::clone(&bound),
+            registered: AtomicBool::new(false),
+            broker: Arc::clone(&broker),
+            groups: Arc::clone(&groups),
+            sessions: Arc::clone(&sessions),
+            connections: Arc::clone(&connections),
+            closes: Arc::clone(&closes),
+            transactional: Arc::clone(&transactional),
+            signposts: Arc::clone(&signposts),
+            stop: stop.clone(),
+        });
+        listening.spawn(admit(listener, Incoming::new(socket, Arc::clone(&places), security)));
+    }
+    while let Some(ended) = listening.join_next().await {
+        if let Err(error) = ended
+            && let Ok(panic) = error.try_into_panic()
+        {
+            std::panic::resume_unwind(panic);
+        }
+        if !stop.is_cancelled() {
+            // A listener ended although no stop was requested. The broker must not run without it.
+            return;
+        }
+    }
+    stop.cancelled().await;
+}
+
+/// Accepts and serves the connections of one listener.
+async fn admit(listener: Arc<ListenerState>, mut incoming: Incoming) {
+    tokio::select! {
+        // Until the metadata is current, clients wait in the socket's backlog.
+        () = listener.broker.view.current() => {}
+        () = listener.stop.cancelled() => return,
+    }
+    let mut connections = JoinSet::new();
+    loop {
+        let connection: Connection = tokio::select! {
+            next = incoming.next() => match next {
+                Some(Ok(connection)) => connection,
+                Some(Err(_)) | None => break,
+            },
+            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+            () = listener.stop.cancelled() => break,
+        };
+        connections.spawn(connection::serve(Arc::clone(&listener), connection));
+    }
+    // Without a requested stop, the listener has failed and the broker is about to exit, so do not wait for
+    // connections.
+    while listener.stop.is_cancelled() && connections.join_next().await.is_some() {}
+}

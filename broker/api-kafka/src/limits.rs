@@ -1,0 +1,64 @@
+//! The sizes, counts and timeouts that this crate enforces.
+
+pub(crate) use raftline_common::limits::REGISTRATION_WAIT;
+pub(crate) use raftline_listener::limits::{FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, WRONG_DOOR_WAIT};
+pub(crate) use raftline_services::limits::{KAFKA_FRAME_TIMEOUT, REPEATED_LINE_EVERY};
+use std::time::Duration;
+
+/// The maximum partitions in one DescribeTopicPartitions response, like Kafka's `max.request.partition.size.limit`.
+pub const PARTITIONS_A_PAGE_MAX: usize = 2000;
+
+/// How long an OffsetFetch waits for a coordinator on another broker. The member's heartbeats queue behind it.
+pub const OFFSET_FETCH_FORWARD_WAIT: Duration = Duration::from_secs(1);
+
+/// The minimum time that a Kafka request may wait for a leader, even if its own timeout is shorter.
+pub const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The maximum unanswered requests on one Kafka connection. Kafka's clients send up to five.
+pub const KAFKA_PIPELINE_MAX: usize = 64;
+
+/// A Kafka connection is closed if its client reads nothing of a response for this long.
+pub const KAFKA_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The maximum log lines per second about closed Kafka connections, so that a client sending garbage cannot fill the
+/// disk.
+pub const KAFKA_CLOSE_LINES_PER_SECOND: u32 = 10;
+
+/// The minimum time that a Kafka produce waits for its commit. Some clients send no timeout.
+pub const KAFKA_PRODUCE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// Batches up to this size are copied out of their request, so that a small batch does not keep a large one in memory.
+pub const KAFKA_COPIED_BATCH_BYTES: usize = 4 << 10;
+
+/// The maximum size of one Kafka fetch response, whatever the client requests. A single batch may be larger.
+pub const KAFKA_FETCH_BYTES_MAX: u64 = 64 << 20;
+
+/// The maximum fetch sessions over all connections, like Kafka's `max.incremental.fetch.session.cache.slots`.
+pub const KAFKA_SESSIONS_MAX: usize = 1000;
+
+/// The maximum fetch sessions created by one connection; a consumer needs one. A further session evicts the oldest.
+pub const KAFKA_SESSIONS_PER_CONNECTION_MAX: usize = 4;
+
+/// The maximum memory of one fetch session, enough for tens of thousands of partitions. Larger fetches get no session.
+pub const KAFKA_SESSION_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum memory of all fetch sessions together.
+pub const KAFKA_SESSIONS_BYTES_MAX: usize = 64 << 20;
+
+/// As in Kafka, a new fetch session may evict one that was unused for this long, or a smaller one that is older than
+/// this.
+pub const KAFKA_SESSION_REST: Duration = Duration::from_secs(120);
+
+/// After a larger Kafka request the connection replaces its receive buffer, which would otherwise keep that size.
+pub const KAFKA_BUFFER_KEPT_BYTES_MAX: usize = 2 << 20;
+
+/// The maximum size of one authentication message. Tokens with many groups have about 10 KiB.
+pub const LOGIN_MESSAGE_BYTES_MAX: u32 = 48 << 10;
+
+/// The maximum Kafka requests before authentication: two ApiVersions, the handshake, two SCRAM steps, and some spare.
+pub const LOGIN_REQUESTS_MAX: u32 = 8;
+
+/// A Kafka connection that would stay muted for longer is closed after this time, since its client has timed out.
+pub const MUTE_MAX: Duration = Duration::from_secs(60);
+
+const _: () = assert!(KAFKA_SESSION_BYTES_MAX <= KAFKA_SESSIONS_BYTES_MAX);

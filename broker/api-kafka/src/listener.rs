@@ -1,0 +1,57 @@
+//! The state of a Kafka listener that request handlers use.
+
+use super::sessions::Sessions;
+use raftline_common::log_limit::{LogLimit, OnceEach};
+use raftline_config::security::ListenerSecurity;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::protocol::StrBytes;
+use raftline_listener::wrong_door::Signposts;
+use raftline_services::broker::Broker;
+use raftline_services::groups::GroupCoordinators;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use tokio_util::sync::CancellationToken;
+
+/// The state shared by all connections of one listener. Apart from `name`, `security` and `registered`, it is also
+/// shared between listeners.
+pub(crate) struct ListenerState {
+    /// The listener's name. Its clients are given each broker's address for the listener of the same name.
+    pub(crate) name: Arc<str>,
+    pub(crate) security: ListenerSecurity,
+    /// The addresses that the broker's listeners are bound to, in Kafka's format: `NAME://HOST:PORT,…`.
+    pub(crate) bound: Arc<str>,
+    /// True once this broker has seen its own listener in the cluster's metadata.
+    pub(crate) registered: AtomicBool,
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) groups: Arc<GroupCoordinators>,
+    /// The cache of fetch sessions.
+    pub(crate) sessions: Arc<Sessions>,
+    /// The number of connections accepted so far, which provides connection ids.
+    pub(crate) connections: Arc<AtomicU64>,
+    /// Rate limit for log lines that clients can trigger.
+    pub(crate) closes: Arc<LogLimit>,
+    /// Limits the warnings about transactional clients to one per client and interval, because such clients retry
+    /// endlessly.
+    pub(crate) transactional: Arc<OnceEach>,
+    /// Explanations for clients that speak another listener's protocol.
+    pub(crate) signposts: Arc<Signposts>,
+    pub(crate) stop: CancellationToken,
+}
+
+impl ListenerState {
+    /// Returns the error for a topic or partition that this broker does not know: `unknown` once it has read all metadata that was
+    /// committed before its start, and `retriable` until then.
+    pub(crate) fn missing(&self, unknown: ErrorCode, retriable: ErrorCode) -> ErrorCode {
+        if self.broker.view.may_lack_topics(self.broker.identity.node()) { retriable } else { unknown }
+    }
+
+    /// [`ListenerState::missing`] for a request to a partition's leader.
+    pub(crate) fn missing_partition(&self, unknown: ErrorCode) -> ErrorCode {
+        self.missing(unknown, ErrorCode::NotLeaderOrFollower)
+    }
+}
+
+/// Converts a string for use in a response.
+pub(crate) fn text(text: impl Into<String>) -> StrBytes {
+    StrBytes::from_string(text.into())
+}

@@ -1,0 +1,368 @@
+//! Metadata and DescribeCluster, and the lookups of leaders and endpoints that other handlers share.
+
+use super::call::Call;
+use super::errors;
+use super::listener::{ListenerState, text};
+use crate::limits;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use raftline_kafka::kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    BrokerId, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse, TopicName,
+    describe_cluster_response::DescribeClusterBroker,
+};
+use raftline_kafka::leader::{Leader, NodeEndpoint};
+use raftline_kafka::uuid::Uuid;
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::{GroupId, NodeId, Term, TopicId};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_services::outlook::{OtherTerm, Outlook};
+use raftline_services::partitions::NotHere;
+use raftline_services::replicas::Replicas;
+use raftline_shard::coordinator::internal::is_internal;
+use raftline_shard::coordinator::names::check_topic_name;
+use raftline_shard::image::{MetadataImage, TopicImage};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Waits, up to `REGISTRATION_WAIT`, until this broker is registered in the cluster. A client that receives an empty
+/// broker list cannot continue.
+pub(crate) async fn registered(listener: &ListenerState) {
+    if listener.registered.load(Ordering::Relaxed) {
+        return;
+    }
+    let own = listener.broker.identity.node();
+    let is_known = || endpoints(listener).any(|endpoint| endpoint.id == node_id(own));
+    let mut changes = listener.broker.view.changes();
+    let known = async { while !is_known() && changes.changed().await.is_ok() {} };
+    if tokio::time::timeout(limits::REGISTRATION_WAIT, known).await.is_ok() {
+        listener.registered.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Handles Metadata. Requested topics that do not exist are created first, if both the broker and the client allow it.
+pub(crate) async fn metadata(
+    listener: &ListenerState,
+    call: &Call,
+    request: MetadataRequest,
+) -> MetadataResponse {
+    let version = call.version();
+    let broker = &listener.broker;
+    let (of_cluster, of_topics) =
+        (request.include_cluster_authorized_operations, request.include_topic_authorized_operations);
+    let mut topics = match request.topics {
+        // Version 0 has no null list, so an empty list means all topics.
+        Some(topics) if !(topics.is_empty() && version == 0) => {
+            let image = broker.view.image();
+            let known: Vec<_> = topics.iter().filter_map(|wanted| named(&image, wanted)).collect();
+            broker.view.first_leaders(&known).await;
+            let mut found = Vec::with_capacity(topics.len());
+            for topic in topics {
+                found.push(one(listener, call, topic, request.allow_auto_topic_creation).await);
+            }
+            found
+        }
+        _ => {
+            let mut all: Vec<_> = broker.view.image().topics.iter().cloned().collect();
+            all.retain(|topic| broker.admission.shows_topic(&call.context, &topic.name));
+            all.sort_by(|left, right| left.name.cmp(&right.name));
+            broker.view.first_leaders(&all).await;
+            all.iter().map(|topic| describe(listener, version, topic)).collect()
+        }
+    };
+    let brokers = endpoints(listener).map(|endpoint| {
+        MetadataResponseBroker::default()
+            .with_node_id(BrokerId(endpoint.id))
+            .with_host(endpoint.host)
+            .with_port(endpoint.port)
+            .with_rack(endpoint.rack)
+    });
+    if of_topics {
+        // Set this for missing topics too, as Kafka does, because kafka-python 2 cannot parse the "unknown" value.
+        for topic in &mut topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            topic.topic_authorized_operations =
+                broker.admission.operations(&call.context, Resource::topic(name));
+        }
+    }
+    let mut answer = MetadataResponse::default();
+    if of_cluster {
+        answer.cluster_authorized_operations = cluster_operations(listener, call);
+    }
+    answer
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(text(cluster_id(listener))))
+        .with_controller_id(BrokerId(controller(listener)))
+        .with_topics(topics)
+}
+
+/// Handles DescribeCluster.
+pub(crate) async fn describe_cluster(
+    listener: &ListenerState,
+    call: &Call,
+    request: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let answer = DescribeClusterResponse::default().with_endpoint_type(request.endpoint_type);
+    // Type 1 is brokers. Type 2 is dedicated controllers, which Raftline does not have.
+    if request.endpoint_type != 1 {
+        return answer.with_error_code(ErrorCode::UnsupportedEndpointType.code()).with_error_message(Some(
+            text("every broker is also a controller: request broker endpoints instead"),
+        ));
+    }
+    let outlook = listener.broker.liveness.outlook();
+    let brokers = registered_endpoints(listener).filter_map(|(node, endpoint)| {
+        let is_fenced = !outlook.tells(node);
+        let broker = DescribeClusterBroker::default()
+            .with_broker_id(BrokerId(endpoint.id))
+            .with_host(endpoint.host)
+            .with_port(endpoint.port)
+            .with_rack(endpoint.rack)
+            .with_is_fenced(is_fenced);
+        (!is_fenced || request.include_fenced_brokers).then_some(broker)
+    });
+    let answer = match request.include_cluster_authorized_operations {
+        true => answer.with_cluster_authorized_operations(cluster_operations(listener, call)),
+        false => answer,
+    };
+    answer
+        .with_cluster_id(text(cluster_id(listener)))
+        .with_controller_id(BrokerId(controller(listener)))
+        .with_brokers(brokers.collect())
+}
+
+/// Returns the client's authorised operations on the cluster. As in Kafka, a client that may not describe the cluster
+/// gets none.
+fn cluster_operations(listener: &ListenerState, call: &Call) -> i32 {
+    let (broker, client) = (&listener.broker, &call.context);
+    if broker.admission.may(client, Operation::Describe, Resource::CLUSTER) {
+        broker.admission.operations(client, Resource::CLUSTER)
+    } else {
+        0
+    }
+}
+
+async fn one(
+    listener: &ListenerState,
+    call: &Call,
+    wanted: MetadataRequestTopic,
+    is_creation_wanted: bool,
+) -> MetadataResponseTopic {
+    let version = call.version();
+    let Some(name) = wanted.name else {
+        if version < LOOKUP_BY_ID_FROM {
+            // These versions do not allow a null name in the response either.
+            return refused(Some(TopicName(text(""))), ErrorCode::InvalidRequest);
+        }
+        let id = TopicId(wanted.topic_id.as_u128());
+        return match listener.broker.view.image().topics.get(id) {
+            Some(topic) => match listener.demand_topic(call, Operation::Describe, &topic.name) {
+                Ok(()) => describe(listener, version, topic),
+                Err(error) => refused(None, error).with_topic_id(wanted.topic_id),
+            },
+            None => refused(None, listener.missing(ErrorCode::UnknownTopicId, ErrorCode::LeaderNotAvailable))
+                .with_topic_id(wanted.topic_id),
+        };
+    };
+    if check_topic_name(&name).is_err() {
+        return refused(Some(name), ErrorCode::InvalidTopicException);
+    }
+    if let Err(error) = listener.demand_topic(call, Operation::Describe, &name) {
+        return refused(Some(name), error);
+    }
+    match listener
+        .broker
+        .cluster
+        .find_or_create(&listener.broker.admission, &call.context, &name, is_creation_wanted)
+        .await
+    {
+        Ok(topic) => describe(listener, version, &topic),
+        Err(why) => refused(Some(name), errors::no_topic(why).0),
+    }
+}
+
+/// Looks up a requested topic by name or id. The caller waits for a new topic's first leaders, because some clients
+/// (rskafka) never ask again about a partition that had no leader at first.
+fn named(image: &MetadataImage, wanted: &MetadataRequestTopic) -> Option<Arc<TopicImage>> {
+    let found = match &wanted.name {
+        Some(name) => image.topics.named(name),
+        None => image.topics.get(TopicId(wanted.topic_id.as_u128())),
+    };
+    found.cloned()
+}
+
+fn refused(name: Option<TopicName>, error: ErrorCode) -> MetadataResponseTopic {
+    MetadataResponseTopic::default().with_error_code(error.code()).with_name(name)
+}
+
+fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> MetadataResponseTopic {
+    let (partitions, outlook) = (topic.partitions.iter().zip(0..), listener.broker.liveness.outlook());
+    let found: Vec<i32> = registered_endpoints(listener).map(|(_, endpoint)| endpoint.id).collect();
+    let partitions = partitions.map(|(record, index)| {
+        let told = partition(listener, &outlook, record, index);
+        if told.leader_id.0 < 0 || found.contains(&told.leader_id.0) {
+            return told;
+        }
+        // The leader has no listener of this name. Use the same codes as Kafka.
+        let error = if version >= LISTENER_NOT_FOUND_FROM {
+            ErrorCode::ListenerNotFound
+        } else {
+            ErrorCode::LeaderNotAvailable
+        };
+        told.with_error_code(error.code()).with_leader_id(BrokerId(-1))
+    });
+    let partitions = partitions.collect();
+    MetadataResponseTopic::default()
+        .with_name(Some(TopicName(text(topic.name.as_str()))))
+        .with_topic_id(uuid(topic.id))
+        .with_is_internal(is_internal(&topic.name))
+        .with_partitions(partitions)
+}
+
+pub(crate) fn partition(
+    listener: &ListenerState,
+    outlook: &Outlook,
+    record: &PartitionRecord,
+    index: i32,
+) -> MetadataResponsePartition {
+    let leader = leader_by(listener, outlook, record);
+    let leads = |node: &NodeId| node_id(*node) == leader.id;
+    let leading = record.replicas.iter().copied().find(leads);
+    let Replicas { mut in_sync, offline } = outlook.replicas(&listener.broker.view, record, leading);
+    if outlook.is_led_out_of_reach(&record.replicas) {
+        // The leader is unreachable from here, so the reachable replicas cannot be in sync with it.
+        in_sync.retain(leads);
+    }
+    let all: Vec<NodeId> = record.replicas.iter().copied().chain(record.awaited()).collect();
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| BrokerId(node_id(*node))).collect::<Vec<_>>();
+    let error = if leader.id < 0 { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
+    MetadataResponsePartition::default()
+        .with_error_code(error.code())
+        .with_partition_index(index)
+        .with_leader_id(BrokerId(leader.id))
+        .with_leader_epoch(leader.epoch)
+        .with_replica_nodes(ids(&all))
+        .with_isr_nodes(ids(&in_sync))
+        .with_offline_replicas(ids(&offline))
+}
+
+/// Looks up a topic by name in this broker's metadata.
+pub(crate) fn topic(listener: &ListenerState, name: &str) -> Option<Arc<TopicImage>> {
+    listener.broker.cluster.topic(name)
+}
+
+/// Returns a partition's record, or an error if this broker has no replica of it.
+pub(crate) fn here<'a>(
+    listener: &ListenerState,
+    topic: Option<&'a TopicImage>,
+    index: i32,
+) -> Result<&'a PartitionRecord, ErrorCode> {
+    let topic = topic.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?;
+    listener.broker.partitions.find(topic, index).map_err(|why| match why {
+        NotHere::Unknown => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
+        NotHere::Elsewhere(_) => ErrorCode::NotLeaderOrFollower,
+    })
+}
+
+/// Checks the client's leader epoch against this broker's.
+pub(crate) fn check_epoch(
+    listener: &ListenerState,
+    record: &PartitionRecord,
+    known: Option<i32>,
+) -> Result<(), ErrorCode> {
+    let Some(known) = known.and_then(|epoch| u64::try_from(epoch).ok()) else { return Ok(()) };
+    listener.broker.liveness.check_term(record, Term(known)).map_err(|other| match other {
+        OtherTerm::Earlier => ErrorCode::FencedLeaderEpoch,
+        OtherTerm::Later => ErrorCode::UnknownLeaderEpoch,
+    })
+}
+
+/// Returns a partition's leader as far as this broker knows. The id is -1 if there is no leader, or if the leader is
+/// not advertised to clients. The epoch never decreases.
+pub(crate) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Leader {
+    leader_by(listener, &listener.broker.liveness.outlook(), record)
+}
+
+/// Returns the leader to name beside an error (KIP-951). A client keeps such a hint until it sees a later epoch, so this is only a broker that
+/// is known to lead in that epoch. [`leader`] may guess, to help clients reach brokers that this one cannot.
+pub(crate) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) -> Option<Leader> {
+    let (node, term) = listener.broker.liveness.known_leader(&listener.broker.liveness.outlook(), record);
+    node.map(|node| Leader { id: node_id(node), epoch: epoch(term) })
+}
+
+fn leader_by(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord) -> Leader {
+    let (leader, term) = listener.broker.liveness.leader_told(outlook, record);
+    // Epoch 0 precedes every leader, so a client that knows a later epoch keeps it. An epoch of -1 would make the
+    // client forget it (Java's `Metadata.updateLatestMetadata`).
+    Leader { id: leader.map_or(-1, node_id), epoch: epoch(term) }
+}
+
+/// Returns the endpoints to advertise: every unfenced broker that has a listener of this name.
+pub(crate) fn endpoints(listener: &ListenerState) -> impl Iterator<Item = NodeEndpoint> {
+    let outlook = listener.broker.liveness.outlook();
+    let all = registered_endpoints(listener);
+    all.filter(move |(node, _)| outlook.tells(*node)).map(|(_, endpoint)| endpoint)
+}
+
+/// Returns every broker that has a listener of this name, even if it is down.
+fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeId, NodeEndpoint)> + use<> {
+    let image = listener.broker.view.image();
+    let endpoints: Vec<(NodeId, NodeEndpoint)> = image
+        .brokers
+        .values()
+        .filter_map(|record| {
+            let (host, port) = record.kafka.get(&*listener.name)?.rsplit_once(':')?;
+            let endpoint = NodeEndpoint {
+                id: node_id(record.node),
+                host: text(host.trim_start_matches('[').trim_end_matches(']')),
+                port: port.parse::<u16>().ok()?.into(),
+                rack: record.rack.clone().map(text),
+            };
+            Some((record.node, endpoint))
+        })
+        .collect();
+    endpoints.into_iter()
+}
+
+/// Returns the controller id to report: the controller if it is advertised, and otherwise this broker. Any broker will
+/// do, because each forwards admin requests.
+fn controller(listener: &ListenerState) -> i32 {
+    let known = listener.broker.view.leader(GroupId::COORDINATOR).and_then(|group| group.leader);
+    node_id(
+        known
+            .filter(|node| listener.broker.liveness.outlook().tells(*node))
+            .unwrap_or(listener.broker.identity.node()),
+    )
+}
+
+pub(crate) fn cluster_id(listener: &ListenerState) -> String {
+    listener.broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default()
+}
+
+/// Converts a term to a leader epoch. Terms fit in 31 bits in practice: exceeding that would take one election per
+/// second for seventy years.
+pub(crate) fn epoch(term: Term) -> i32 {
+    i32::try_from(term.0).unwrap_or(i32::MAX)
+}
+
+/// Converts a Kafka broker id. A negative id becomes one that no broker has.
+pub(crate) fn node(broker: &BrokerId) -> NodeId {
+    NodeId(u32::try_from(broker.0).unwrap_or(u32::MAX))
+}
+
+/// Converts a node id to a Kafka broker id.
+pub(crate) fn node_id(node: NodeId) -> i32 {
+    i32::try_from(node.0).unwrap_or(i32::MAX)
+}
+
+/// Converts a topic id to Kafka's UUID.
+pub(crate) fn uuid(id: TopicId) -> Uuid {
+    Uuid::from_u128(id.0)
+}
+
+/// The first Metadata version whose clients know `LISTENER_NOT_FOUND`.
+const LISTENER_NOT_FOUND_FROM: i16 = 6;
+
+/// The first Metadata version that can request a topic by id alone.
+const LOOKUP_BY_ID_FROM: i16 = 12;

@@ -1,0 +1,196 @@
+//! ListOffsets (a partition's start, end, or offset at a timestamp) and OffsetForLeaderEpoch (the offset at which each
+//! leader's epoch ends).
+
+use super::call::Call;
+use super::errors::{self, OK};
+use super::listener::ListenerState;
+use super::metadata;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use raftline_kafka::kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use raftline_kafka::kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
+use raftline_kafka::kafka_protocol::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderTopicResult,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+};
+use raftline_proto::access::Operation;
+use raftline_proto::ids::{Offset, Term};
+use raftline_proto::time::Timestamp;
+use raftline_services::partitions::{FoundOffset, TermEnd};
+use raftline_shard::image::TopicImage;
+use raftline_shard::types::{FetchError, OffsetQuery};
+
+/// Handles ListOffsets.
+pub(crate) async fn list(
+    listener: &ListenerState,
+    call: &Call,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
+    let version = call.version();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let image = listener
+            .demand_topic(call, Operation::Describe, &topic.name)
+            .map(|()| metadata::topic(listener, &topic.name));
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in topic.partitions {
+            let answer = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
+            let found = async { one(listener, version, image.clone()?.as_deref(), &wanted).await };
+            partitions.push(match found.await {
+                Ok(found) => answer
+                    .with_error_code(OK)
+                    .with_offset(found.offset.map_or(-1, wire))
+                    .with_timestamp(found.timestamp.map_or(-1, Timestamp::get))
+                    .with_leader_epoch(if version >= LEADER_EPOCH_FROM { found.epoch } else { -1 }),
+                Err(error) => {
+                    answer.with_error_code(known(version, error).code()).with_offset(-1).with_timestamp(-1)
+                }
+            });
+        }
+        topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+    }
+    ListOffsetsResponse::default().with_topics(topics)
+}
+
+/// Handles OffsetForLeaderEpoch. It returns the end offset of an earlier leader's epoch, so that a consumer that read
+/// from that leader can detect truncation (KIP-320).
+pub(crate) async fn of_leader_epochs(
+    listener: &ListenerState,
+    call: &Call,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let image = listener
+            .demand_topic(call, Operation::Describe, &topic.topic)
+            .map(|()| metadata::topic(listener, &topic.topic));
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in topic.partitions {
+            let answer = EpochEndOffset::default().with_partition(wanted.partition);
+            let found = async { end_of_epoch(listener, image.clone()?.as_deref(), &wanted).await };
+            partitions.push(match found.await {
+                Ok(Some((epoch, offset))) => answer.with_leader_epoch(epoch).with_end_offset(wire(offset)),
+                Ok(None) => answer.with_leader_epoch(-1).with_end_offset(-1),
+                Err(error) => answer.with_error_code(error.code()).with_leader_epoch(-1).with_end_offset(-1),
+            });
+        }
+        topics
+            .push(OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions));
+    }
+    OffsetForLeaderEpochResponse::default().with_topics(topics)
+}
+
+async fn end_of_epoch(
+    listener: &ListenerState,
+    topic: Option<&TopicImage>,
+    wanted: &OffsetForLeaderPartition,
+) -> Result<Option<(i32, Offset)>, ErrorCode> {
+    let record = metadata::here(listener, topic, wanted.partition)?;
+    metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
+    let Ok(term) = u64::try_from(wanted.leader_epoch) else { return Ok(None) };
+    let found = listener.broker.partitions.end_of_term(record.group, Term(term)).await;
+    // The leader may have changed while the request waited.
+    metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
+    match found.map_err(errors::overloaded)? {
+        Ok(TermEnd::At(term, end)) => Ok(Some((metadata::epoch(term), end))),
+        // The epoch ended before the log's start, so the consumer must continue from there.
+        Ok(TermEnd::Before(start)) => Ok(Some((wanted.leader_epoch, start))),
+        // This leader has confirmed that its term is the latest, so the requested epoch does not exist.
+        Err(FetchError::UnknownTerm { .. }) => Ok(None),
+        Err(found) => Err(errors::fetch(&found)),
+    }
+}
+
+fn wire(offset: Offset) -> i64 {
+    i64::try_from(offset.0).unwrap_or(i64::MAX)
+}
+
+/// Replaces `OFFSET_NOT_AVAILABLE` for versions that do not know it (KIP-207). Clients retry after either code.
+fn known(version: i16, error: ErrorCode) -> ErrorCode {
+    match error {
+        ErrorCode::OffsetNotAvailable if version < NOT_AVAILABLE_FROM => ErrorCode::LeaderNotAvailable,
+        error => error,
+    }
+}
+
+/// The result of an offset query for one partition.
+struct OffsetFound {
+    offset: Option<Offset>,
+    timestamp: Option<Timestamp>,
+    epoch: i32,
+}
+
+async fn one(
+    listener: &ListenerState,
+    version: i16,
+    topic: Option<&TopicImage>,
+    wanted: &ListOffsetsPartition,
+) -> Result<OffsetFound, ErrorCode> {
+    if version < known_from(wanted.timestamp) {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let record = metadata::here(listener, topic, wanted.partition_index)?;
+    metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
+    let query = match wanted.timestamp {
+        LATEST => OffsetQuery::Latest,
+        // There is no tiered storage, so the earliest local offset is the earliest offset.
+        EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
+        MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
+        // No records are tiered.
+        LATEST_TIERED => return Ok(OffsetFound { offset: None, timestamp: None, epoch: -1 }),
+        time if time >= 0 => OffsetQuery::AtOrAfter(Timestamp(time)),
+        _ => return Err(ErrorCode::UnsupportedVersion),
+    };
+    let found = listener.broker.partitions.offset(record.group, query).await;
+    // The leader may have changed while the request waited.
+    metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
+    let found = found.map_err(errors::overloaded)?.map_err(|found| errors::fetch(&found))?;
+    let epoch = metadata::leader(listener, record).epoch;
+    Ok(match found {
+        FoundOffset::End(offset) => OffsetFound { offset: Some(offset), timestamp: None, epoch },
+        FoundOffset::Record(offset, timestamp) => {
+            OffsetFound { offset: Some(offset), timestamp: Some(timestamp), epoch }
+        }
+        FoundOffset::None { .. } => OffsetFound { offset: None, timestamp: None, epoch: -1 },
+    })
+}
+
+/// Returns the first version that supports a special timestamp value.
+const fn known_from(timestamp: i64) -> i16 {
+    match timestamp {
+        MAX_TIMESTAMP => 7,
+        EARLIEST_LOCAL => 8,
+        LATEST_TIERED => 9,
+        _ => 1,
+    }
+}
+
+const LEADER_EPOCH_FROM: i16 = 4;
+
+/// The first version of ListOffsets whose clients know OFFSET_NOT_AVAILABLE.
+const NOT_AVAILABLE_FROM: i16 = 5;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offset_not_available_is_replaced_for_old_versions() {
+        for version in 1..=10 {
+            let expected =
+                if version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };
+            assert_eq!(known(version, ErrorCode::OffsetNotAvailable), expected, "version {version}");
+            assert_eq!(known(version, ErrorCode::NotLeaderOrFollower), ErrorCode::NotLeaderOrFollower);
+        }
+    }
+}

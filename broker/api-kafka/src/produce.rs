@@ -1,0 +1,365 @@
+//! Produce: batches are appended in order of arrival, and the response is sent once every partition has a result.
+
+use super::call::{Call, Close, ResponseFrames, Written};
+use super::errors::{self, NO_TRANSACTIONS};
+use super::groups::warn_of_transactions;
+use super::listener::{ListenerState, text};
+use super::metadata;
+use crate::limits;
+use bytes::Bytes;
+use raftline_kafka::batch::{check_codec, error_code};
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::protocol::StrBytes;
+use raftline_kafka::leader::Leader;
+use raftline_kafka::produce::{
+    Acks, ProduceAnswer, ProducePartition, ProducePartitionAnswer, ProduceRequest, ProduceTopicAnswer,
+    RecordError,
+};
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::batch::{BatchError, BatchHeader, is_compressed};
+use raftline_proto::ids::{GroupId, TopicId};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::time::Monotonic;
+use raftline_services::batches::scanning::ScanBudget;
+use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
+use raftline_services::partitions::{Append, NotHere, OutReply, Permits, ReplySink, Writable, produced};
+use raftline_services::request::Arrival;
+use raftline_shard::coordinator::configs::{TimestampType, durability, timestamp_type};
+use raftline_shard::image::TopicImage;
+use raftline_shard::types::{Durability, ProduceError, Produced};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// Handles Produce. On return, every batch has been submitted to its shard, in order. The returned future waits for the
+/// results.
+pub(crate) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: ProduceRequest) -> Written {
+    let (version, correlation_id, acks) = (call.version(), call.correlation_id, request.acks);
+    let throttle_ms = call.throttle_ms();
+    let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
+    let wait =
+        Duration::from_millis(millis).clamp(limits::KAFKA_PRODUCE_TIMEOUT_MIN, limits::PRODUCE_TIMEOUT_MAX);
+    let transactional = request.transactional_id.is_some();
+    if transactional {
+        warn_of_transactions(listener, call);
+    }
+    let terms = RequestTerms {
+        acks,
+        transactional,
+        version,
+        deadline: listener.broker.clock.after(wait),
+        permits: call.permits.clone(),
+        arrival: Arrival { at: call.arrived, trace: call.trace.clone() },
+    };
+    let of_transaction = request.transactional_id.as_deref().map(Resource::transactional_id);
+    let denied =
+        of_transaction.and_then(|id| listener.demand(call, Operation::Write, id).err()).map(|(code, _)| code);
+    let mut work = RequestWork { budget: ScanBudget::new(&call.context), compressed: BTreeSet::new() };
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
+        // A name is authorised whether or not the topic exists. An unknown id has no name to authorise.
+        let name = image
+            .as_ref()
+            .map(|image| image.name.as_str())
+            .or((version < TOPIC_IDS_FROM).then_some(&topic.name));
+        let denied = denied.or_else(|| listener.demand_topic(call, Operation::Write, name?).err());
+        let mut waiting = Vec::with_capacity(topic.partitions.len());
+        for partition in topic.partitions {
+            waiting.push(match denied {
+                Some(error) => PendingPartition::Decided(Box::new(ProducePartitionAnswer::of_error(
+                    partition.index,
+                    error,
+                ))),
+                None => begin(listener, &terms, &mut work, image.as_deref(), partition).await,
+            });
+        }
+        // Copy the name: the original would keep the whole request in memory until the client reads the response.
+        topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));
+    }
+    let (listener, gaps, context) = (Arc::clone(listener), Arc::clone(&call.gaps), Arc::clone(&call.context));
+    Written(Box::pin(async move {
+        let mut answer = ProduceAnswer { throttle_ms, ..ProduceAnswer::default() };
+        for (name, id, known, waiting) in topics {
+            let mut partitions = Vec::with_capacity(waiting.len());
+            for partition in waiting {
+                let mut answer = partition.finish(&listener).await;
+                if let Some(topic) = known {
+                    answer.error = gaps.lock().told((topic, answer.index), answer.error);
+                }
+                partitions.push(answer);
+            }
+            answer.topics.push(ProduceTopicAnswer { name, id, partitions });
+        }
+        if answer.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.error != ErrorCode::None) {
+            listener.broker.admission.count_error(&context);
+        }
+        finish(&listener, acks, version, correlation_id, answer)
+    }))
+}
+
+/// The parameters shared by all batches of a request.
+struct RequestTerms {
+    acks: Acks,
+    transactional: bool,
+    version: i16,
+    deadline: Monotonic,
+    permits: Option<Permits>,
+    arrival: Arrival,
+}
+
+/// The validation work that a request has caused so far.
+struct RequestWork<'a> {
+    budget: ScanBudget<'a>,
+    /// The partitions for which the request has already contained a compressed batch.
+    compressed: BTreeSet<GroupId>,
+}
+
+/// One partition's batch: either already rejected, or awaiting the shard's reply.
+enum PendingPartition {
+    Decided(Box<ProducePartitionAnswer>),
+    Asked { index: i32, record: PartitionRecord, times: TimestampType, reply: oneshot::Receiver<OutReply> },
+}
+
+async fn begin(
+    listener: &ListenerState,
+    terms: &RequestTerms,
+    work: &mut RequestWork<'_>,
+    topic: Option<&TopicImage>,
+    partition: ProducePartition,
+) -> PendingPartition {
+    let index = partition.index;
+    let refused = |error, why: String| {
+        let message = (!why.is_empty()).then(|| text(why));
+        PendingPartition::Decided(Box::new(ProducePartitionAnswer {
+            message,
+            ..ProducePartitionAnswer::of_error(index, error)
+        }))
+    };
+    let Some(topic) = topic else {
+        return refused(listener.missing_partition(unknown(terms.version)), String::new());
+    };
+    let Some(writable) = Writable::of(topic) else {
+        let why = format!("only brokers can write to {}", topic.name);
+        return refused(ErrorCode::InvalidTopicException, why);
+    };
+    let (record, is_here) = match listener.broker.partitions.find(topic, index) {
+        Ok(record) => (record, true),
+        Err(NotHere::Elsewhere(record)) => (record, false),
+        Err(NotHere::Unknown) => {
+            return refused(listener.missing_partition(ErrorCode::UnknownTopicOrPartition), String::new());
+        }
+    };
+    if terms.transactional {
+        return refused(ErrorCode::InvalidRequest, NO_TRANSACTIONS.into());
+    }
+    let durability = match awaited(terms.acks, &topic.configs) {
+        Ok(durability) => durability,
+        Err(why) => return refused(ErrorCode::InvalidRequiredAcks, why),
+    };
+    let bytes = partition.records.unwrap_or_default();
+    let partitions = &listener.broker.partitions;
+    if is_compressed(&bytes) && !work.compressed.insert(record.group) {
+        return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
+    }
+    let info = match listener.broker.batches.check(writable, &bytes, &mut work.budget).await {
+        Ok(info) => info,
+        Err(BatchRefusal::Undecided) => {
+            return refused(ErrorCode::LeaderNotAvailable, SCHEMAS_UNDECIDED.into());
+        }
+        Err(BatchRefusal::OverBudget) => {
+            return refused(errors::produce(&ProduceError::Busy), OVER_BUDGET.into());
+        }
+        Err(BatchRefusal::Invalid(found)) => {
+            let culprits = Box::pin(listener.broker.batches.culprits(&mut work.budget, &bytes, found)).await;
+            return PendingPartition::Decided(Box::new(ProducePartitionAnswer {
+                message: Some(text(found.to_string())),
+                record_errors: record_errors(culprits, &found),
+                ..ProducePartitionAnswer::of_error(index, error_code(&found))
+            }));
+        }
+    };
+    let codec = BatchHeader::decode(&bytes).and_then(|header| header.attributes.codec());
+    match codec.map_or_else(|found| error_code(&found), |codec| check_codec(terms.version, codec)) {
+        ErrorCode::None => {}
+        error => {
+            return refused(
+                error,
+                format!("Produce version {} does not support the batch's compression codec", terms.version),
+            );
+        }
+    }
+    if !is_here {
+        return PendingPartition::Decided(Box::new(not_leader(listener, index, record)));
+    }
+    let (sender, reply) = oneshot::channel();
+    let (group, deadline) = (record.group, terms.deadline);
+    let append =
+        Append { group, bytes: detached(bytes), info, durability, deadline, arrival: terms.arrival.clone() };
+    let mut sink = ReplySink::One(sender);
+    if let Some(permits) = terms.permits.clone() {
+        sink = ReplySink::Holding(Box::new(sink), permits);
+    }
+    match partitions.append(writable, append, sink).await {
+        Ok(()) => {
+            let times = timestamp_type(&topic.configs);
+            PendingPartition::Asked { index, record: record.clone(), times, reply }
+        }
+        Err(_) => refused(ErrorCode::NotLeaderOrFollower, "the broker is stopping".into()),
+    }
+}
+
+/// Builds the per-record errors that identify the invalid records.
+fn record_errors(culprits: Vec<u32>, found: &BatchError) -> Vec<RecordError> {
+    let BatchError::Record { reason, .. } = found else { return Vec::new() };
+    let why = text(reason.to_string());
+    culprits.into_iter().map(|at| RecordError { at: at.cast_signed(), message: Some(why.clone()) }).collect()
+}
+
+/// Returns the durability that `acks` requests, for a topic with these configs.
+fn awaited(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability, String> {
+    match acks {
+        Acks::All => Ok(durability(configs)),
+        Acks::Leader => Ok(Durability::Leader),
+        Acks::None => Ok(Durability::None),
+        Acks::Invalid(acks) => Err(format!("acks is {acks}: it must be -1, 0 or 1")),
+    }
+}
+
+/// Copies a small batch, so that it does not keep a large frame in memory.
+fn detached(bytes: Bytes) -> Bytes {
+    if bytes.len() <= limits::KAFKA_COPIED_BATCH_BYTES { Bytes::copy_from_slice(&bytes) } else { bytes }
+}
+
+impl PendingPartition {
+    async fn finish(self, listener: &ListenerState) -> ProducePartitionAnswer {
+        let (index, record, times, reply) = match self {
+            Self::Decided(answer) => return *answer,
+            Self::Asked { index, record, times, reply } => (index, record, times, reply),
+        };
+        // The reply is dropped only when the broker stops, and then another broker will take over.
+        match reply.await.map_or(Err(ProduceError::Stopping), produced) {
+            Ok(produced) => appended(index, times, &produced),
+            Err(found) => {
+                let answer = match found {
+                    ProduceError::NotLeader { .. } | ProduceError::LeadershipLost { .. } => {
+                        not_leader(listener, index, &record)
+                    }
+                    _ => ProducePartitionAnswer::of_error(index, errors::produce(&found)),
+                };
+                ProducePartitionAnswer { message: Some(text(explained(&found))), ..answer }
+            }
+        }
+    }
+}
+
+fn appended(index: i32, times: TimestampType, produced: &Produced) -> ProducePartitionAnswer {
+    ProducePartitionAnswer {
+        base_offset: Some(produced.base_offset),
+        log_start_offset: Some(produced.start_offset),
+        log_append_time: match times {
+            TimestampType::CreateTime => None,
+            TimestampType::LogAppendTime => Some(produced.max_timestamp),
+        },
+        ..ProducePartitionAnswer::of_error(index, ErrorCode::None)
+    }
+}
+
+fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) -> ProducePartitionAnswer {
+    let current_leader = metadata::leader_hint(listener, record);
+    ProducePartitionAnswer {
+        current_leader,
+        ..ProducePartitionAnswer::of_error(index, ErrorCode::NotLeaderOrFollower)
+    }
+}
+
+fn explained(found: &ProduceError) -> String {
+    match found {
+        ProduceError::DiskFull { free_bytes, reserve_bytes } => format!(
+            "the leader's disk has {free_bytes} bytes free and keeps {reserve_bytes} in reserve: free disk \
+             space"
+        ),
+        ProduceError::TooLarge { batch_bytes, bytes_max } => {
+            format!("a batch of {batch_bytes} bytes exceeds the topic's max.message.bytes of {bytes_max}")
+        }
+        ProduceError::OutOfOrderSequence { expected, found } => {
+            format!("expected sequence {expected} of this producer, got {found}")
+        }
+        ProduceError::ProducerFenced { current, found } => {
+            format!("producer epoch {found} is fenced: the current epoch is {current}")
+        }
+        ProduceError::TimedOut => "no majority answered in time".into(),
+        ProduceError::Busy => "too many requests are queued for this partition: nothing was appended".into(),
+        ProduceError::LeadershipLost { .. } => {
+            "leadership was lost before a majority answered: the batch may or may not have been written"
+                .into()
+        }
+        ProduceError::UnknownGroup | ProduceError::NotLeader { .. } | ProduceError::Stopping => {
+            "another broker leads this partition".into()
+        }
+    }
+}
+
+/// Encodes the response. With `acks=0` there is none.
+fn finish(
+    listener: &ListenerState,
+    acks: Acks,
+    version: i16,
+    correlation_id: i32,
+    mut answer: ProduceAnswer,
+) -> Result<ResponseFrames, Close> {
+    let partitions = || answer.topics.iter().flat_map(|topic| &topic.partitions);
+    if acks == Acks::None {
+        // The client expects no response, so closing the connection is the only way to report a failure.
+        return match partitions().find(|partition| partition.error != ErrorCode::None) {
+            Some(failed) => Err(Close::Unacknowledged(failed.error.name().to_owned())),
+            None => Ok(Vec::new()),
+        };
+    }
+    let leaders: Vec<Leader> = partitions().filter_map(|partition| partition.current_leader).collect();
+    if !leaders.is_empty() {
+        let named = |id| leaders.iter().any(|leader| leader.id == id);
+        answer.node_endpoints = metadata::endpoints(listener).filter(|endpoint| named(endpoint.id)).collect();
+    }
+    Ok(vec![answer.encode(version, correlation_id)])
+}
+
+/// Looks up the request's topic, by id if the version has topic ids and otherwise by name.
+fn find(listener: &ListenerState, version: i16, name: &StrBytes, id: TopicId) -> Option<Arc<TopicImage>> {
+    if version >= TOPIC_IDS_FROM {
+        listener.broker.view.image().topics.get(id).cloned()
+    } else {
+        metadata::topic(listener, name)
+    }
+}
+
+const fn unknown(version: i16) -> ErrorCode {
+    if version >= TOPIC_IDS_FROM { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition }
+}
+
+const TOPIC_IDS_FROM: i16 = 13;
+
+const REPEATED_PARTITION: &str = "nothing was appended: the request already has a compressed batch for this partition; send one batch per partition";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_durability_applies_only_to_acks_all() {
+        for (word, durability) in [
+            ("quorum", Durability::Quorum),
+            ("memory", Durability::Memory),
+            ("leader", Durability::Leader),
+            ("none", Durability::None),
+        ] {
+            let configs = BTreeMap::from([("raftline.durability".to_owned(), word.to_owned())]);
+            assert_eq!(awaited(Acks::All, &configs), Ok(durability));
+            assert_eq!(awaited(Acks::Leader, &configs), Ok(Durability::Leader), "{word}");
+            assert_eq!(awaited(Acks::None, &configs), Ok(Durability::None), "{word}");
+            assert!(awaited(Acks::Invalid(2), &configs).is_err());
+        }
+        assert_eq!(awaited(Acks::All, &BTreeMap::new()), Ok(Durability::Quorum));
+    }
+}

@@ -1,0 +1,136 @@
+//! DescribeClientQuotas and AlterClientQuotas (KIP-546).
+
+use super::call::Call;
+use super::errors::{self, Refusal, invalid, outcome};
+use super::listener::{ListenerState, text};
+use raftline_kafka::kafka_protocol::messages::describe_client_quotas_request::ComponentData;
+use raftline_kafka::kafka_protocol::messages::describe_client_quotas_response::{
+    EntityData, EntryData, ValueData,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, alter_client_quotas_request,
+};
+use raftline_kafka::refusals::quota_result;
+use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaRate};
+use raftline_shard::coordinator::access::check;
+use std::collections::BTreeMap;
+
+/// Handles DescribeClientQuotas. Returns the entities that match every component of the filter. A strict filter
+/// excludes entities that have further components.
+pub(crate) async fn describe(
+    listener: &ListenerState,
+    call: &Call,
+    request: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    let mut answer = DescribeClientQuotasResponse::default();
+    let found = entries(listener, call, &request).await.map(|entries| answer.entries = Some(entries));
+    let (error, why) = outcome(found);
+    answer.with_error_code(error).with_error_message(why)
+}
+
+async fn entries(
+    listener: &ListenerState,
+    call: &Call,
+    request: &DescribeClientQuotasRequest,
+) -> Result<Vec<EntryData>, Refusal> {
+    let parts = &request.components;
+    if !parts
+        .iter()
+        .all(|part| matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, _)))
+    {
+        return Err(invalid("a filter component must match an exact name, the default, or any name"));
+    }
+    let named = parts
+        .iter()
+        .map(|part| (&*part.entity_type, part._match.as_deref().filter(|_| part.match_type == EXACT)));
+    let wanted = QuotaEntity::from_parts(named).map_err(invalid)?;
+    let access = listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused)?;
+    let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
+    for ((entity, kind), rate) in &access.quotas {
+        let has = |part: &ComponentData| {
+            entity.parts().any(|own| {
+                own.0 == &*part.entity_type && (part.match_type == ANY || wanted.parts().any(|it| it == own))
+            })
+        };
+        if parts.iter().all(has) && (!request.strict || entity.parts().count() == parts.len()) {
+            found
+                .entry(entity)
+                .or_default()
+                .push(ValueData::default().with_key(text(kind.name())).with_value(rate.get()));
+        }
+    }
+    let entries = found.into_iter().map(|(entity, values)| {
+        let parts = entity.parts().map(|(of, name)| {
+            EntityData::default().with_entity_type(text(of)).with_entity_name(name.name().map(text))
+        });
+        EntryData::default().with_entity(parts.collect()).with_values(values)
+    });
+    Ok(entries.collect())
+}
+
+/// Handles AlterClientQuotas, with one result per entity. An entity's changes are applied atomically.
+pub(crate) async fn alter(
+    listener: &ListenerState,
+    call: &Call,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let mut results = Vec::with_capacity(request.entries.len());
+    for entry in request.entries {
+        let (error, why) = outcome(match changes(&entry) {
+            Err(why) => Err(invalid(why)),
+            Ok(_) if request.validate_only => Ok(()),
+            Ok(changes) => {
+                warn_of_mutation_rate(listener, &entry);
+                listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused)
+            }
+        });
+        results.push(quota_result(entry).with_error_code(error).with_error_message(why));
+    }
+    AlterClientQuotasResponse::default().with_entries(results)
+}
+
+fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessRecord>, String> {
+    let entity = QuotaEntity::from_parts(
+        entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref())),
+    )?;
+    let mut changes = BTreeMap::new();
+    for asked in &entry.ops {
+        if &*asked.key == MUTATION_RATE && entity.ip.is_none() {
+            (!asked.remove).then(|| QuotaRate::new(asked.value)).transpose()?;
+            continue;
+        }
+        let kind = asked
+            .key
+            .parse()
+            .map_err(|expected| format!("there is no quota `{:.64}`: {expected}", &*asked.key))?;
+        let change = AccessRecord::Quota {
+            entity: entity.clone(),
+            kind,
+            rate: (!asked.remove).then(|| QuotaRate::new(asked.value)).transpose()?,
+        };
+        check(&change)?;
+        if changes.insert(kind, change).is_some() {
+            return Err(format!("{kind} appears in the request more than once"));
+        }
+    }
+    Ok(changes.into_values().collect())
+}
+
+fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_request::EntryData) {
+    let is_set = entry.ops.iter().any(|op| &*op.key == MUTATION_RATE && !op.remove);
+    if is_set && listener.closes.admit(listener.broker.clock.monotonic()).is_some() {
+        tracing::warn!(
+            "ignored the quota {MUTATION_RATE}: Raftline does not limit the rate of topic changes; use ACLs to restrict them"
+        );
+    }
+}
+
+/// Kafka's quota on created and deleted partitions (KIP-599). It is validated and then ignored, because tools send it in one change
+/// with the quotas that are enforced.
+const MUTATION_RATE: &str = "controller_mutation_rate";
+
+// The match types of a filter component.
+const EXACT: i8 = 0;
+const DEFAULT: i8 = 1;
+const ANY: i8 = 2;

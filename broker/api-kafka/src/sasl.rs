@@ -1,0 +1,224 @@
+//! SASL authentication of a connection (KIP-43, KIP-152), and reauthentication before the login expires (KIP-368).
+//!
+//! Every frame goes to the [`SaslSession`] first. Until the client has logged in, only ApiVersions and SASL bodies are
+//! decoded. Any failure closes the connection.
+
+use super::call::{Call, Close, ResponseFrames};
+use super::listener::{ListenerState, text};
+use crate::limits::{LOGIN_MESSAGE_BYTES_MAX, LOGIN_REQUESTS_MAX};
+use bytes::Bytes;
+use raftline_kafka::api::Api;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use raftline_kafka::limits::FRAME_BYTES_MAX;
+use raftline_kafka::messages::{Body, encode};
+use raftline_kafka::request::Request;
+use raftline_listener::visitor::Visitor;
+use raftline_security::sasl::Mechanism;
+use raftline_services::admission::logins::{LoginError, SaslExchange};
+use raftline_services::broker::Broker;
+use raftline_services::request::RequestContext;
+use std::sync::Arc;
+
+pub(crate) struct SaslSession {
+    broker: Arc<Broker>,
+    visitor: Arc<Visitor>,
+    /// The client's authenticated identity and its expiry.
+    pub(crate) client: RequestContext,
+    state: SaslState,
+    /// The mechanism of the first login. Reauthentication must keep the mechanism and the principal.
+    logged_in_by: Option<Mechanism>,
+    /// The number of frames received since the connection, or the current login exchange, began.
+    frames: u32,
+}
+
+enum SaslState {
+    /// Only ApiVersions requests have arrived so far.
+    Fresh,
+    /// A login is in progress. After a version 0 handshake, the SASL messages arrive as bare frames without a request
+    /// header.
+    Exchanging {
+        mechanism: Mechanism,
+        exchange: SaslExchange,
+        is_bare: bool,
+    },
+    Serving,
+}
+
+/// The session's own response, and whether the connection stays open afterwards.
+pub(crate) type SaslAnswer = (ResponseFrames, Result<(), Close>);
+
+impl SaslSession {
+    pub(crate) fn new(broker: Arc<Broker>, visitor: Arc<Visitor>) -> Self {
+        let state = if visitor.policy.sasl { SaslState::Fresh } else { SaslState::Serving };
+        Self { broker, client: visitor.client.clone(), visitor, state, logged_in_by: None, frames: 0 }
+    }
+
+    /// Returns the size limit for the next frame.
+    pub(crate) fn bytes_max(&self) -> u32 {
+        if self.serves() { FRAME_BYTES_MAX } else { LOGIN_MESSAGE_BYTES_MAX }
+    }
+
+    /// Counts a frame, and returns true if it must go to [`SaslSession::take_bare`].
+    pub(crate) fn is_bare(&mut self) -> Result<bool, Close> {
+        self.frames = if self.serves() { 0 } else { self.frames + 1 };
+        if self.frames > LOGIN_REQUESTS_MAX {
+            return Err(self.turn_away("too many requests without a login"));
+        }
+        Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
+    }
+
+    /// Returns true if the request must go to [`SaslSession::take`], and false if it may go to its handler.
+    pub(crate) fn wants(&mut self, api: Api) -> Result<bool, Close> {
+        match (&self.state, api) {
+            (SaslState::Fresh, Api::ApiVersions) => Ok(false),
+            (SaslState::Fresh, Api::SaslHandshake)
+            | (SaslState::Exchanging { .. }, Api::SaslAuthenticate) => Ok(true),
+            (SaslState::Serving, Api::SaslHandshake) => Ok(self.client.expires.is_some()),
+            _ if !self.serves() => {
+                Err(self.turn_away(&format!("{api} before the login is complete: this listener needs SASL")))
+            }
+            _ if self.client.has_expired(&self.broker.clock) => {
+                Err(Close::refused("the client's login has expired"))
+            }
+            _ => {
+                self.state = SaslState::Serving;
+                Ok(false)
+            }
+        }
+    }
+
+    pub(crate) async fn take(&mut self, request: &Request) -> Result<SaslAnswer, Close> {
+        let (version, correlation_id) = (request.header.version, request.header.correlation_id);
+        self.client.client_id = request.header.client_id.as_deref().unwrap_or_default().into();
+        let (frame, goes_on) = match Body::decode(request).map_err(Close::refused)? {
+            Body::SaslHandshake(asked) => {
+                let offered = self
+                    .broker
+                    .security
+                    .config
+                    .mechanisms
+                    .iter()
+                    .map(|mechanism| text(mechanism.name()))
+                    .collect();
+                let begun = self.begin(&asked.mechanism, version);
+                let code = begun.err().map_or(ErrorCode::None, |(code, _)| code);
+                let answer =
+                    SaslHandshakeResponse::default().with_mechanisms(offered).with_error_code(code.code());
+                (encode(version, correlation_id, &answer), begun.map_err(|(_, why)| self.turn_away(why)))
+            }
+            Body::SaslAuthenticate(asked) => {
+                let (answer, goes_on) = match self.step(&asked.auth_bytes).await {
+                    Ok(message) => (self.welcome(message), Ok(())),
+                    Err(LoginError::Refused(why)) => (
+                        refusal(
+                            ErrorCode::SaslAuthenticationFailed,
+                            &format!("Authentication failed: {why}"),
+                        ),
+                        Err(Close::TurnedAway),
+                    ),
+                    // Any error code would be fatal for the client, whereas it retries after a closed connection.
+                    Err(unavailable) => return Err(Close::refused(unavailable)),
+                };
+                (encode(version, correlation_id, &answer), goes_on)
+            }
+            _ => return Err(Close::refused("not a valid SASL message")),
+        };
+        Ok((vec![frame.map_err(Close::refused)?], goes_on))
+    }
+
+    pub(crate) async fn take_bare(&mut self, message: &[u8]) -> Result<ResponseFrames, Close> {
+        let answer = self.step(message).await.or(Err(Close::TurnedAway))?;
+        let size = u32::try_from(answer.len()).map_err(Close::refused)?;
+        Ok(vec![Bytes::copy_from_slice(&size.to_be_bytes()), answer.into()])
+    }
+
+    fn serves(&self) -> bool {
+        match self.state {
+            SaslState::Fresh => !self.visitor.needs_login(),
+            SaslState::Exchanging { .. } => false,
+            SaslState::Serving => true,
+        }
+    }
+
+    fn begin(&mut self, name: &str, version: i16) -> Result<(), (ErrorCode, &'static str)> {
+        let offered = Mechanism::named(name)
+            .filter(|mechanism| self.broker.security.config.mechanisms.contains(mechanism));
+        let mechanism = offered.ok_or((
+            ErrorCode::UnsupportedSaslMechanism,
+            "the client's mechanism is not among sasl-mechanisms",
+        ))?;
+        if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
+            return Err((ErrorCode::IllegalSaslState, "reauthentication used a different mechanism"));
+        }
+        self.state = SaslState::Exchanging {
+            mechanism,
+            exchange: SaslExchange::Begun(mechanism),
+            is_bare: version == 0,
+        };
+        Ok(())
+    }
+
+    async fn step(&mut self, message: &[u8]) -> Result<String, LoginError> {
+        let SaslState::Exchanging { mechanism, exchange, .. } = &mut self.state else {
+            return Err(LoginError::Unavailable);
+        };
+        let request = RequestContext { api: "SaslAuthenticate", ..self.client.clone() };
+        let (answer, login) = self.broker.admission.sasl_step(&request, exchange, message).await?;
+        if let Some(login) = login {
+            if self.logged_in_by.replace(*mechanism).is_some() && login.principal != self.client.principal {
+                let why = "a connection cannot change its user";
+                self.broker.admission.turn_away(&request, why);
+                return Err(LoginError::Refused(why.to_owned()));
+            }
+            (self.client.principal, self.client.expires, self.state) =
+                (login.principal, login.expires, SaslState::Serving);
+            self.visitor.trusted.cancel();
+        }
+        Ok(answer)
+    }
+
+    /// Builds a successful response. The last one carries the session lifetime, where 0 means unlimited.
+    fn welcome(&self, message: String) -> SaslAuthenticateResponse {
+        let left = self
+            .client
+            .expires
+            .filter(|_| self.serves())
+            .map(|end| end.since(self.broker.clock.monotonic()).as_millis().max(1));
+        let lifetime = i64::try_from(left.unwrap_or(0)).unwrap_or(i64::MAX);
+        SaslAuthenticateResponse::default()
+            .with_error_message(None)
+            .with_auth_bytes(message.into())
+            .with_session_lifetime_ms(lifetime)
+    }
+
+    fn turn_away(&self, why: &str) -> Close {
+        self.broker.admission.turn_away(&self.client, why);
+        Close::TurnedAway
+    }
+}
+
+/// Rejects a handshake on a listener without SASL, or on a connection that has finished its login. The principal does
+/// not change.
+pub(crate) async fn handshake_out_of_turn(
+    _: &ListenerState,
+    _: &Call,
+    _: SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
+    SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
+}
+
+/// Rejects a SaslAuthenticate request in the same cases as [`handshake_out_of_turn`].
+pub(crate) async fn authenticate_out_of_turn(
+    _: &ListenerState,
+    _: &Call,
+    _: SaslAuthenticateRequest,
+) -> SaslAuthenticateResponse {
+    refusal(ErrorCode::IllegalSaslState, "no login is in progress on this connection")
+}
+
+fn refusal(code: ErrorCode, why: &str) -> SaslAuthenticateResponse {
+    SaslAuthenticateResponse::default().with_error_code(code.code()).with_error_message(Some(text(why)))
+}

@@ -1,0 +1,320 @@
+//! CreateTopics, DeleteTopics, CreatePartitions and InitProducerId, which change the cluster's metadata.
+
+use super::call::Call;
+use super::errors::{self, OK, Refusal};
+use super::groups::warn_of_transactions;
+use super::listener::{ListenerState, text};
+use super::metadata;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use raftline_kafka::kafka_protocol::messages::create_topics_request::CreatableTopic;
+use raftline_kafka::kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
+use raftline_kafka::kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use raftline_kafka::kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use raftline_kafka::kafka_protocol::messages::{
+    BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerId,
+    TopicName,
+};
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::{NodeId, TopicId};
+use raftline_proto::time::Monotonic;
+use raftline_services::admission::rights::Denial;
+use raftline_services::cluster::Reason;
+use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
+use std::collections::{BTreeMap, HashMap};
+
+/// Handles CreateTopics, one topic at a time in request order.
+pub(crate) async fn create(
+    listener: &ListenerState,
+    call: &Call,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let mut named: HashMap<TopicName, usize> = HashMap::new();
+    for topic in &request.topics {
+        *named.entry(topic.name.clone()).or_default() += 1;
+    }
+    let mut results = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let name = topic.name.clone();
+        let created = if named[&name] > 1 {
+            Err(refused(ErrorCode::InvalidRequest, "the topic appears in the request more than once"))
+        } else if let Err(Denial(why)) = listener.broker.admission.demand_creation(&call.context, &name) {
+            Err(refused(ErrorCode::TopicAuthorizationFailed, why))
+        } else {
+            create_one(listener, topic, request.validate_only, call.context.deadline).await
+        };
+        let is_told = call.version() < 5
+            || listener.broker.admission.may(
+                &call.context,
+                Operation::DescribeConfigs,
+                Resource::topic(&name),
+            );
+        let created = created.map(|result| if is_told { result } else { without_configs(result) });
+        let result = created.unwrap_or_else(|(error, why)| {
+            CreatableTopicResult::default()
+                .with_error_code(error.code())
+                .with_error_message(Some(text(why)))
+                .with_num_partitions(-1)
+                .with_replication_factor(-1)
+        });
+        results.push(result.with_name(name));
+    }
+    CreateTopicsResponse::default().with_topics(results)
+}
+
+/// Removes the configs from the result, for a client that may create the topic but not describe its configs (KIP-525).
+fn without_configs(result: CreatableTopicResult) -> CreatableTopicResult {
+    result
+        .with_configs(Some(Vec::new()))
+        .with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code())
+}
+
+fn refused(error: ErrorCode, why: impl Into<String>) -> Refusal {
+    (error, why.into())
+}
+
+async fn create_one(
+    listener: &ListenerState,
+    topic: CreatableTopic,
+    validate_only: bool,
+    deadline: Option<Monotonic>,
+) -> Result<CreatableTopicResult, Refusal> {
+    let mut assignment = topic.assignments;
+    if !assignment.is_empty() && (topic.num_partitions != -1 || topic.replication_factor != -1) {
+        let why =
+            "specify either the partition count and replication factor or a replica assignment, not both";
+        return Err(refused(ErrorCode::InvalidRequest, why));
+    }
+    assignment.sort_by_key(|partition| partition.partition_index);
+    if !assignment.iter().zip(0..).all(|(partition, at)| partition.partition_index == at) {
+        let why = "the partitions of an assignment must be numbered consecutively from 0, without duplicates";
+        return Err(refused(ErrorCode::InvalidReplicaAssignment, why));
+    }
+    let assignment = assigned(assignment.into_iter().map(|partition| partition.broker_ids));
+    let partitions = match topic.num_partitions {
+        -1 => 0,
+        count if count > 0 => u32::try_from(count).unwrap_or(u32::MAX),
+        count => {
+            return Err(refused(
+                ErrorCode::InvalidPartitions,
+                format!("{count} partitions: the number must be at least 1"),
+            ));
+        }
+    };
+    let replication = match topic.replication_factor {
+        -1 => 0,
+        count if count > 0 => u32::try_from(count).unwrap_or(u32::MAX),
+        count => {
+            return Err(refused(
+                ErrorCode::InvalidReplicationFactor,
+                format!("{count} replicas: the number must be at least 1"),
+            ));
+        }
+    };
+    let mut configs = BTreeMap::new();
+    for config in topic.configs {
+        // A null value means the default.
+        if let Some(value) = config.value {
+            configs.insert(config.name.to_string(), value.to_string());
+        }
+    }
+    let cluster = &listener.broker.cluster;
+    let numbers = (partitions, replication);
+    let creation = cluster.creation(topic.name.to_string(), numbers, configs.clone(), assignment.clone());
+    let refused = |found| errors::placement(found, !assignment.is_empty());
+    if validate_only {
+        cluster.validate(&creation).map_err(refused)?;
+        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let (partitions, replication) = match assignment.first() {
+            Some(first) => (count(assignment.len()), count(first.len())),
+            None => (partitions, replication),
+        };
+        let partitions = if partitions == 0 { cluster.new_topics().partitions } else { partitions };
+        let replication = if replication == 0 { cluster.default_replication() } else { replication };
+        return Ok(described(CreatableTopicResult::default(), partitions, replication, &configs));
+    }
+    let partitions = match cluster.execute(creation, deadline).await.map_err(refused)? {
+        CoordinatorReply::TopicCreated { partitions, .. } => partitions,
+        CoordinatorReply::Done
+        | CoordinatorReply::Admitted(_)
+        | CoordinatorReply::ProducerId(_)
+        | CoordinatorReply::FeatureLevel(_)
+        | CoordinatorReply::SchemaRegistered(_)
+        | CoordinatorReply::Through(_) => 0,
+    };
+    // This broker usually knows the topic by now. If not, the client gets these details from Metadata.
+    let image = metadata::topic(listener, &topic.name);
+    let empty = BTreeMap::new();
+    let configs = image.as_ref().map_or(&empty, |image| &image.configs);
+    let id = image.as_ref().map(|image| metadata::uuid(image.id));
+    let replication =
+        image.as_ref().and_then(|image| image.partitions.first()).map_or(0, |p| p.replicas.len());
+    let result = CreatableTopicResult::default().with_error_code(OK).with_topic_id(id.unwrap_or_default());
+    Ok(described(result, partitions, u32::try_from(replication).unwrap_or_default(), configs))
+}
+
+/// Converts the replica assignment of a request.
+fn assigned(partitions: impl Iterator<Item = Vec<BrokerId>>) -> Vec<Vec<NodeId>> {
+    partitions.map(|replicas| replicas.iter().map(metadata::node).collect()).collect()
+}
+
+fn described(
+    result: CreatableTopicResult,
+    partitions: u32,
+    replication: u32,
+    configs: &BTreeMap<String, String>,
+) -> CreatableTopicResult {
+    let replicas = usize::try_from(replication).unwrap_or(usize::MAX);
+    let configs = CONFIG_KEYS.iter().map(|key| {
+        CreatableTopicConfigs::default()
+            .with_name(text(key.name))
+            .with_value(Some(text(effective(key, configs, replicas))))
+            .with_config_source(super::configs::source(key, configs))
+    });
+    result
+        .with_error_message(None)
+        .with_num_partitions(i32::try_from(partitions).unwrap_or(i32::MAX))
+        .with_replication_factor(i16::try_from(replication).unwrap_or(i16::MAX))
+        .with_configs(Some(configs.collect()))
+}
+
+/// Handles DeleteTopics.
+pub(crate) async fn delete(
+    listener: &ListenerState,
+    call: &Call,
+    request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    let topics: Vec<DeleteTopicState> = if call.version() >= 6 {
+        request.topics
+    } else {
+        let named = |name| DeleteTopicState::default().with_name(Some(name));
+        request.topic_names.into_iter().map(named).collect()
+    };
+    let mut results = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let image = listener.broker.view.image();
+        let (found, id, unknown) = match &topic.name {
+            Some(name) => (metadata::topic(listener, name), None, ErrorCode::UnknownTopicOrPartition),
+            None => {
+                let id = TopicId(topic.topic_id.as_u128());
+                (image.topics.get(id).cloned(), Some(id), ErrorCode::UnknownTopicId)
+            }
+        };
+        let named =
+            found.as_ref().map(|found| found.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
+        if named.is_some_and(|name| listener.broker.admission.demand_deletion(&call.context, name).is_err()) {
+            // Echo only the request's fields, so that a denial reveals neither an id's name nor a name's id.
+            results.push(
+                DeletableTopicResult::default()
+                    .with_name(topic.name)
+                    .with_topic_id(topic.topic_id)
+                    .with_error_code(ErrorCode::TopicAuthorizationFailed.code()),
+            );
+            continue;
+        }
+        let result = DeletableTopicResult::default()
+            .with_name(None)
+            .with_error_message(None)
+            .with_topic_id(found.as_ref().map_or(topic.topic_id, |found| metadata::uuid(found.id)));
+        let name = match (found, topic.name) {
+            (Some(found), _) => TopicName(text(found.name.as_str())),
+            // This broker's metadata may be behind, so let the controller decide.
+            (None, Some(name)) => name,
+            (None, None) => {
+                results.push(result.with_error_code(unknown.code()));
+                continue;
+            }
+        };
+        // The id prevents deleting a newer topic that has taken the name.
+        let deletion = CoordinatorCommand::DeleteTopic { name: name.to_string(), id };
+        let deleted = listener.broker.cluster.execute(deletion, call.context.deadline).await;
+        let result = result.with_name(Some(name));
+        results.push(match deleted {
+            Ok(_) => result.with_error_code(OK),
+            Err(refused) => {
+                let code = match refused.reason {
+                    Reason::UnknownTopic => unknown,
+                    reason => errors::undecided(reason),
+                };
+                result.with_error_code(code.code()).with_error_message(Some(text(refused.text)))
+            }
+        });
+    }
+    DeleteTopicsResponse::default().with_responses(results)
+}
+
+/// Handles CreatePartitions.
+pub(crate) async fn add_partitions(
+    listener: &ListenerState,
+    call: &Call,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let mut results = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let there = metadata::topic(listener, &topic.name).map(|image| image.partitions.len());
+        let count = u32::try_from(topic.count).unwrap_or(0);
+        let done = if let Err(denied) = listener.demand(call, Operation::Alter, Resource::topic(&topic.name))
+        {
+            Err(denied)
+        } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
+            let there = there.unwrap_or_default();
+            let why =
+                format!("the topic has {there} partitions; the new count of {} must be higher", topic.count);
+            Err(refused(ErrorCode::InvalidPartitions, why))
+        } else {
+            let wanted = topic.assignments.into_iter().flatten().map(|partition| partition.broker_ids);
+            let (name, assignment) = (topic.name.to_string(), assigned(wanted));
+            let wants_places = !assignment.is_empty();
+            let more = CoordinatorCommand::AddPartitions { name, total: count, assignment };
+            let cluster = &listener.broker.cluster;
+            let done = match request.validate_only {
+                true => cluster.validate(&more),
+                false => cluster.execute(more, call.context.deadline).await.map(drop),
+            };
+            done.map_err(|found| errors::placement(found, wants_places))
+        };
+        let result = CreatePartitionsTopicResult::default().with_name(topic.name);
+        results.push(match done {
+            Ok(()) => result.with_error_code(OK),
+            Err((error, why)) => result.with_error_code(error.code()).with_error_message(Some(text(why))),
+        });
+    }
+    CreatePartitionsResponse::default().with_results(results)
+}
+
+/// Handles InitProducerId, which issues an id to an idempotent producer. Transactions are not supported.
+pub(crate) async fn init_producer(
+    listener: &ListenerState,
+    call: &Call,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let answer = InitProducerIdResponse::default().with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
+    if let Some(id) = &request.transactional_id {
+        if let Err((error, _)) = listener.demand(call, Operation::Write, Resource::transactional_id(id)) {
+            return answer.with_error_code(error.code());
+        }
+        warn_of_transactions(listener, call);
+        return answer.with_error_code(ErrorCode::InvalidRequest.code());
+    }
+    if listener.broker.admission.demand_producer_id(&call.context).is_err() {
+        return answer.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
+    }
+    match listener.broker.cluster.producer_id().await {
+        Ok(id) => answer
+            .with_error_code(OK)
+            .with_producer_id(ProducerId(i64::try_from(id).unwrap_or(i64::MAX)))
+            .with_producer_epoch(0),
+        Err(refused) => {
+            let code = match refused.reason {
+                // Java producers retry after this code.
+                Reason::NotLeader | Reason::Busy => ErrorCode::CoordinatorNotAvailable,
+                reason => errors::undecided(reason),
+            };
+            answer.with_error_code(code.code())
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Basics that all crates of the broker share: the clock, log rate limits, allocator settings and build information.
+//!
+//! The simulator uses this crate, so it must not depend on Tokio.
+
+pub mod allocator;
+pub mod build;
+pub mod clock;
+pub mod limits;
+pub mod log_limit;

@@ -1,0 +1,110 @@
+//! Rate limits for log lines that clients or peers can trigger at will.
+
+use raftline_proto::time::Monotonic;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+/// A limit on the number of log lines per period, which counts the suppressed lines.
+#[derive(Debug)]
+pub struct LogLimit {
+    lines: u32,
+    period: Duration,
+    state: Mutex<Recent>,
+}
+
+#[derive(Debug, Default)]
+struct Recent {
+    /// The start of the current period.
+    begun: Option<Monotonic>,
+    /// The lines logged in the current period.
+    said: u32,
+    /// The lines suppressed since the last logged one.
+    left_out: u64,
+}
+
+impl LogLimit {
+    pub fn new(per_second: u32) -> Self {
+        Self { lines: per_second, period: Duration::from_secs(1), state: Mutex::default() }
+    }
+
+    /// Creates a limit of one line per `period`.
+    pub fn once_in(period: Duration) -> Self {
+        Self { lines: 1, period, state: Mutex::default() }
+    }
+
+    /// Returns `None` if the line must be suppressed. Otherwise returns the number of suppressed lines for it to
+    /// report.
+    pub fn admit(&self, now: Monotonic) -> Option<u64> {
+        // The counters are consistent after every step, so a poisoned lock is harmless.
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.begun.is_none_or(|begun| now >= begun + self.period) {
+            state.begun = Some(now);
+            state.said = 0;
+        }
+        if state.said == self.lines {
+            state.left_out += 1;
+            return None;
+        }
+        state.said += 1;
+        Some(std::mem::take(&mut state.left_out))
+    }
+}
+
+/// A limit of one log line per name and period.
+#[derive(Debug)]
+pub struct OnceEach {
+    period: Duration,
+    told: Mutex<BTreeMap<String, Monotonic>>,
+}
+
+impl OnceEach {
+    pub const fn new(period: Duration) -> Self {
+        Self { period, told: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// Returns whether a line about `name` may be logged now.
+    pub fn admit(&self, name: &str, now: Monotonic) -> bool {
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        told.retain(|_, since| now < *since + self.period);
+        if told.contains_key(name) || told.len() == NAMES_MAX {
+            return false;
+        }
+        told.insert(name.to_owned(), now);
+        true
+    }
+}
+
+/// The maximum names per period. More lines would go unread.
+const NAMES_MAX: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_name_is_limited_separately() {
+        let lines = OnceEach::new(Duration::from_secs(60));
+        let at = |seconds: u64| Monotonic(seconds * 1_000_000);
+        assert!(lines.admit("a", at(5)) && lines.admit("b", at(6)));
+        assert!(!lines.admit("a", at(64)) && lines.admit("a", at(65)) && !lines.admit("b", at(65)));
+        for name in 0..1000 {
+            lines.admit(&name.to_string(), at(65));
+        }
+        assert_eq!(lines.told.lock().unwrap().len(), NAMES_MAX);
+    }
+
+    #[test]
+    fn lines_over_the_limit_are_suppressed_and_counted() {
+        let limit = LogLimit::new(2);
+        let at = |millis: u64| Monotonic(millis * 1000);
+        assert_eq!(limit.admit(at(5)), Some(0));
+        assert_eq!(limit.admit(at(5)), Some(0));
+        assert_eq!(limit.admit(at(900)), None);
+        assert_eq!(limit.admit(at(1004)), None);
+        assert_eq!(limit.admit(at(1005)), Some(2), "the next period reports both");
+        assert_eq!(limit.admit(at(1005)), Some(0));
+        assert_eq!(limit.admit(at(1900)), None);
+        assert_eq!(limit.admit(at(9000)), Some(1));
+    }
+}

@@ -1,0 +1,180 @@
+//! The Kafka listeners: `--kafka` sets their bind addresses, and `--advertise-kafka` their advertised addresses.
+//!
+//! As with Kafka's `advertised.listeners`, a client receives each broker's address for the listener name through which
+//! it connected. For example, one name can serve a container network and another the outside.
+
+use super::{ConfigError, Reader, host_port, is_wildcard};
+use crate::security::ListenerSecurity;
+use crate::security_options::SCHEMES;
+use raftline_proto::limits::KAFKA_LISTENERS_MAX;
+use raftline_proto::metadata::PLAINTEXT;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// The configuration of one Kafka listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KafkaListener {
+    /// The name, which is the same on all brokers. It is in upper case, because Kafka compares such names that way.
+    pub name: String,
+    /// The bind address, as `host:port`.
+    pub bind: String,
+    /// The advertised address. `None` means the bind address.
+    pub advertise: Option<String>,
+    /// The TLS and SASL requirements of the listener's scheme.
+    pub security: ListenerSecurity,
+}
+
+impl Reader<'_> {
+    /// Returns the Kafka listeners in the configured order.
+    pub(crate) fn kafka(&self) -> Result<Vec<KafkaListener>, ConfigError> {
+        let mut listeners: Vec<KafkaListener> = Vec::new();
+        for ListenerAddress { name, security, address: bind } in self.named("kafka")? {
+            let name = name.unwrap_or_else(|| PLAINTEXT.to_owned());
+            if listeners.iter().any(|other| other.name == name || (other.bind == bind && !is_any_port(&bind)))
+            {
+                let expected = format!(
+                    "every listener's name and every address once: {name}={bind} duplicates another listener"
+                );
+                return Err(self.invalid("kafka", &expected));
+            }
+            listeners.push(KafkaListener { name, bind, advertise: None, security });
+        }
+        if listeners.len() > KAFKA_LISTENERS_MAX {
+            return Err(self.invalid("kafka", &format!("at most {KAFKA_LISTENERS_MAX} listeners")));
+        }
+        self.advertise_kafka(&mut listeners)?;
+        if let Some(wild) = listeners.iter().find(|one| one.advertise.is_none() && is_wildcard(&one.bind)) {
+            let expected = format!(
+                "a specific address, or --advertise-kafka {}=HOST:PORT: clients cannot connect to a \
+                 wildcard address",
+                wild.name
+            );
+            return Err(self.invalid("kafka", &expected));
+        }
+        Ok(listeners)
+    }
+
+    /// Rejects listeners that share a port. Binding would detect this, but `--check` does not bind. Host names are not
+    /// resolved.
+    pub(crate) fn check_ports_differ(
+        &self,
+        grpc: &str,
+        kafka: &[KafkaListener],
+        http: Option<&str>,
+    ) -> Result<(), ConfigError> {
+        let mut taken = vec![("grpc", grpc)];
+        for (key, address) in kafka.iter().map(|it| ("kafka", &*it.bind)).chain(http.map(|it| ("http", it))) {
+            if let Some((other, at)) = taken.iter().find(|(_, at)| covers(at, address) || covers(address, at))
+            {
+                return Err(self.invalid(key, &format!("a port of its own: {other} listens at {at}")));
+            }
+            taken.push((key, address));
+        }
+        Ok(())
+    }
+
+    fn advertise_kafka(&self, listeners: &mut [KafkaListener]) -> Result<(), ConfigError> {
+        const KEY: &str = "advertise-kafka";
+        let mut told = BTreeMap::new();
+        for ListenerAddress { name, address, .. } in self.named(KEY)? {
+            if is_wildcard(&address) || is_any_port(&address) {
+                return Err(
+                    self.invalid(KEY, "HOST:PORT that clients can dial, such as broker1.example:9092")
+                );
+            }
+            let name = match (name, &*listeners) {
+                (Some(name), _) => name,
+                (None, [only]) => only.name.clone(),
+                (None, []) => {
+                    return Err(self.invalid(KEY, "--kafka to be set as well: there is no such listener"));
+                }
+                (None, _) => {
+                    return Err(
+                        self.invalid(KEY, "NAME=HOST:PORT: there are several listeners to choose from")
+                    );
+                }
+            };
+            if told.insert(name.clone(), address).is_some() {
+                return Err(self.invalid(KEY, &format!("one address for each listener: {name} has two")));
+            }
+        }
+        for listener in &mut *listeners {
+            listener.advertise = told.remove(&listener.name);
+        }
+        match told.into_keys().next() {
+            None => Ok(()),
+            Some(unknown) => {
+                let names: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
+                let expected = match names.as_slice() {
+                    [] => "--kafka to be set as well: there is no such listener".to_owned(),
+                    names => {
+                        format!("a listener that kafka names, which {unknown} is not: {}", names.join(", "))
+                    }
+                };
+                Err(self.invalid(KEY, &expected))
+            }
+        }
+    }
+
+    /// Parses a key's `[NAME=][SCHEME://]HOST:PORT` values, converting names to upper case.
+    fn named(&self, key: &'static str) -> Result<Vec<ListenerAddress>, ConfigError> {
+        self.texts(key).map(|text| named(text).map_err(|expected| self.invalid(key, &expected))).collect()
+    }
+}
+
+struct ListenerAddress {
+    name: Option<String>,
+    security: ListenerSecurity,
+    address: String,
+}
+
+/// Parses one `[NAME=][SCHEME://]HOST:PORT`. The error describes the expected form.
+fn named(text: &str) -> Result<ListenerAddress, String> {
+    let (name, rest) = match text.split_once('=') {
+        Some((name, rest)) => (Some(name.trim()), rest.trim()),
+        None => (None, text),
+    };
+    let is_legal = |name: &str| {
+        let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+        (1..=64).contains(&name.len()) && name.chars().all(legal)
+    };
+    if name.is_some_and(|name| !is_legal(name)) {
+        return Err("a listener's name of 1 to 64 letters, digits, dots, underscores or dashes".to_owned());
+    }
+    let name = name.map(str::to_ascii_uppercase);
+    if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS")) = name.as_deref() {
+        return Err(format!(
+            "another name than {taken}, which is reserved for a listener of another protocol"
+        ));
+    }
+    let (security, address) = match rest.split_once("://") {
+        // As in Kafka, a name such as SASL_SSL selects the protocol. The operator relies on that protection.
+        None => (name.as_deref().and_then(ListenerSecurity::of_scheme).unwrap_or_default(), rest),
+        Some((scheme, address)) => {
+            let expected = || {
+                format!(
+                    "NAME=HOST:PORT for a listener with a name, here {scheme}={address}; schemes are {SCHEMES}"
+                )
+            };
+            (ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?, address)
+        }
+    };
+    let address = host_port(address)
+        .ok_or("[NAME=][SCHEME://]HOST:PORT, such as 127.0.0.1:9092 or OUTSIDE=sasl+tls://10.0.0.1:9093")?;
+    Ok(ListenerAddress { name, security, address })
+}
+
+/// Returns whether binding `address` also occupies `other` on every operating system.
+fn covers(address: &str, other: &str) -> bool {
+    let as_wildcard = match (address.parse::<SocketAddr>(), other.parse::<SocketAddr>()) {
+        (Ok(own), Ok(other)) => {
+            own.ip().is_unspecified() && own.is_ipv4() == other.is_ipv4() && own.port() == other.port()
+        }
+        _ => false,
+    };
+    !is_any_port(address) && (address == other || as_wildcard)
+}
+
+fn is_any_port(address: &str) -> bool {
+    address.ends_with(":0")
+}

@@ -1,0 +1,217 @@
+//! This broker's certificates and trusted CAs, which are reloaded when their files change. Open connections are not
+//! affected.
+
+use super::peer_tls::{PeerCredentials, PeerProtocol};
+use super::{PeerTls, ReloadTrouble, TlsFiles};
+use crate::limits::{CERTIFICATE_WARNING_DAYS, FILES_READ_EVERY};
+use arc_swap::ArcSwap;
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Timestamp;
+use raftline_security::certificate::{Holder, node_uri};
+use raftline_security::digest::sha256;
+use raftline_security::files::{self, FileError};
+use raftline_security::rustls::ServerConfig;
+use raftline_security::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use raftline_security::tls::provider;
+use raftline_security::trust::{self, ClientAuth, TrustStore};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::signal::unix::Signal;
+
+#[derive(Debug)]
+pub struct Certificates {
+    files: TlsFiles,
+    pub(super) peers: PeerTls,
+    pub(super) cluster: String,
+    node: NodeId,
+    pub(super) loaded: ArcSwap<LoadedFiles>,
+    trouble: ReloadTrouble,
+}
+
+/// Whether a listener requests a certificate from its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientCertificate {
+    NotAsked,
+    Asked,
+    Required,
+}
+
+#[derive(Debug)]
+pub(super) struct LoadedFiles {
+    /// The hash of the files' contents just before they were loaded.
+    digest: [u8; 32],
+    /// One configuration per [`ClientCertificate`] variant, in order.
+    for_clients: [ServerConfig; 3],
+    for_peers: Option<ServerConfig>,
+    pub(super) to_peers: Option<PeerCredentials>,
+    /// Each file's role and path, and the earliest expiry of its certificates.
+    expiries: Vec<(&'static str, PathBuf, Timestamp)>,
+}
+
+impl Certificates {
+    pub(super) fn load(
+        files: TlsFiles,
+        peers: PeerTls,
+        cluster: &str,
+        node: NodeId,
+    ) -> Result<Self, FileError> {
+        let loaded = ArcSwap::from_pointee(LoadedFiles::read(&files, peers, cluster, node)?);
+        Ok(Self {
+            files,
+            peers,
+            cluster: cluster.to_owned(),
+            node,
+            loaded,
+            trouble: ReloadTrouble::default(),
+        })
+    }
+
+    /// Returns the TLS configuration for a client connection, with an optional ALPN protocol.
+    pub fn for_client(&self, wanted: ClientCertificate, protocol: Option<&[u8]>) -> Arc<ServerConfig> {
+        let mut config = self.loaded.load().for_clients[wanted as usize].clone();
+        config.alpn_protocols.extend(protocol.map(<[u8]>::to_vec));
+        Arc::new(config)
+    }
+
+    /// Returns the TLS configuration for a broker's connection, or `None` if brokers use plaintext. A caller without a
+    /// certificate passes TLS, so that the peer handshake can reject it with a clear message.
+    pub fn for_peer(&self, protocol: PeerProtocol) -> Option<Arc<ServerConfig>> {
+        let mut config = self.loaded.load().for_peers.clone()?;
+        config.alpn_protocols.push(protocol.name().to_vec());
+        Some(Arc::new(config))
+    }
+
+    /// Returns the role and the earliest expiry of each certificate file.
+    pub fn expiries(&self) -> Vec<(&'static str, Timestamp)> {
+        self.loaded.load().expiries.iter().map(|(role, _, at)| (*role, *at)).collect()
+    }
+
+    pub(super) fn warnings(&self, now: Timestamp) -> Vec<String> {
+        let loaded = self.loaded.load();
+        let expiring = loaded.expiries.iter().filter_map(|(_, path, at)| {
+            let when = match (at.0 - now.0).div_euclid(86_400_000) {
+                ..0 => "has expired".to_owned(),
+                0 => "expires within a day".to_owned(),
+                days @ ..CERTIFICATE_WARNING_DAYS => format!("expires within {} days", days + 1),
+                _ => return None,
+            };
+            Some(format!(
+                "a certificate in {} {when}: replace the file, which needs no restart",
+                path.display()
+            ))
+        });
+        let mut warnings: Vec<_> = expiring.chain(self.trouble.get()).collect();
+        warnings.dedup();
+        warnings
+    }
+
+    /// Reloads the files on SIGHUP and when they change. Comparing contents also detects a replaced symlink, which is
+    /// how Kubernetes renews secrets.
+    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
+        loop {
+            let is_asked = tokio::time::timeout(FILES_READ_EVERY, hangup.recv()).await.is_ok();
+            let own = Arc::clone(&self);
+            let look = move || {
+                let is_due =
+                    is_asked || own.trouble.get().is_some() || digest(&own.files) != own.loaded.load().digest;
+                is_due.then(|| own.reload())
+            };
+            if tokio::task::spawn_blocking(look).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn reload(&self) {
+        let read = LoadedFiles::read(&self.files, self.peers, &self.cluster, self.node).map(|loaded| {
+            self.loaded.store(Arc::new(loaded));
+            tracing::info!("certificates reloaded");
+        });
+        self.trouble.set(read.err().map(|error| {
+            format!("failed to reload the certificates, so the former ones stay in use: {error}")
+        }));
+    }
+}
+
+impl LoadedFiles {
+    fn read(files: &TlsFiles, peers: PeerTls, cluster: &str, node: NodeId) -> Result<Self, FileError> {
+        use ClientCertificate::{Asked, NotAsked, Required};
+        let digest = digest(files);
+        let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
+        if trust::is_version_1(&own.cert[0]) {
+            tracing::warn!(
+                "{} is an X.509 version 1 certificate, which Raftline's own clients accept only if it is in their trust file: {}",
+                files.server.0.display(),
+                trust::REISSUE_SERVER
+            );
+        }
+        let for_clients = |wanted| server_config(&own, files.client_authorities.as_deref(), wanted);
+        let for_clients = [for_clients(NotAsked)?, for_clients(Asked)?, for_clients(Required)?];
+        let mut loaded = Self { digest, for_clients, for_peers: None, to_peers: None, expiries: Vec::new() };
+        if let Some(authorities) = files.authorities.as_deref().filter(|_| peers != PeerTls::Plaintext) {
+            let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
+            if Holder::of(&own.cert[0]).and_then(|holder| holder.node(cluster)) != Some(node) {
+                let reason = format!(
+                    "other brokers would not accept it as node {node}: it needs the alternative name URI:{uri}. \
+                     Reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 -extfile \
+                     <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
+                    uri = node_uri(cluster, node)
+                );
+                return Err(FileError::new(&files.peer.0, reason));
+            }
+            loaded.for_peers = Some(server_config(&own, Some(authorities), Asked)?);
+            loaded.to_peers =
+                Some(PeerCredentials { own, trusted: Arc::new(TrustStore::read(authorities)?) });
+        }
+        for (role, path) in certificate_files(files) {
+            let first = files::read_certificates(path)?
+                .iter()
+                .filter_map(|der| Some(Holder::of(der)?.not_after))
+                .min();
+            loaded.expiries.extend(first.map(|at| (role, path.clone(), at)));
+        }
+        Ok(loaded)
+    }
+}
+
+fn server_config(
+    own: &Arc<CertifiedKey>,
+    authorities: Option<&Path>,
+    wanted: ClientCertificate,
+) -> Result<ServerConfig, FileError> {
+    let verifier = match authorities.filter(|_| wanted != ClientCertificate::NotAsked) {
+        None => WebPkiClientVerifier::no_client_auth(),
+        Some(path) => {
+            let auth =
+                if wanted == ClientCertificate::Asked { ClientAuth::Optional } else { ClientAuth::Required };
+            TrustStore::read(path)?.into_client_verifier(auth)
+        }
+    };
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has both versions")
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
+    config.ignore_client_order = true;
+    // Disable session resumption: a resumed session could outlive its certificate.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+fn certificate_files(files: &TlsFiles) -> impl Iterator<Item = (&'static str, &PathBuf)> {
+    let TlsFiles { server, peer, authorities, client_authorities } = files;
+    let all = [
+        ("server", Some(&server.0)),
+        ("peer", Some(&peer.0)),
+        ("ca", authorities.as_ref()),
+        ("client-ca", client_authorities.as_ref()),
+    ];
+    all.into_iter().filter_map(|(role, path)| Some((role, path?)))
+}
+
+fn digest(files: &TlsFiles) -> [u8; 32] {
+    let paths = certificate_files(files).map(|(_, path)| path).chain([&files.server.1, &files.peer.1]);
+    sha256(paths.map(|path| files::read(path).unwrap_or_default()))
+}

@@ -1,0 +1,108 @@
+//! The public keys of the token issuer, from a file or a URL. If they cannot be read, the last ones stay in use. If the issuer
+//! publishes an empty set, every token is rejected.
+
+use super::jwks_client::{self, Proxy};
+use super::{OAuthConfig, ReloadTrouble};
+use crate::limits::{FILES_READ_EVERY, JWKS_FETCH_EVERY, JWKS_FETCH_PAUSE, JWKS_FETCH_TIMEOUT};
+use anyhow::Context;
+use raftline_security::files::{self, FileError};
+use raftline_security::tls;
+use raftline_security::tokens::KeySet;
+use raftline_security::trust::TrustStore;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::signal::unix::Signal;
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+pub struct TokenKeys {
+    pub config: OAuthConfig,
+    /// The current keys; `None` until the first successful read.
+    keys: watch::Sender<Option<Arc<KeySet>>>,
+    /// Notified when a token names an unknown key, which the issuer may have just added.
+    wanted: Notify,
+    pub(super) trouble: ReloadTrouble,
+}
+
+impl TokenKeys {
+    pub(super) fn load(config: OAuthConfig) -> Result<Self, FileError> {
+        config.jwks_authorities.as_deref().map(TrustStore::read).transpose()?;
+        let keys = (!is_url(&config)).then(|| read(config.jwks.as_ref())).transpose()?.map(Arc::new);
+        if keys.as_ref().is_some_and(|keys| keys.is_empty()) {
+            return Err(FileError::new(config.jwks.as_ref(), NO_KEYS));
+        }
+        Ok(Self {
+            config,
+            keys: watch::Sender::new(keys),
+            wanted: Notify::new(),
+            trouble: ReloadTrouble::default(),
+        })
+    }
+
+    pub fn current(&self) -> Option<Arc<KeySet>> {
+        self.keys.borrow().clone()
+    }
+
+    /// Triggers a reload of the keys, and waits briefly for it.
+    pub async fn refresh(&self) {
+        let mut keys = self.keys.subscribe();
+        self.wanted.notify_one();
+        drop(timeout(JWKS_FETCH_PAUSE * 2, keys.changed()).await);
+    }
+
+    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
+        loop {
+            let trouble = match self.find().await {
+                Ok(keys) => {
+                    let trouble =
+                        keys.is_empty().then(|| format!("every token is rejected (oauth-jwks): {NO_KEYS}"));
+                    self.keys.send_replace(Some(Arc::new(keys)));
+                    trouble
+                }
+                Err(error) => Some(format!("the keys for tokens (oauth-jwks) cannot be read: {error:#}")),
+            };
+            let every =
+                if trouble.is_none() && is_url(&self.config) { JWKS_FETCH_EVERY } else { FILES_READ_EVERY };
+            self.trouble.set(trouble);
+            sleep(JWKS_FETCH_PAUSE).await;
+            tokio::select! {
+                () = sleep(every) => {}
+                () = self.wanted.notified() => {}
+                _ = hangup.recv() => {}
+            }
+        }
+    }
+
+    async fn find(&self) -> anyhow::Result<KeySet> {
+        let config = self.config.clone();
+        if is_url(&config) {
+            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config)))
+                .await
+                .context("the download timed out")?;
+        }
+        Ok(spawn_blocking(move || read(config.jwks.as_ref())).await??)
+    }
+}
+
+fn is_url(config: &OAuthConfig) -> bool {
+    config.jwks.contains("://")
+}
+
+/// Treats an empty file as an empty set: truncating the file is one way to revoke all keys.
+fn read(path: &Path) -> Result<KeySet, FileError> {
+    let json = files::read(path)?;
+    if json.trim_ascii().is_empty() {
+        return Ok(KeySet::default());
+    }
+    KeySet::parse(&json).map_err(|why| FileError::new(path, why))
+}
+
+async fn fetch(OAuthConfig { jwks, jwks_authorities, .. }: OAuthConfig) -> anyhow::Result<KeySet> {
+    let tls = spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
+    let proxy = Proxy::from_environment(|name| std::env::var(name).ok());
+    let json = jwks_client::download(&jwks, tls.into(), proxy.as_ref()).await?;
+    KeySet::parse(&json).map_err(anyhow::Error::msg)
+}
+
+const NO_KEYS: &str = "the JWKS has no public key for signatures (RSA, EC or Ed25519)";

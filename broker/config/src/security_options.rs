@@ -1,0 +1,248 @@
+//! The keys for TLS, authentication, ACLs and connection limits. No key holds a secret; secrets are kept in files.
+
+use super::{ConfigError, KafkaListener, Reader, host_port, ranged};
+use crate::security::{
+    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
+    is_loopback,
+};
+use raftline_security::sasl::Mechanism;
+use raftline_security::tokens::TokenRules;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+pub(crate) const SCHEMES: &str = "tls, mtls, sasl, sasl+tls or sasl+mtls, each also after optional+";
+
+impl Reader<'_> {
+    /// Reads the `[SCHEME://]HOST:PORT` of the gRPC or HTTP listener.
+    pub(crate) fn listener(
+        &self,
+        key: &'static str,
+    ) -> Result<Option<(ListenerSecurity, String)>, ConfigError> {
+        let port = if key == "http" { 9292 } else { 9192 };
+        self.optional(
+            key,
+            &format!("HOST:PORT, such as 127.0.0.1:{port}, or SCHEME://HOST:PORT with {SCHEMES}"),
+            |text| {
+                let (scheme, address) = text.split_once("://").unwrap_or(("plaintext", text));
+                ListenerSecurity::of_scheme(scheme).zip(host_port(address))
+            },
+        )
+    }
+
+    pub(crate) fn security(&self, kafka: &[KafkaListener]) -> Result<SecurityConfig, ConfigError> {
+        let (grpc, http) =
+            (self.listener("grpc")?.unwrap_or_default().0, self.listener("http")?.unwrap_or_default().0);
+        let listeners: Vec<_> = kafka.iter().map(|listener| listener.security).chain([grpc, http]).collect();
+        let peers = self.choice(
+            "peer-tls",
+            [
+                ("plaintext", PeerTls::Plaintext),
+                ("optional", PeerTls::Optional),
+                ("required", PeerTls::Required),
+            ],
+        )?;
+        let peers = peers
+            .or((grpc.needs_tls() && self.values.get("tls-ca").is_some()).then_some(PeerTls::Required))
+            .unwrap_or_default();
+        let acls = self
+            .choice("acls", [("off", AclMode::Off), ("log", AclMode::Log), ("enforce", AclMode::Enforce)])?
+            .unwrap_or_default();
+        let tells_users_apart = acls != AclMode::Off
+            || listeners.iter().any(|listener| listener.sasl || listener.tls == TlsMode::Mutual);
+        let rules = self.text("tls-principal-rules")?.map(|rules| rules.parse()).transpose();
+        let config = SecurityConfig {
+            grpc,
+            http,
+            peers,
+            tls: self.tls_files(&listeners, peers)?,
+            principal_rules: rules
+                .map_err(|expected: String| self.invalid("tls-principal-rules", &expected))?,
+            mechanisms: self.mechanisms()?,
+            oauth: self.oauth()?,
+            session_max: Some(self.duration("sasl-session-max-ms", 0, 7 * 86_400_000)?)
+                .filter(|max| !max.is_zero()),
+            login_timeout: self.duration("login-timeout-ms", 100, 600_000)?,
+            acls,
+            super_users: self.super_users()?,
+            allows_without_acl: self.switch("allow-everyone-if-no-acl-found")?.unwrap_or_default(),
+            tells_users_apart,
+            audits: self.switch("audit")?.unwrap_or(tells_users_apart),
+            connections: ConnectionLimits {
+                count: self.by_listener("max-connections", kafka)?,
+                count_per_address: self.by_listener("max-connections-per-address", kafka)?,
+                rate: self.by_listener("max-connection-rate", kafka)?,
+            },
+            insecure_listen: self.switch("insecure-listen")?.unwrap_or_default(),
+        };
+        let has_peers = self.texts("peer").count() > 1 || self.values.get("join").is_some();
+        if has_peers && peers != PeerTls::Required && !config.takes_uncertified_peers() {
+            let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
+            return Err(self.invalid(
+                key,
+                "`peer-tls required` as well: otherwise anyone could bypass authentication by posing as a \
+                 broker",
+            ));
+        }
+        Ok(config)
+    }
+
+    fn tls_files(
+        &self,
+        listeners: &[ListenerSecurity],
+        peers: PeerTls,
+    ) -> Result<Option<TlsFiles>, ConfigError> {
+        let server = self.key_pair("tls-cert", "tls-key")?;
+        if peers == PeerTls::Plaintext && listeners.iter().all(|listener| listener.tls == TlsMode::Off) {
+            let unused = |_| {
+                Err(self.invalid(
+                    "tls-cert",
+                    "peer-tls, or a listener with a scheme such as tls://, as well: otherwise nothing is \
+                 encrypted",
+                ))
+            };
+            return server.map_or(Ok(None), unused);
+        }
+        let server = server.ok_or(ConfigError::Needed {
+            key: "tls-cert",
+            by: "TLS; `raftline cert dev` makes certificates to try it with",
+        })?;
+        let authorities = self.path("tls-ca")?;
+        let client_authorities = self.path("tls-client-ca")?.or_else(|| authorities.clone());
+        if peers != PeerTls::Plaintext && authorities.is_none() {
+            return Err(ConfigError::Needed { key: "tls-ca", by: "peer-tls" });
+        }
+        if client_authorities.is_none() && listeners.iter().any(|listener| listener.tls == TlsMode::Mutual) {
+            return Err(ConfigError::Needed { key: "tls-client-ca", by: "a listener with mtls" });
+        }
+        let peer = self.key_pair("peer-tls-cert", "peer-tls-key")?.unwrap_or_else(|| server.clone());
+        Ok(Some(TlsFiles { server, peer, authorities, client_authorities }))
+    }
+
+    fn key_pair(
+        &self,
+        certificate: &'static str,
+        key: &'static str,
+    ) -> Result<Option<(PathBuf, PathBuf)>, ConfigError> {
+        match (self.path(certificate)?, self.path(key)?) {
+            (Some(_), None) => Err(ConfigError::Needed { key, by: certificate }),
+            (None, Some(_)) => Err(ConfigError::Needed { key: certificate, by: key }),
+            (certificate, key) => Ok(certificate.zip(key)),
+        }
+    }
+
+    fn mechanisms(&self) -> Result<Vec<Mechanism>, ConfigError> {
+        let is_possible = |mechanism: &Mechanism| {
+            *mechanism != Mechanism::OAuthBearer || self.values.get("oauth-jwks").is_some()
+        };
+        let expected = "some of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN and, with oauth-jwks, OAUTHBEARER";
+        let named = self.optional("sasl-mechanisms", expected, |text| {
+            text.split(',').map(|name| Mechanism::named(name.trim()).filter(is_possible)).collect()
+        })?;
+        Ok(named.unwrap_or_else(|| Mechanism::ALL.into_iter().filter(is_possible).collect()))
+    }
+
+    fn oauth(&self) -> Result<Option<OAuthConfig>, ConfigError> {
+        let expected = "a file, or a URL with https:// and without a password (http:// on loopback alone)";
+        let Some(jwks) = self.optional("oauth-jwks", expected, jwks_source)? else { return Ok(None) };
+        // Without both the issuer and the audience, a token for another service would be accepted.
+        let needed = |key| self.text(key)?.ok_or(ConfigError::Needed { key, by: "oauth-jwks" });
+        let rules = TokenRules {
+            issuer: needed("oauth-issuer")?,
+            audiences: needed("oauth-audience")?
+                .split(',')
+                .map(|audience| audience.trim().to_owned())
+                .collect(),
+            audience_claim: needed("oauth-audience-claim")?,
+            clock_skew: self.duration("oauth-clock-skew-ms", 0, 3_600_000)?,
+            user_claim: needed("oauth-user-claim")?,
+        };
+        Ok(Some(OAuthConfig { jwks, jwks_authorities: self.path("oauth-jwks-ca")?, rules }))
+    }
+
+    /// Reads `--super-users`. The separator is a semicolon, because certificate subjects contain commas.
+    fn super_users(&self) -> Result<Vec<String>, ConfigError> {
+        let is_principal = |text: &&str| {
+            text.strip_prefix("User:")
+                .is_some_and(|name| !["", "*"].contains(&name) && !name.contains(",User:"))
+        };
+        let named = self.optional(
+            "super-users",
+            "principals separated by semicolons, such as User:admin;User:CN=ops",
+            |text| {
+                text.split(';').map(|one| Some(one.trim()).filter(is_principal).map(str::to_owned)).collect()
+            },
+        );
+        Ok(named?.unwrap_or_default())
+    }
+
+    fn by_listener(
+        &self,
+        key: &'static str,
+        kafka: &[KafkaListener],
+    ) -> Result<BTreeMap<String, u32>, ConfigError> {
+        let one = |text: &str| {
+            let (name, number) = text.split_once('=').unwrap_or(("", text));
+            let name = name.to_ascii_uppercase();
+            let is_known =
+                ["", "GRPC", "HTTP"].contains(&&*name) || kafka.iter().any(|listener| listener.name == name);
+            is_known.then_some(name).zip(ranged(number, 1, u32::MAX.into()))
+        };
+        let expected = "a number from 1, or LISTENER=NUMBER with GRPC, HTTP or a name of kafka";
+        self.texts(key).map(one).collect::<Option<_>>().ok_or_else(|| self.invalid(key, expected))
+    }
+
+    /// Returns a key's values, whether they were given separately or joined with commas.
+    pub(crate) fn texts(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.values
+            .get(key)
+            .into_iter()
+            .flat_map(|value| &value.texts)
+            .flat_map(|text| text.split(','))
+            .map(str::trim)
+    }
+
+    fn choice<T: Copy>(&self, key: &'static str, choices: [(&str, T); 3]) -> Result<Option<T>, ConfigError> {
+        let expected = format!("{}, {} or {}", choices[0].0, choices[1].0, choices[2].0);
+        self.optional(key, &expected, |text| {
+            choices.iter().find(|(name, _)| *name == text).map(|(_, choice)| *choice)
+        })
+    }
+
+    fn switch(&self, key: &'static str) -> Result<Option<bool>, ConfigError> {
+        self.optional(key, "true or false", |text| text.parse().ok())
+    }
+
+    fn text(&self, key: &'static str) -> Result<Option<String>, ConfigError> {
+        self.optional(key, "a text that is not empty", |text| (!text.is_empty()).then(|| text.to_owned()))
+    }
+
+    fn path(&self, key: &'static str) -> Result<Option<PathBuf>, ConfigError> {
+        self.optional(key, "the path of a file", |text| {
+            (!text.is_empty() && !text.contains(PEM)).then(|| text.into())
+        })
+    }
+}
+
+/// Validates `--oauth-jwks`. Plain HTTP is allowed only on loopback, because an attacker who can alter the keys in
+/// transit can log in as any user.
+fn jwks_source(text: &str) -> Option<String> {
+    let text = text.strip_prefix("file://").unwrap_or(text);
+    if !text.contains("://") {
+        return Some(text.to_owned());
+    }
+    let url: hyper::Uri = text.parse().ok()?;
+    url.authority().filter(|server| !server.as_str().contains('@'))?;
+    matches!((url.scheme_str()?, is_loopback(&url)), ("https", _) | ("http", true)).then(|| text.to_owned())
+}
+
+/// Returns a value for display. Hides PEM data given in place of a path, and URLs that may contain secrets.
+pub(crate) fn shown(texts: &[String]) -> String {
+    let value = texts.join(",");
+    match value.split_once("://") {
+        _ if value.contains(PEM) => "(hidden)".to_owned(),
+        Some((scheme, rest)) if rest.contains(['@', '?']) => format!("{scheme}://(hidden)"),
+        _ => value,
+    }
+}
+
+const PEM: &str = "-----BEGIN";

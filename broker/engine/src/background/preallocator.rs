@@ -1,0 +1,306 @@
+//! Two threads that preallocate disk space for the logs. One zero-fills segments ahead of the writes, which is slow but
+//! not urgent, and monitors the free space. The other creates files and allocates the space that entries may be waiting
+//! for.
+//!
+//! Free space is checked once a second, and whenever the shards have appended a quarter of the space left above the
+//! reserve. A fast writer fills 256 MB in less than a second.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{Builder, JoinHandle};
+
+use raftline_proto::ids::GroupId;
+use raftline_shard::types::DiskSpace;
+use raftline_storage::{Allocation, Disk};
+
+use crate::limits;
+use crate::panic_guard::AbortOnPanic;
+
+/// A report from the preallocator threads.
+pub enum Finding<D: Disk> {
+    /// A preallocation has finished.
+    Allocated {
+        /// The shard that requested it.
+        shard: usize,
+        group: GroupId,
+        /// The completed request.
+        allocation: Allocation<D>,
+        /// The outcome of its I/O.
+        result: io::Result<()>,
+    },
+    /// Free space crossed the reserve.
+    Space(DiskSpace),
+    /// An essential write has failed for lack of disk space.
+    NoRoom,
+}
+
+/// The handle of the preallocator threads.
+pub struct Preallocator<D: Disk> {
+    allocations: Allocations<D>,
+    threads: [JoinHandle<()>; 2],
+}
+
+/// The handle through which shards submit work to the preallocator. At most two allocations per group and one space
+/// check are pending, so the number of open logs bounds the queues.
+pub struct Allocations<D: Disk> {
+    jobs: mpsc::Sender<PreallocatorJob<D>>,
+    awaited: mpsc::Sender<ShardAllocation<D>>,
+    /// The bytes that may be appended before the next check of free space.
+    until_look: Arc<AtomicI64>,
+}
+
+impl<D: Disk> Clone for Allocations<D> {
+    fn clone(&self) -> Self {
+        let until_look = Arc::clone(&self.until_look);
+        Self { jobs: self.jobs.clone(), awaited: self.awaited.clone(), until_look }
+    }
+}
+
+/// A preallocation, and the shard and group that requested it.
+struct ShardAllocation<D: Disk> {
+    shard: usize,
+    group: GroupId,
+    allocation: Allocation<D>,
+}
+
+impl<D: Disk> ShardAllocation<D> {
+    fn run(self) -> Finding<D> {
+        let Self { shard, group, allocation } = self;
+        let result = allocation.run();
+        Finding::Allocated { shard, group, allocation, result }
+    }
+}
+
+enum PreallocatorJob<D: Disk> {
+    Allocate(ShardAllocation<D>),
+    Look,
+    MakeRoom,
+}
+
+impl<D: Disk> Preallocator<D> {
+    /// Starts the threads. `reserve_bytes` is the space to keep free on the file system of `dir`.
+    ///
+    /// # Errors
+    /// Fails if a thread cannot be spawned.
+    pub fn start(
+        disk: D,
+        dir: PathBuf,
+        reserve_bytes: u64,
+        tell: impl Fn(Finding<D>) + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let (jobs, queue) = mpsc::channel();
+        let (awaited, queue_of_awaited) = mpsc::channel::<ShardAllocation<D>>();
+        let tell = Arc::new(tell);
+        let until_look = Arc::new(AtomicI64::new(0));
+        let mut worker = Worker {
+            disk,
+            dir,
+            queue,
+            watch: SpaceWatch::new(reserve_bytes),
+            until_look: Arc::clone(&until_look),
+            tell: Arc::clone(&tell),
+        };
+        let builder = |name: &str| Builder::new().name(name.into()).stack_size(limits::SMALL_STACK_BYTES);
+        let filler = builder("preallocator").spawn(move || {
+            let _guard = AbortOnPanic;
+            worker.run();
+        })?;
+        let taker = builder("room").spawn(move || {
+            let _guard = AbortOnPanic;
+            for asked in queue_of_awaited {
+                tell(asked.run());
+            }
+        })?;
+        Ok(Self { allocations: Allocations { jobs, awaited, until_look }, threads: [filler, taker] })
+    }
+
+    /// Returns a new handle for submitting work.
+    #[must_use]
+    pub fn allocations(&self) -> Allocations<D> {
+        self.allocations.clone()
+    }
+
+    /// Waits for the threads to exit, which they do once every other [`Allocations`] is dropped.
+    pub fn stop(self) {
+        drop(self.allocations);
+        self.threads.into_iter().for_each(|thread| drop(thread.join()));
+    }
+}
+
+impl<D: Disk> Allocations<D> {
+    /// Queues an allocation.
+    pub fn submit(&self, shard: usize, group: GroupId, allocation: Allocation<D>) {
+        let asked = ShardAllocation { shard, group, allocation };
+        if asked.allocation.can_wait() {
+            self.send(PreallocatorJob::Allocate(asked));
+        } else {
+            // Sending fails only while the process is stopping.
+            drop(self.awaited.send(asked));
+        }
+    }
+
+    /// Reports that an essential write has failed for lack of disk space.
+    pub fn make_room(&self) {
+        self.send(PreallocatorJob::MakeRoom);
+    }
+
+    /// Counts appended bytes toward the next check of free space.
+    pub fn spent(&self, bytes: u64) {
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        let before = self.until_look.fetch_sub(bytes, Ordering::Relaxed);
+        // Only the call that crosses zero requests a check.
+        if before > 0 && before <= bytes {
+            self.send(PreallocatorJob::Look);
+        }
+    }
+
+    fn send(&self, job: PreallocatorJob<D>) {
+        // Sending fails only while the process is stopping, when the job no longer matters.
+        drop(self.jobs.send(job));
+    }
+}
+
+/// The state of the thread that zero-fills segments and monitors free space.
+struct Worker<D: Disk, F> {
+    disk: D,
+    dir: PathBuf,
+    queue: mpsc::Receiver<PreallocatorJob<D>>,
+    watch: SpaceWatch,
+    until_look: Arc<AtomicI64>,
+    tell: Arc<F>,
+}
+
+impl<D: Disk, F: Fn(Finding<D>)> Worker<D, F> {
+    fn run(&mut self) {
+        loop {
+            self.look();
+            match self.queue.recv_timeout(limits::DISK_SPACE_INTERVAL) {
+                Ok(PreallocatorJob::Allocate(asked)) => (self.tell)(asked.run()),
+                Ok(PreallocatorJob::MakeRoom) => (self.tell)(Finding::NoRoom),
+                Ok(PreallocatorJob::Look) | Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
+    fn look(&mut self) {
+        match self.disk.free_bytes(&self.dir) {
+            Ok(free_bytes) => {
+                let until_look = self.watch.until_look(free_bytes);
+                self.until_look.store(until_look, Ordering::Relaxed);
+                if let Some(space) = self.watch.observe(free_bytes) {
+                    (self.tell)(Finding::Space(space));
+                }
+            }
+            Err(error) => {
+                tracing::warn!(dir = %self.dir.display(), %error, "failed to read the free disk space")
+            }
+        }
+    }
+}
+
+/// A detector for free space crossing the reserve, or half of it. The thresholds have hysteresis, so that a nearly full
+/// disk does not flap.
+#[derive(Debug)]
+pub struct SpaceWatch {
+    reserve_bytes: u64,
+    level: Level,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Level {
+    Enough,
+    /// Below the reserve.
+    Low,
+    /// Below half of the reserve.
+    Half,
+}
+
+impl SpaceWatch {
+    /// Creates a watch that initially assumes enough free space.
+    #[must_use]
+    pub const fn new(reserve_bytes: u64) -> Self {
+        Self { reserve_bytes, level: Level::Enough }
+    }
+
+    /// Records a reading, and returns the new state if a threshold was crossed.
+    pub fn observe(&mut self, free_bytes: u64) -> Option<DiskSpace> {
+        let reserve_bytes = self.reserve_bytes;
+        let (half, gap) = (reserve_bytes / 2, reserve_bytes / 8);
+        let level = match self.level {
+            Level::Low | Level::Half if free_bytes >= reserve_bytes.saturating_add(gap) => Level::Enough,
+            Level::Enough if free_bytes >= reserve_bytes => Level::Enough,
+            Level::Half if free_bytes < half + gap => Level::Half,
+            Level::Enough | Level::Low if free_bytes < half => Level::Half,
+            Level::Enough | Level::Low | Level::Half => Level::Low,
+        };
+        if std::mem::replace(&mut self.level, level) == level {
+            return None;
+        }
+        Some(match level {
+            Level::Enough => DiskSpace::Enough,
+            Level::Low | Level::Half => DiskSpace::Low { free_bytes, reserve_bytes },
+        })
+    }
+
+    /// Returns the bytes that may be appended before the next check. This is only part of the remaining space, because
+    /// preallocation grows segments by more than their data.
+    #[must_use]
+    pub fn until_look(&self, free_bytes: u64) -> i64 {
+        let left = free_bytes.saturating_sub(self.reserve_bytes) / 4;
+        i64::try_from(left.max(limits::DISK_LOOK_BYTES_MIN)).unwrap_or(i64::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_storage::SimDisk;
+
+    #[test]
+    fn threshold_crossings_are_reported_once_without_flapping() {
+        let mut watch = SpaceWatch::new(800);
+        assert_eq!(watch.observe(801), None);
+        let low = |free_bytes| Some(DiskSpace::Low { free_bytes, reserve_bytes: 800 });
+        assert_eq!(watch.observe(799), low(799));
+        assert_eq!(watch.observe(400), None);
+        assert_eq!(watch.observe(399), low(399), "half of it is gone");
+        assert_eq!(watch.observe(0), None);
+        assert_eq!(watch.observe(499), None);
+        assert_eq!(watch.observe(500), low(500));
+        assert_eq!(watch.observe(899), None);
+        assert_eq!(watch.observe(900), Some(DiskSpace::Enough));
+        assert_eq!(watch.observe(800), None);
+        assert_eq!(watch.observe(10), low(10));
+        assert_eq!(watch.observe(900), Some(DiskSpace::Enough));
+    }
+
+    #[test]
+    fn fast_writer_triggers_an_early_space_check() {
+        const MIB: u64 = 1 << 20;
+        let disk = SimDisk::new();
+        disk.set_capacity(Some(100 * MIB));
+        let (sender, findings) = mpsc::channel();
+        let tell = move |finding| {
+            if let Finding::Space(space) = finding {
+                sender.send(space).unwrap();
+            }
+        };
+        let preallocator = Preallocator::start(disk.clone(), "/".into(), 10 * MIB, tell).unwrap();
+        let allocations = preallocator.allocations();
+        // Wait for the thread's initial check.
+        while allocations.until_look.load(Ordering::Relaxed) <= 0 {
+            std::thread::yield_now();
+        }
+        assert_eq!(allocations.until_look.load(Ordering::Relaxed), 90 * (1 << 20) / 4);
+        disk.set_capacity(Some(5 * MIB));
+        allocations.spent(30 * MIB);
+        let low = DiskSpace::Low { free_bytes: 5 * MIB, reserve_bytes: 10 * MIB };
+        assert_eq!(findings.recv().unwrap(), low);
+        drop(allocations);
+        preallocator.stop();
+    }
+}

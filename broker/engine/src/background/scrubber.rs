@@ -1,0 +1,186 @@
+//! The scrubber thread, which verifies the checksums of stored data at a bounded rate.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+use raftline_storage::{Disk, Listing, Scrub, Suspect};
+
+use crate::limits;
+use crate::panic_guard::AbortOnPanic;
+
+/// An observation of the scrubber, for the logs to check.
+pub enum Sighting {
+    /// A position that the log must check itself. The end of each file is also reported this way.
+    Suspect(Suspect),
+    /// A listing of the existing log files.
+    Files(Arc<Listing>),
+}
+
+/// The handle of the scrubber thread.
+pub struct Scrubber {
+    stop: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Scrubber {
+    /// Starts the thread, which passes its observations to `tell`.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be spawned.
+    pub fn start<D: Disk>(
+        disk: D,
+        groups_dir: PathBuf,
+        tell: impl Fn(Sighting) + Send + 'static,
+    ) -> io::Result<Self> {
+        let (stop, stopped) = mpsc::channel();
+        let mut scrub = Scrub::new(disk.clone(), groups_dir.clone());
+        let builder = Builder::new().name("scrub".into()).stack_size(limits::SMALL_STACK_BYTES);
+        let thread = builder.spawn(move || {
+            let _guard = AbortOnPanic;
+            let (mut until_step, mut until_listing) = (limits::SCRUB_INTERVAL, limits::LISTING_INTERVAL);
+            let mut pass = Pass::first();
+            loop {
+                let wait = until_step.min(until_listing);
+                if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+                (until_step, until_listing) =
+                    (until_step.saturating_sub(wait), until_listing.saturating_sub(wait));
+                if until_listing.is_zero() {
+                    let listing = Listing::of(&disk, &groups_dir);
+                    let groups = u32::try_from(listing.groups()).unwrap_or(u32::MAX);
+                    until_listing = limits::LISTING_INTERVAL.max(limits::LISTING_REST_PER_LOG * groups);
+                    tell(Sighting::Files(Arc::new(listing)));
+                }
+                if until_step.is_zero() {
+                    until_step = match some(&mut scrub, pass.step_bytes(), &tell) {
+                        ControlFlow::Continue(bytes) => pass.stepped(bytes),
+                        ControlFlow::Break(()) => pass.ended(),
+                    };
+                }
+            }
+        })?;
+        Ok(Self { stop, thread })
+    }
+
+    /// Stops the thread and waits for it.
+    pub fn stop(self) {
+        drop(self.stop);
+        drop(self.thread.join());
+    }
+}
+
+/// Scrubs up to `bytes_max` and returns the bytes read, or breaks at the end of a pass.
+fn some<D: Disk>(scrub: &mut Scrub<D>, bytes_max: u64, tell: &impl Fn(Sighting)) -> ControlFlow<(), u64> {
+    let mut bytes_left = bytes_max;
+    for _ in 0..limits::SCRUB_STEP_FILES {
+        match scrub.step(bytes_left) {
+            Ok(seen) if seen.is_end => return ControlFlow::Break(()),
+            Ok(seen) => {
+                seen.suspect.into_iter().map(Sighting::Suspect).for_each(tell);
+                bytes_left = bytes_left.saturating_sub(seen.bytes);
+            }
+            Err(error) => {
+                tracing::debug!(%error, "the scrub is postponed: failed to list a directory");
+                return ControlFlow::Break(());
+            }
+        }
+        if bytes_left == 0 {
+            break;
+        }
+    }
+    ControlFlow::Continue(bytes_max - bytes_left)
+}
+
+/// The pacing of one pass over all logs. With at most [`limits::SCRUB_FAST_BYTES`] stored, corruption is found and
+/// repaired within a minute.
+struct Pass {
+    fast_bytes_left: u64,
+    /// The time spent in steps at the fast rate.
+    fast: Duration,
+    /// The time spent in steps that were slow or opened many small files.
+    slow: Duration,
+}
+
+impl Pass {
+    /// Returns the first pass, which is fast throughout because startup has not read the segments that have footers.
+    const fn first() -> Self {
+        Self { fast_bytes_left: u64::MAX, fast: Duration::ZERO, slow: Duration::ZERO }
+    }
+
+    const fn step_bytes(&self) -> u64 {
+        if self.fast_bytes_left > 0 { limits::SCRUB_FAST_STEP_BYTES } else { limits::SCRUB_STEP_BYTES }
+    }
+
+    /// Records a step that read `bytes`, and returns the pause after it.
+    fn stepped(&mut self, bytes: u64) -> Duration {
+        let was_fast = self.fast_bytes_left > 0 && bytes >= limits::SCRUB_FAST_STEP_BYTES;
+        *if was_fast { &mut self.fast } else { &mut self.slow } += limits::SCRUB_INTERVAL;
+        self.fast_bytes_left = self.fast_bytes_left.saturating_sub(bytes);
+        limits::SCRUB_INTERVAL
+    }
+
+    /// Resets the state for the next pass, and returns the pause before it.
+    fn ended(&mut self) -> Duration {
+        let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_REST_MAX);
+        let rest = rest.saturating_sub(self.fast).max(limits::SCRUB_INTERVAL);
+        *self = Self { fast_bytes_left: limits::SCRUB_FAST_BYTES, ..Self::first() };
+        rest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_rounds::rounds;
+    use raftline_storage::SimDisk;
+
+    /// Returns the time from the start of one pass to the start of the next.
+    fn period(pass: &mut Pass, mut stored: u64) -> Duration {
+        let mut took = Duration::ZERO;
+        while stored > 0 {
+            let bytes = pass.step_bytes().min(stored);
+            stored -= bytes;
+            took += pass.stepped(bytes);
+        }
+        took + pass.ended()
+    }
+
+    #[test]
+    fn one_gibibyte_is_scrubbed_every_forty_seconds_and_more_data_at_a_low_rate() {
+        let mut pass = Pass::first();
+        assert!(period(&mut pass, 20 << 30) < Duration::from_secs(520), "the first pass is fast throughout");
+        for stored in [1 << 20, 100 << 20, 1 << 30, (1 << 30) + (16 << 20)] {
+            let seconds = period(&mut pass, stored).as_secs();
+            assert!((40..=41).contains(&seconds), "{stored} bytes: {seconds} s");
+        }
+        let rate = (20 << 30) / period(&mut pass, 20 << 30).as_secs();
+        assert!(rate < 5 << 19, "{rate} bytes a second");
+    }
+
+    #[test]
+    fn scrubber_visits_all_groups_and_stops_on_request() {
+        let disk = SimDisk::new();
+        let round = rounds(&disk, 0, 20);
+        round.run().expect("the simulated disk works");
+        let (sender, suspects) = mpsc::channel();
+        let tell = move |sighting| {
+            if let Sighting::Suspect(suspect) = sighting {
+                let _ = sender.send(suspect);
+            }
+        };
+        let scrubber = Scrubber::start(disk, "/data/groups".into(), tell).expect("a thread");
+        let mut groups: Vec<_> = (0..20)
+            .map(|_| suspects.recv_timeout(Duration::from_secs(60)).expect("the end of a file").group)
+            .collect();
+        groups.dedup();
+        assert_eq!(groups.len(), 20);
+        scrubber.stop();
+        assert!(suspects.recv().is_err(), "the thread has ended");
+    }
+}

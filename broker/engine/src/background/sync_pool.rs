@@ -1,0 +1,115 @@
+//! The pool of fsync threads, which keeps shard threads from waiting for the disk.
+//!
+//! A round's files are spread over the threads. A few parallel fsyncs take about as long as the slowest one, whereas
+//! sequential ones add up.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use raftline_storage::{Disk, SyncPart};
+
+use crate::background::thread_pool::{Queued, ThreadPool};
+use raftline_executor::SyncRound;
+
+/// The fsync threads that a broker's shards share. Each shard has at most one round in flight, which bounds the queue.
+pub struct SyncPool<D: Disk> {
+    threads: ThreadPool<SyncJob<D>>,
+    done: Arc<RoundDone<D>>,
+}
+
+/// The callback for a finished round. It receives the shard number, the round and its result.
+pub type RoundDone<D> = dyn Fn(usize, SyncRound<D>, io::Result<()>) + Send + Sync;
+
+impl<D: Disk> SyncPool<D> {
+    /// Starts a pool of at most `threads` threads.
+    ///
+    /// # Errors
+    /// Fails if the first thread cannot be spawned.
+    pub fn start(threads: usize, done: Arc<RoundDone<D>>) -> io::Result<Self> {
+        let land = Arc::clone(&done);
+        let threads = ThreadPool::start("sync", threads, move |job: SyncJob<D>| job.run(&*land))?;
+        Ok(Self { threads, done })
+    }
+
+    /// Queues a shard's round without blocking.
+    pub fn submit(&self, shard: usize, round: SyncRound<D>) {
+        let parts = round.split(self.threads.threads_max());
+        if parts.is_empty() {
+            (self.done)(shard, round, Ok(()));
+            return;
+        }
+        let flight = Arc::new(RoundUnderWay {
+            shard,
+            parts_left: AtomicUsize::new(parts.len()),
+            error: Mutex::new(None),
+            round: Mutex::new(Some(round)),
+        });
+        self.threads.submit(parts.into_iter().map(|part| SyncJob { part, flight: Arc::clone(&flight) }));
+    }
+
+    /// Finishes the queued rounds and waits for the threads to exit.
+    pub fn stop(self) {
+        self.threads.stop(Queued::Finish);
+    }
+}
+
+struct SyncJob<D: Disk> {
+    part: SyncPart<D>,
+    flight: Arc<RoundUnderWay<D>>,
+}
+
+/// Counts the parts of a round that are not durable yet.
+struct RoundUnderWay<D: Disk> {
+    shard: usize,
+    parts_left: AtomicUsize,
+    /// The first error of any part.
+    error: Mutex<Option<io::Error>>,
+    /// The round, taken by the thread that finishes last.
+    round: Mutex<Option<SyncRound<D>>>,
+}
+
+impl<D: Disk> SyncJob<D> {
+    fn run(&self, done: &RoundDone<D>) {
+        let flight = &self.flight;
+        if let Err(error) = self.part.run() {
+            flight.error.lock().get_or_insert(error);
+        }
+        if flight.parts_left.fetch_sub(1, Ordering::AcqRel) == 1
+            && let Some(round) = flight.round.lock().take()
+        {
+            let result = flight.error.lock().take().map_or(Ok(()), Err);
+            done(flight.shard, round, result);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_rounds::rounds;
+    use std::sync::mpsc;
+
+    #[test]
+    fn every_round_completes_once_with_its_shard_number() {
+        let (sender, receiver) = mpsc::channel();
+        let done = move |shard, round: SyncRound<_>, result: io::Result<()>| {
+            sender.send((shard, round.groups().count(), result.is_ok())).unwrap();
+        };
+        let pool = SyncPool::start(3, Arc::new(done)).unwrap();
+        let disk = raftline_storage::SimDisk::new();
+        for (shard, groups) in [(0, 1), (1, 5), (2, 20)] {
+            pool.submit(shard, rounds(&disk, shard, groups));
+        }
+        let mut back: Vec<_> = (0..3).map(|_| receiver.recv().unwrap()).collect();
+        back.sort_unstable();
+        assert_eq!(back, [(0, 1, true), (1, 5, true), (2, 20, true)]);
+        let round = rounds(&disk, 7, 4);
+        disk.fail_next_sync();
+        pool.submit(7, round);
+        assert_eq!(receiver.recv().unwrap(), (7, 4, false));
+        pool.stop();
+        assert!(receiver.recv().is_err(), "the threads have ended");
+    }
+}

@@ -1,0 +1,431 @@
+//! The engine of one broker: its shard threads and the background threads that serve them, started and stopped
+//! together.
+//!
+//! Read the modules in this order:
+//! - Turns: `shard_thread` runs them, `relay` passes a shard between its two threads, and [`executor`] performs the
+//!   effects.
+//! - Requests and responses: [`handle`], [`inbox`], [`seat`], [`payload`], `completion`, `sinks`, `window`,
+//!   [`fetch_budget`], [`coordinator`] and [`machine_log`].
+//! - Background I/O: [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer` and `disk_probe`.
+//! - Startup: [`shard_dirs`], `resharding`, [`readmission`] and `clock_note`.
+//! - Published state: [`view`], `leaderships` and `leader_news`. [`pulse`] sends the heartbeats.
+//! - Telemetry: `engine_counts`, `refusals`, `latency`, `tracer` and `leader_lines`.
+
+pub mod background;
+pub mod capacity;
+pub mod eager;
+pub mod limits;
+mod panic_guard;
+pub mod telemetry;
+#[cfg(test)]
+mod test_rounds;
+pub mod threads;
+pub mod view;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use raftline_executor::shard_dirs;
+use raftline_proto::ids::NodeId;
+use raftline_shard::ClockDoubt;
+use raftline_shard::config::ShardConfig;
+use raftline_shard::pulse::Pulse;
+use raftline_shard::types::Condition;
+use raftline_shard::types::{DiskSpace, Event, LivenessChange};
+use raftline_storage::{RealDisk, StateError, logs_dir};
+use tokio::sync::mpsc;
+
+use crate::background::disk_probe::DiskProbe;
+use crate::background::freer::Freer;
+use crate::background::preallocator::{Finding, Preallocator};
+use crate::background::scrubber::{Scrubber, Sighting};
+use crate::background::sync_pool::SyncPool;
+use crate::background::thread_pool::{Queued, ThreadPool};
+use crate::threads::completion::Completion;
+use crate::threads::handle::Shards;
+use crate::threads::inbox::InboxBounds;
+use crate::threads::pulse::{PulseEvent, PulseLine, PulseThread, ShardActivity};
+use crate::threads::shard_thread::{ShardLinks, ShardThread};
+use crate::threads::{inbox, pulse};
+use crate::view::NodeView;
+use raftline_common::clock::Clock;
+use raftline_executor::payload::PeerSender;
+use raftline_executor::shard_dirs::ShardDirsError;
+use raftline_executor::{CompactionJob, Executor, FileWork, OpenJob, ReadJob};
+use raftline_identity::ballast;
+use raftline_identity::{Copies, Recorded};
+
+/// The settings for starting an engine.
+pub struct EngineOptions {
+    /// The disk that holds `data_dir`.
+    pub disk: RealDisk,
+    /// The broker's data directory, which exists and is locked by this process.
+    pub data_dir: PathBuf,
+    /// The clock that all of the engine's threads share.
+    pub clock: Clock,
+    /// The configuration of each shard, by shard number.
+    pub shards: Vec<ShardConfig>,
+    /// The maximum number of fsync threads.
+    pub sync_threads: usize,
+    /// The state file generations that the directory's identity requires. See [`shard_dirs::check_promised`].
+    pub promised: Vec<u64>,
+    /// Whether to accept state files that were copied from elsewhere.
+    pub copies: Copies,
+    /// Set if the wall clock jumped since a broker last ran on this directory.
+    pub clock_doubt: Option<ClockDoubt>,
+    /// The shared count of durable state file records, which the shards raise.
+    pub recorded: Recorded,
+    /// The disk space to keep free. `None` selects [`default_reserve`].
+    pub reserve_bytes: Option<u64>,
+}
+
+/// The reason why an engine failed to start.
+#[derive(Debug, thiserror::Error)]
+pub enum EngineError {
+    /// A shard's terms and votes cannot be read, so this broker must not vote.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The state files do not match the shards that are to start.
+    #[error(transparent)]
+    ShardDirs(#[from] ShardDirsError),
+    /// A thread failed to start, or the disk's size could not be read.
+    #[error("the broker's threads could not be started: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// A running engine.
+pub struct Engine {
+    shards: Shards,
+    view: Arc<NodeView>,
+    threads: Vec<JoinHandle<io::Result<()>>>,
+    pulse: PulseLine,
+    pulse_thread: JoinHandle<()>,
+    pool: Arc<SyncPool<RealDisk>>,
+    openers: Arc<ThreadPool<(usize, OpenJob<RealDisk>)>>,
+    readers: Arc<ThreadPool<(usize, ReadJob<RealDisk>)>>,
+    filer: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
+    compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
+    preallocator: Preallocator<RealDisk>,
+    freer: JoinHandle<()>,
+    scrubber: Scrubber,
+    _disk_probe: DiskProbe,
+    drained: mpsc::UnboundedReceiver<usize>,
+    generations: Vec<u64>,
+    recorded: u64,
+    reserve_bytes: u64,
+}
+
+impl Engine {
+    /// Starts all threads. `peers` creates the peer sender of each shard.
+    ///
+    /// # Errors
+    /// Fails if a shard's state cannot be read or a thread cannot be started.
+    pub fn start<S: PeerSender>(
+        options: EngineOptions,
+        mut peers: impl FnMut(usize) -> S,
+    ) -> Result<Self, EngineError> {
+        let EngineOptions { disk, data_dir, clock, shards: configs, sync_threads, .. } = options;
+        let EngineOptions { promised, copies, clock_doubt, recorded, reserve_bytes, .. } = options;
+        shard_dirs::check_promised(&disk, &data_dir, &promised, copies)?;
+        shard_dirs::check(&disk, &data_dir, configs.len())?;
+        let reserve_bytes = match reserve_bytes {
+            Some(reserve_bytes) => reserve_bytes,
+            None => default_reserve(&data_dir)?,
+        };
+        let capacity = capacity::of_this_process(&data_dir)?;
+        tracing::info!(replicas = capacity.replicas, bound = %capacity.bound, "replica capacity of this broker");
+        let (senders, receivers): (Vec<_>, Vec<_>) =
+            configs.iter().map(|_| inbox::inbox(InboxBounds::default())).unzip();
+        let shards = Shards::new(senders);
+        let view = Arc::new(NodeView::default());
+        let (pulse, pulse_inbox) = pulse::line();
+        let busy = Arc::new(ShardActivity::new(configs.len()));
+        let pool = {
+            let shards = shards.clone();
+            let done = move |shard, round, result| shards.notify(shard, Completion::Synced { round, result });
+            Arc::new(SyncPool::start(sync_threads, Arc::new(done))?)
+        };
+        let openers = {
+            let shards = shards.clone();
+            let open = move |(shard, job): (usize, OpenJob<RealDisk>)| {
+                shards.notify(shard, Completion::Opened(Box::new(job.run())));
+            };
+            Arc::new(ThreadPool::start("open", limits::OPEN_LANES, open)?)
+        };
+        let readers = {
+            let shards = shards.clone();
+            let read = move |(shard, job): (usize, ReadJob<RealDisk>)| {
+                shards.notify(shard, Completion::Read(Box::new(job.run())));
+                raftline_common::allocator::trim_own_end();
+            };
+            Arc::new(ThreadPool::start("read", limits::READ_LANES, read)?)
+        };
+        let filer = {
+            let shards = shards.clone();
+            let work_on = move |(shard, work): (usize, FileWork<RealDisk>)| {
+                shards.notify(shard, Completion::FilesDone(Box::new(work.run())));
+            };
+            Arc::new(ThreadPool::start("files", limits::FILE_LANES, work_on)?)
+        };
+        let freer = Freer {
+            disk: disk.clone(),
+            data_dir: data_dir.clone(),
+            reserve_bytes,
+            clock,
+            view: Arc::clone(&view),
+        };
+        let (trash, freer) = freer.spawn()?;
+        let compactor = {
+            let shards = shards.clone();
+            let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
+                shards.notify(shard, Completion::Compacted(Box::new(job.run())));
+            };
+            Arc::new(ThreadPool::start("compact", limits::COMPACTION_LANES, compact)?)
+        };
+        let preallocator = {
+            let (shards, pulse, kept_in) = (shards.clone(), pulse.clone(), data_dir.clone());
+            Preallocator::start(disk.clone(), data_dir.clone(), reserve_bytes, move |finding| {
+                match finding {
+                    Finding::Allocated { shard, group, allocation, result } => {
+                        shards.notify(shard, Completion::Allocated { group, allocation, result });
+                    }
+                    Finding::NoRoom => match ballast::give(&kept_in) {
+                        Ok(true) => tracing::warn!(
+                            "the disk is full: using part of the space reserved for startup to write \
+                             cluster metadata"
+                        ),
+                        Ok(false) => {}
+                        Err(error) => {
+                            tracing::warn!(%error, "failed to use the disk space reserved for startup")
+                        }
+                    },
+                    Finding::Space(space) => {
+                        log_space(space);
+                        if space == DiskSpace::Enough
+                            && let Err(error) = ballast::keep(&kept_in)
+                        {
+                            tracing::warn!(%error, "failed to reserve disk space for the next start");
+                        }
+                        pulse.tell(PulseEvent::Full(space != DiskSpace::Enough));
+                        // Node-level broadcasts are never rejected: see `Shards::submit`.
+                        let _ = shards.submit(Event::DiskSpace(space));
+                    }
+                }
+            })?
+        };
+        let scrubber = {
+            let shards = shards.clone();
+            let count = configs.len() as u64;
+            Scrubber::start(disk.clone(), logs_dir(&data_dir), move |sighting| match sighting {
+                Sighting::Suspect(suspect) => {
+                    let shard = usize::try_from(suspect.group.0 % count).expect("one of the shards");
+                    shards.notify(shard, Completion::Suspect(suspect));
+                }
+                Sighting::Files(listing) => (0..shards.count())
+                    .for_each(|shard| shards.notify(shard, Completion::Listed(Arc::clone(&listing)))),
+            })?
+        };
+        let (drained_sender, drained) = mpsc::unbounded_channel();
+        let own = configs.first().map_or(NodeId(0), |config| config.node);
+        if let Some(doubt) = clock_doubt {
+            // The shards must know this before their first decision. The heartbeat thread repeats it later.
+            clock.follow(doubt.ahead.unwrap_or(0));
+            view.set_clock_doubt(Some(doubt));
+            let condition = Condition { clock_off: true, ..Condition::default() };
+            let _ =
+                shards.submit(Event::Liveness { peer: own, change: LivenessChange::Condition(condition) });
+        }
+        let pulse_thread = PulseThread {
+            own,
+            said: Condition::default(),
+            pulse: heart(&configs, capacity.replicas, clock, clock_doubt),
+            inbox: pulse_inbox,
+            clock,
+            busy: Arc::clone(&busy),
+            recorded: recorded.clone(),
+            shards: shards.clone(),
+            view: Arc::clone(&view),
+            peers: peers(configs.len()),
+        };
+        let pulse_thread = pulse_thread.spawn()?;
+        let disk_probe = DiskProbe::start(&data_dir, Arc::clone(&busy), clock, Arc::clone(&view))?;
+        let mut threads = Vec::with_capacity(configs.len());
+        // The budget is one file per possible replica. Logs with many readers borrow the unused share.
+        let files_open = usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
+        let (mut generations, mut found) = (Vec::with_capacity(configs.len()), 0);
+        for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
+            let named = Arc::clone(&view);
+            let executor = Executor::new(disk.clone(), &data_dir, config.shard, config.incarnation)?
+                .named_by(Arc::new(move |group| named.place_of(group)))
+                .holding(files_open);
+            generations.push(executor.state_generation());
+            found += executor.recorded();
+            recorded.raise(executor.recorded());
+            let links = ShardLinks {
+                shard: number,
+                shards: shards.clone(),
+                view: Arc::clone(&view),
+                pool: Arc::clone(&pool),
+                openers: Arc::clone(&openers),
+                readers: Arc::clone(&readers),
+                filer: Arc::clone(&filer),
+                trash: trash.clone(),
+                compactor: Arc::clone(&compactor),
+                allocations: preallocator.allocations(),
+                drained: drained_sender.clone(),
+                busy: Arc::clone(&busy),
+                recorded: recorded.clone(),
+            };
+            threads.push(ShardThread::spawn(config, clock, executor, inbox, links, peers(number))?);
+        }
+        Ok(Self {
+            shards,
+            view,
+            threads,
+            pulse,
+            pulse_thread,
+            pool,
+            openers,
+            readers,
+            filer,
+            compactor,
+            preallocator,
+            freer,
+            scrubber,
+            _disk_probe: disk_probe,
+            drained,
+            generations,
+            recorded: found,
+            reserve_bytes,
+        })
+    }
+
+    /// Returns the handle for submitting events to the shards.
+    #[must_use]
+    pub const fn shards(&self) -> &Shards {
+        &self.shards
+    }
+
+    /// Returns the handle for sending events to the heartbeat thread.
+    #[must_use]
+    pub const fn pulse(&self) -> &PulseLine {
+        &self.pulse
+    }
+
+    /// Returns the state that the shards publish.
+    #[must_use]
+    pub const fn view(&self) -> &Arc<NodeView> {
+        &self.view
+    }
+
+    /// Returns the generations of the shards' state files, which the directory's identity must record.
+    #[must_use]
+    pub fn generations(&self) -> &[u64] {
+        &self.generations
+    }
+
+    /// Returns the total number of durable records in the state files when they were opened.
+    #[must_use]
+    pub const fn recorded(&self) -> u64 {
+        self.recorded
+    }
+
+    /// Returns the disk space that is kept free.
+    #[must_use]
+    pub const fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes
+    }
+
+    /// Transfers leaderships and rejects new writes, until this broker leads no group or `at_most` has passed. Returns
+    /// true if every shard finished. The sockets must stay open meanwhile.
+    pub async fn drain(&mut self, at_most: Duration) -> bool {
+        let shards = self.shards.count();
+        self.pulse().tell(PulseEvent::Draining);
+        // Node-level broadcasts are never rejected: see `Shards::submit`.
+        let _ = self.shards.submit(Event::Drain);
+        let all = async {
+            for _ in 0..shards {
+                self.drained.recv().await;
+            }
+        };
+        tokio::time::timeout(at_most, all).await.is_ok()
+    }
+
+    /// Stops all threads after a final fsync and flush. Blocks, so do not call it on an async worker.
+    ///
+    /// # Errors
+    /// Fails if the final flush fails. The only consequence is that the durable floors may lag.
+    pub fn stop(self) -> io::Result<()> {
+        self.scrubber.stop();
+        for shard in 0..self.shards.count() {
+            self.shards.notify(shard, Completion::Stop);
+        }
+        let mut result = Ok(());
+        for thread in self.threads {
+            // A shard thread that panics aborts the process.
+            if let Ok(Err(error)) = thread.join() {
+                result = Err(error);
+            }
+        }
+        self.pulse.tell(PulseEvent::Stop);
+        // A thread that panics aborts the process.
+        let _ = self.pulse_thread.join();
+        let _ = self.freer.join();
+        self.preallocator.stop();
+        if let Some(openers) = Arc::into_inner(self.openers) {
+            openers.stop(Queued::Drop);
+        }
+        if let Some(readers) = Arc::into_inner(self.readers) {
+            readers.stop(Queued::Drop);
+        }
+        if let Some(filer) = Arc::into_inner(self.filer) {
+            filer.stop(Queued::Drop);
+        }
+        if let Some(compactor) = Arc::into_inner(self.compactor) {
+            compactor.stop(Queued::Drop);
+        }
+        if let Some(pool) = Arc::into_inner(self.pool) {
+            pool.stop();
+        }
+        result
+    }
+}
+
+fn log_space(space: DiskSpace) {
+    match space {
+        DiskSpace::Enough => {
+            tracing::info!("disk space is available again: accepting records")
+        }
+        DiskSpace::Low { free_bytes, reserve_bytes } => tracing::warn!(
+            free_bytes,
+            reserve_bytes,
+            "free disk space is below the reserve: this broker rejects records and gives up its \
+             leaderships. Free disk space, or lower the topics' retention.bytes"
+        ),
+    }
+}
+
+/// Builds the broker's heartbeat state from the first shard's configuration, since all shards are configured alike.
+/// `clock` must already be corrected by any known offset.
+fn heart(shards: &[ShardConfig], replicas_max: u32, clock: Clock, clock_doubt: Option<ClockDoubt>) -> Pulse {
+    let first = shards.first().expect("a node has at least one shard");
+    let peers = first.peers.iter().copied();
+    let pulse = Pulse::new(first.node, first.shards, first.timings, peers, clock.now()).holding(replicas_max);
+    match clock_doubt {
+        Some(found) => pulse.doubting_its_clock(found),
+        None => pulse,
+    }
+}
+
+/// Returns the default amount of disk space to keep free: the smaller of [`limits::DISK_RESERVE_BYTES`] and 5 % of the
+/// disk.
+///
+/// # Errors
+/// Fails if the file system's size cannot be read.
+pub fn default_reserve(data_dir: &std::path::Path) -> io::Result<u64> {
+    let facts = rustix::fs::statvfs(data_dir)?;
+    Ok(limits::DISK_RESERVE_BYTES.min(facts.f_blocks.saturating_mul(facts.f_frsize) / 20))
+}

@@ -1,0 +1,30 @@
+//! Logs a warning for each unsafe recovery, which continues a group without its majority.
+
+use raftline_proto::metadata::UnsafeRecovery;
+use raftline_shard::image::MetadataImage;
+
+/// Logs the recoveries that are in `image` but not in `before`. A broker that was down logs them when it catches up,
+/// and every start logs the latest one of each group.
+pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
+    if image.recoveries > before.recoveries {
+        tracing::warn!(
+            epoch = image.recoveries,
+            "unsafe recovery: the metadata continued without a majority, and changes may be lost"
+        );
+    }
+    for topic in image.topics.changed_since(&before.topics).into_iter().filter_map(|id| image.topics.get(id))
+    {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            let Some(UnsafeRecovery { epoch, .. }) = partition.recovery() else { continue };
+            let known = before.topics.get(topic.id).and_then(|known| known.partitions.get(index)?.recovery());
+            if known.is_none_or(|known| known.epoch < epoch) {
+                let partition = format!("{}/{index}", topic.name);
+                tracing::warn!(
+                    partition,
+                    epoch,
+                    "unsafe recovery: the partition continued without a majority, and records may be lost"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The messages that reach a shard's thread outside its bounded queue: results of background work, and control requests.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_shard::types::Event;
+use raftline_storage::{Allocation, Listing, RealDisk, Suspect};
+use tokio::sync::oneshot;
+
+use raftline_executor::payload::Payload;
+use raftline_executor::readmission::Readmitted;
+use raftline_executor::{CompactionDone, FileWorkDone, OpenedLog, ReadDone, SyncRound};
+
+/// A message that a shard's inbox never rejects.
+pub enum Completion {
+    /// An event that must not be lost.
+    Event(Box<Event<Payload>>),
+    /// A sync round has finished.
+    Synced { round: SyncRound<RealDisk>, result: io::Result<()> },
+    /// A preallocation has finished.
+    Allocated { group: GroupId, allocation: Allocation<RealDisk>, result: io::Result<()> },
+    /// An attempt to open a log has finished.
+    Opened(Box<OpenedLog<RealDisk>>),
+    /// A reader thread has finished a read.
+    Read(Box<ReadDone>),
+    /// A compaction has finished.
+    Compacted(Box<CompactionDone<RealDisk>>),
+    /// A batch of file operations has finished.
+    FilesDone(Box<FileWorkDone<RealDisk>>),
+    /// A position at which the scrubber stopped, for the log to check.
+    Suspect(Suspect),
+    /// Like `Suspect`, but the result of `Executor::examine` is sent back.
+    Examine(Suspect, oneshot::Sender<bool>),
+    /// A listing of the log files of all shards.
+    Listed(Arc<Listing>),
+    /// Enough brokers have reported their terms to readmit these replicas.
+    Readmitted(Readmitted),
+    /// A request for the shard's sizes, for the metrics.
+    Measure(oneshot::Sender<ShardSizes>),
+    /// A request to fsync, flush and exit.
+    Stop,
+}
+
+/// The sizes, in bytes, that only a shard's own thread can measure.
+#[derive(Debug)]
+pub struct ShardSizes {
+    pub logs: Vec<(GroupId, u64)>,
+    /// Bytes sent to each peer and not yet acknowledged.
+    pub in_flight: BTreeMap<NodeId, u64>,
+    /// Bytes that all shards have read for clients and that the clients have not received yet.
+    pub read_and_held: u64,
+}

@@ -1,0 +1,515 @@
+//! The state that shards publish about this broker, which the APIs read without asking a shard.
+
+mod catching_up;
+pub(crate) mod leader_lines;
+pub mod leader_news;
+pub(crate) mod leaderships;
+pub(crate) mod reports;
+pub mod window;
+
+use raftline_executor::readmission::WaitingLog;
+use raftline_raft::types::Alarm;
+use raftline_shard::types::ShardAlarm;
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::telemetry::drops::Drops;
+use crate::telemetry::engine_counts::EngineCounts;
+use crate::view::leader_lines::LeaderLines;
+pub use crate::view::leaderships::GroupLeader;
+use crate::view::leaderships::Leaderships;
+use crate::view::reports::Reports;
+use crate::view::window::ProduceWindow;
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use raftline_executor::payload::LeaderNews;
+use raftline_proto::ids::{GroupId, Index, NodeId, Term};
+use raftline_proto::time::Monotonic;
+use raftline_shard::ClockDoubt;
+use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::types::{Condition, CoordinatorCommand, CopyCheck, LivenessChange};
+use tokio::sync::watch;
+
+/// The broker's state as its shards last published it. It may lag slightly behind them, and makes no decisions.
+#[derive(Debug)]
+pub struct NodeView {
+    image: ArcSwap<MetadataImage>,
+    changes: watch::Sender<u64>,
+    /// True once the image is recent enough to serve clients. Set once, soon after startup.
+    is_current: watch::Sender<bool>,
+    /// True once the image has caught up since startup. See [`NodeView::may_lack_topics`].
+    has_all_topics: AtomicBool,
+    /// True if any image since startup had a quota.
+    has_quotas: AtomicBool,
+    /// True if corruption was found in the metadata log since startup.
+    pub were_metadata_damaged: AtomicBool,
+    leaderships: RwLock<Leaderships>,
+    failures: RwLock<HashMap<GroupId, String>>,
+    /// The logs of the replicas that await readmission. `None` stands for a corrupt log.
+    pub waiting_logs: RwLock<BTreeMap<GroupId, Option<WaitingLog>>>,
+    /// The closed replicas that each peer last reported.
+    closed_elsewhere: RwLock<BTreeMap<NodeId, BTreeSet<GroupId>>>,
+    /// The applied metadata index that each peer last reported.
+    applied_elsewhere: RwLock<BTreeMap<NodeId, Index>>,
+    /// The reachability of each peer seen since startup.
+    peers: RwLock<BTreeMap<NodeId, Reachability>>,
+    visit: AtomicU64,
+    /// The leader changes that are still to be logged.
+    leader_lines: LeaderLines,
+    /// The condition that each broker last reported, including this one.
+    conditions: RwLock<BTreeMap<NodeId, Condition>>,
+    /// The violated invariants that shards have reported.
+    alarms: RwLock<Alarms>,
+    /// The metrics of the shards.
+    pub counts: EngineCounts,
+    /// The limit on produced bytes in flight, which follows the duration of sync rounds.
+    pub window: Arc<ProduceWindow>,
+    /// The counters of dropped peer messages.
+    pub drops: Drops,
+    /// The commands that local partitions want the controller to execute.
+    pub reports: Reports<CoordinatorCommand>,
+    /// The verifications that partitions led here wait for.
+    pub copy_checks: Reports<CopyCheck>,
+    /// Set while this broker's wall clock cannot be trusted.
+    clock_doubt: Mutex<Option<ClockDoubt>>,
+    /// The duration and time of the slowest recent slow fsync.
+    slow_sync: RwLock<Option<(Duration, Monotonic)>>,
+    /// The last time that a log lacked a file descriptor.
+    short_of_descriptors: RwLock<Option<Monotonic>>,
+}
+
+/// The alarms raised since startup.
+#[derive(Clone, Debug, Default)]
+pub struct Alarms {
+    /// The total number of alarms.
+    pub count: u64,
+    /// The most recent alarms, oldest first.
+    pub last: VecDeque<(GroupId, String)>,
+    /// The number of alarms of each kind.
+    pub kinds: BTreeMap<&'static str, u64>,
+    /// The last group whose damaged log tail was replicated again. This counts in `kinds` only, because it needs no operator.
+    pub repaired_tail: Option<GroupId>,
+}
+
+/// The number of recent alarms that are kept.
+const ALARMS_KEPT: usize = 16;
+
+/// Whether a peer's heartbeats are arriving.
+#[derive(Clone, Copy, Debug)]
+enum Reachability {
+    /// The peer is up. The number is a connection epoch, which changes whenever the peer returns or restarts.
+    Up { visit: u64 },
+    /// The peer is down.
+    Down { since: Monotonic },
+}
+
+impl Default for NodeView {
+    fn default() -> Self {
+        Self {
+            image: ArcSwap::default(),
+            changes: watch::Sender::new(0),
+            is_current: watch::Sender::new(false),
+            has_all_topics: AtomicBool::new(false),
+            has_quotas: AtomicBool::new(false),
+            were_metadata_damaged: AtomicBool::new(false),
+            leaderships: RwLock::default(),
+            failures: RwLock::default(),
+            waiting_logs: RwLock::default(),
+            closed_elsewhere: RwLock::default(),
+            applied_elsewhere: RwLock::default(),
+            peers: RwLock::default(),
+            visit: AtomicU64::new(1),
+            leader_lines: LeaderLines::default(),
+            conditions: RwLock::default(),
+            alarms: RwLock::default(),
+            counts: EngineCounts::default(),
+            window: Arc::default(),
+            drops: Drops::default(),
+            reports: Reports::default(),
+            copy_checks: Reports::default(),
+            clock_doubt: Mutex::default(),
+            slow_sync: RwLock::default(),
+            short_of_descriptors: RwLock::default(),
+        }
+    }
+}
+
+impl NodeView {
+    /// Returns the cluster's metadata as of some committed entry.
+    #[must_use]
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.image.load_full()
+    }
+
+    /// Borrows the image briefly, without touching a reference count that all threads share.
+    pub fn with_image<T>(&self, look: impl FnOnce(&MetadataImage) -> T) -> T {
+        look(&self.image.load())
+    }
+
+    /// Returns true if any image has had a quota. Every request checks this, so it avoids loading the image.
+    pub fn has_quotas(&self) -> bool {
+        self.has_quotas.load(Ordering::Relaxed)
+    }
+
+    /// Returns a receiver that wakes whenever the image, a leader or a peer's liveness changes. Its value only counts
+    /// the changes.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    /// Returns a group's known leader, or `None` if no information has arrived since startup.
+    #[must_use]
+    pub fn leader(&self, group: GroupId) -> Option<GroupLeader> {
+        self.leaderships.read().leader(group)
+    }
+
+    /// Returns the group's last announced leader, which may be unreachable now.
+    pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
+        self.leaderships.read().last_leader(group)
+    }
+
+    /// Returns the in-sync replicas according to the latest known leader, or `None` if no leader has reported them.
+    #[must_use]
+    pub fn in_sync(&self, group: GroupId) -> Option<Vec<NodeId>> {
+        self.leaderships.read().in_sync(group).map(<[NodeId]>::to_vec)
+    }
+
+    /// Returns true if the peer has reported its replica of the group as closed.
+    #[must_use]
+    pub fn is_closed_on(&self, node: NodeId, group: GroupId) -> bool {
+        self.closed_elsewhere.read().get(&node).is_some_and(|groups| groups.contains(&group))
+    }
+
+    /// Waits at most `wait` until every reachable broker serves the metadata through `index`. A broker whose metadata
+    /// replica is closed gets the metadata from other brokers.
+    pub(crate) async fn applied_everywhere(&self, index: Index, wait: Duration) {
+        let mut changes = self.changes();
+        let lacks =
+            |node: &NodeId| self.applied_elsewhere.read().get(node).is_none_or(|applied| *applied < index);
+        let known = async { while self.alive().iter().any(lacks) && changes.changed().await.is_ok() {} };
+        if tokio::time::timeout(wait, known).await.is_err() {
+            let late: Vec<NodeId> = self.alive().into_iter().filter(lacks).collect();
+            tracing::info!(?late, "a metadata change was acknowledged before these brokers applied it");
+        }
+    }
+
+    /// Waits at most `at_most` until a peer reports a higher metadata index than this broker's.
+    pub async fn until_behind(&self, at_most: Duration) {
+        let mut changes = self.changes();
+        let is_behind = || {
+            let own = self.image().applied;
+            self.applied_elsewhere.read().values().any(|applied| *applied > own)
+        };
+        let told = async { while !is_behind() && changes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(at_most, told).await;
+    }
+
+    /// Records the applied metadata index that a peer has reported.
+    pub fn heard_of_applied(&self, node: NodeId, index: Index) {
+        self.applied_elsewhere.write().insert(node, index);
+        self.changed();
+    }
+
+    /// Returns true if this broker's metadata replica is closed, and so receives no more changes.
+    pub fn is_metadata_frozen(&self) -> bool {
+        self.failures.read().contains_key(&GroupId::COORDINATOR)
+    }
+
+    /// Returns the groups whose local replicas are closed.
+    pub fn closed(&self) -> Vec<GroupId> {
+        self.failures.read().keys().copied().collect()
+    }
+
+    /// Locks the known leaderships for reading.
+    pub fn leaderships(&self) -> RwLockReadGuard<'_, Leaderships> {
+        self.leaderships.read()
+    }
+
+    /// Waits briefly until each partition of these topics has had a known leader, or its topic is deleted. Each
+    /// partition is awaited only once, because one that has no leader by then may have none for a long time.
+    pub async fn first_leaders(&self, topics: &[Arc<TopicImage>]) {
+        let groups = |topic: &TopicImage| -> Vec<GroupId> {
+            topic.partitions.iter().map(|partition| partition.group).collect()
+        };
+        let mut changes = self.changes();
+        let waits = || {
+            let (leaderships, image) = (self.leaderships.read(), self.image());
+            let there = topics.iter().filter(|topic| image.topics.get(topic.id).is_some());
+            there.flat_map(|topic| groups(topic)).any(|group| leaderships.may_get_first(group))
+        };
+        let led = async { while waits() && changes.changed().await.is_ok() {} };
+        if tokio::time::timeout(FIRST_LEADER_WAIT, led).await.is_err() {
+            let mut leaderships = self.leaderships.write();
+            topics.iter().flat_map(|topic| groups(topic)).for_each(|group| leaderships.waited_for(group));
+        }
+    }
+
+    /// Returns the number of changes that [`NodeView::changes`] has signalled.
+    pub fn change_count(&self) -> u64 {
+        *self.changes.borrow()
+    }
+
+    /// Records a peer's announcement of a leader, and returns true if it is new. The caller then calls
+    /// [`NodeView::changed`] once per batch, which may hold thousands.
+    pub fn heard_of_leader(&self, group: GroupId, news: LeaderNews, from: NodeId) -> bool {
+        let mut leaderships = self.leaderships.write();
+        if !leaderships.hear(group, news, from) {
+            return false;
+        }
+        // Forget deleted groups once they make up most of the map.
+        let image = self.image();
+        if leaderships.heard_count() > 2 * image.topics.partition_count() + ELSEWHERE_MIN {
+            let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+            leaderships.retain_heard(&partitions.map(|partition| partition.group).collect());
+        }
+        true
+    }
+
+    /// Handles a peer's claim that this broker leads a group.
+    pub fn heard_of_itself(&self, group: GroupId, news: LeaderNews) {
+        self.leaderships.write().hear_of_itself(group, news);
+        self.changed();
+    }
+
+    /// Records the complete list of a peer's closed replicas.
+    pub fn heard_of_closed(&self, node: NodeId, groups: Vec<GroupId>) {
+        self.closed_elsewhere.write().insert(node, groups.into_iter().collect());
+        self.changed();
+    }
+
+    /// Returns the reachable peers, each with a connection epoch that changes whenever the peer returns.
+    pub(crate) fn visits(&self) -> BTreeMap<NodeId, u64> {
+        let peers = self.peers.read();
+        let up = peers.iter().filter_map(|(node, state)| match state {
+            Reachability::Up { visit } => Some((*node, *visit)),
+            Reachability::Down { .. } => None,
+        });
+        up.collect()
+    }
+
+    /// Returns a group's name as `topic/partition`. This searches all topics, so use it only for log lines.
+    #[must_use]
+    pub fn place_of(&self, group: GroupId) -> String {
+        let image = self.image();
+        let found = image.topics.iter().find_map(|topic| {
+            // Group ids are assigned in ascending order.
+            let at = topic.partitions.binary_search_by_key(&group, |partition| partition.group).ok()?;
+            Some(format!("{}/{at}", topic.name))
+        });
+        found.unwrap_or_else(|| unnamed(group))
+    }
+
+    /// Records a new leader, to be logged shortly together with other changes.
+    pub(crate) fn note_new_leader(&self, group: GroupId, leader: NodeId, now: Monotonic) {
+        self.leader_lines.note(group, leader, now);
+    }
+
+    /// Logs the collected leader changes if they are due.
+    pub(crate) fn say_new_leaders(&self, now: Monotonic) {
+        let Some(leaders) = self.leader_lines.due(now) else { return };
+        let image = self.image();
+        let mut names = HashMap::from([(GroupId::COORDINATOR, unnamed(GroupId::COORDINATOR))]);
+        for topic in image.topics.iter() {
+            for (partition, at) in topic.partitions.iter().zip(0..) {
+                if leaders.contains_key(&partition.group) {
+                    names.insert(partition.group, format!("{}/{at}", topic.name));
+                }
+            }
+        }
+        tracing::info!("leaders changed: {}", leader_lines::line(&leaders, &names));
+    }
+
+    /// Returns the condition that a broker last reported, or a healthy one if it has reported none.
+    #[must_use]
+    pub fn condition(&self, node: NodeId) -> Condition {
+        self.conditions.read().get(&node).cloned().unwrap_or_default()
+    }
+
+    /// Returns true if this broker's wall clock cannot be trusted, so that nothing may expire by age.
+    pub fn is_clock_doubted(&self) -> bool {
+        self.clock_doubt().is_some()
+    }
+
+    /// Returns the error of this broker's wall clock, if the clock cannot be trusted.
+    pub(crate) fn clock_doubt(&self) -> Option<ClockDoubt> {
+        *self.clock_doubt.lock()
+    }
+
+    pub(crate) fn set_clock_doubt(&self, doubt: Option<ClockDoubt>) {
+        *self.clock_doubt.lock() = doubt;
+    }
+
+    /// Returns the condition that each broker last reported.
+    #[must_use]
+    pub fn conditions(&self) -> BTreeMap<NodeId, Condition> {
+        self.conditions.read().clone()
+    }
+
+    /// Returns the alarms raised since startup.
+    #[must_use]
+    pub fn alarms(&self) -> Alarms {
+        self.alarms.read().clone()
+    }
+
+    pub(crate) fn note_alarm(&self, group: GroupId, alarm: &ShardAlarm) {
+        let mut alarms = self.alarms.write();
+        *alarms.kinds.entry(alarm.kind()).or_default() += 1;
+        if matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. })) {
+            alarms.repaired_tail = Some(group);
+            return;
+        }
+        alarms.count += 1;
+        alarms.last.push_back((group, alarm.to_string()));
+        if alarms.last.len() > ALARMS_KEPT {
+            alarms.last.pop_front();
+        }
+    }
+
+    /// Returns the duration of the slowest slow fsync in the last `within`, if there was one.
+    #[must_use]
+    pub fn slow_sync(&self, now: Monotonic, within: Duration) -> Option<Duration> {
+        self.slow_sync.read().filter(|(_, at)| now.since(*at) < within).map(|(took, _)| took)
+    }
+
+    /// Returns true if a log lacked a file descriptor in the last `within`.
+    #[must_use]
+    pub fn was_short_of_descriptors(&self, now: Monotonic, within: Duration) -> bool {
+        self.short_of_descriptors.read().is_some_and(|at| now.since(at) < within)
+    }
+
+    pub(crate) fn note_short_of_descriptors(&self, now: Monotonic) {
+        *self.short_of_descriptors.write() = Some(now);
+    }
+
+    pub(crate) fn note_slow_sync(&self, took: Duration, now: Monotonic) {
+        let mut slowest = self.slow_sync.write();
+        let is_worse = |(known, at): (Duration, Monotonic)| took >= known || now.since(at) >= TROUBLE_KEPT;
+        if slowest.is_none_or(is_worse) {
+            *slowest = Some((took, now));
+        }
+    }
+
+    /// Returns the reason why a group's replica is closed, if it is.
+    #[must_use]
+    pub fn failure(&self, group: GroupId) -> Option<String> {
+        self.failures.read().get(&group).cloned()
+    }
+
+    /// Returns true if the peer's heartbeats are arriving.
+    #[must_use]
+    pub fn is_alive(&self, node: NodeId) -> bool {
+        matches!(self.peers.read().get(&node), Some(Reachability::Up { .. }))
+    }
+
+    /// Returns all reachable peers.
+    #[must_use]
+    pub fn alive(&self) -> BTreeSet<NodeId> {
+        self.visits().into_keys().collect()
+    }
+
+    /// Returns how long the peer has been unreachable, or zero if it is up. The time counts from `started` at the
+    /// earliest, also for a peer that was never seen.
+    pub fn silence(&self, node: NodeId, started: Monotonic, now: Monotonic) -> Duration {
+        match self.peers.read().get(&node) {
+            Some(Reachability::Up { .. }) => Duration::ZERO,
+            Some(Reachability::Down { since }) => now.since(started.max(*since)),
+            None => now.since(started),
+        }
+    }
+
+    /// Returns the leader and Kafka's leader epoch, which is the latest term known to have had a leader.
+    pub fn leader_and_epoch(&self, group: GroupId) -> Option<(Option<NodeId>, Term)> {
+        let leaderships = self.leaderships.read();
+        Some((leaderships.leader(group)?.leader, leaderships.led_term(group)))
+    }
+
+    pub fn set_image(&self, image: Arc<MetadataImage>) {
+        self.has_quotas.fetch_or(!image.access.quotas.is_empty(), Ordering::Relaxed);
+        let before = self.image.swap(Arc::clone(&image));
+        if !Arc::ptr_eq(&before.removed, &image.removed) {
+            for gone in before
+                .brokers
+                .values()
+                .filter(|broker| image.removed.contains(&(broker.node, broker.incarnation)))
+            {
+                self.leaderships.write().forget_node(gone.node);
+            }
+        }
+        self.changed();
+    }
+
+    /// Records a local replica's leader. Waiters wake only at the next [`NodeView::changed`], because one turn may
+    /// bring thousands of changes.
+    pub fn set_leader(&self, group: GroupId, leader: GroupLeader) {
+        self.leaderships.write().set_own(group, leader);
+    }
+
+    /// Records a group's in-sync replicas. Like [`NodeView::set_leader`], it wakes no waiter.
+    pub fn set_in_sync(&self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
+        self.leaderships.write().set_in_sync(group, term, nodes);
+    }
+
+    pub fn set_failed(&self, group: GroupId, reason: String) {
+        self.failures.write().entry(group).or_insert(reason);
+        self.changed();
+    }
+
+    /// Records that the shard has closed its replica and sends no more updates for it.
+    pub fn set_closed(&self, group: GroupId, reason: String) {
+        self.leaderships.write().close_own(group);
+        self.set_failed(group, reason);
+    }
+
+    pub(crate) fn remove_group(&self, group: GroupId) {
+        self.leaderships.write().remove(group);
+        self.set_repaired(group);
+    }
+
+    pub(crate) fn set_repaired(&self, group: GroupId) {
+        self.failures.write().remove(&group);
+        self.changed();
+    }
+
+    pub(crate) fn set_liveness(&self, node: NodeId, change: &LivenessChange, now: Monotonic) {
+        let state = match change {
+            LivenessChange::Up | LivenessChange::Reset => {
+                Reachability::Up { visit: self.visit.fetch_add(1, Ordering::Relaxed) }
+            }
+            LivenessChange::Down => Reachability::Down { since: now },
+            LivenessChange::Condition(condition) => {
+                self.conditions.write().insert(node, condition.clone());
+                return;
+            }
+        };
+        self.peers.write().insert(node, state);
+        self.changed();
+    }
+
+    /// Wakes the tasks that wait for a change.
+    pub fn changed(&self) {
+        self.changes.send_modify(|count| *count = count.wrapping_add(1));
+    }
+}
+
+/// Returns the name of a group that is not a partition of any current topic.
+fn unnamed(group: GroupId) -> String {
+    match group {
+        GroupId::COORDINATOR => "the coordinator's log".to_owned(),
+        group => format!("group {group}"),
+    }
+}
+
+/// How long a slow fsync or rejected connections continue to be reported.
+pub const TROUBLE_KEPT: Duration = Duration::from_secs(60);
+
+/// How long a new group may take to elect its first leader before it counts as leaderless.
+const FIRST_LEADER_WAIT: Duration = Duration::from_secs(2);
+
+/// The number of announced leaders that are kept however few partitions the cluster has.
+const ELSEWHERE_MIN: usize = 1024;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! Opens and replays the shard's journal before any log is opened, and empties it at shutdown. The storage crate
+//! decides which writes use the journal.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use raftline_proto::ids::Incarnation;
+use raftline_storage::journal::{self, Replayed};
+use raftline_storage::{Disk, LapLimits, SharedJournal, StateError};
+
+use super::Executor;
+use crate::limits;
+
+/// Opens a shard's journal and replays it into the segments. The segments hold all durable data only afterwards, so
+/// call this before reading them.
+///
+/// # Errors
+/// Returns the disk's I/O error. The journal then keeps all its records.
+pub fn open_journal<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    shard: u32,
+    owner: Incarnation,
+) -> Result<(SharedJournal<D>, Replayed), StateError> {
+    let dir = data_dir.join(format!("shard-{shard}"));
+    let limits = LapLimits { bytes: limits::LAP_BYTES, age: limits::LAP_AGE, files: usize::MAX };
+    let (opened, file) =
+        (SharedJournal::open(disk.clone(), data_dir, &dir, owner, limits), journal::path(&dir));
+    let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
+    let Replayed { records, was_damaged, is_torn, .. } = replayed;
+    if was_damaged {
+        tracing::warn!(file = %file.display(), records, "the journal was damaged: check the disk. Replicas that lost entries are closed and repaired \
+         automatically");
+    } else if records > 0 || is_torn {
+        tracing::info!(shard, records, is_torn, "journal replayed");
+    }
+    Ok((opened, replayed))
+}
+
+impl<D: Disk> Executor<D> {
+    /// Sets the size and maximum age of the journal's laps, for short simulations that write little.
+    #[must_use]
+    pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
+        self.journal.limits = LapLimits { bytes, age, ..self.journal.limits };
+        self
+    }
+
+    /// Checkpoints the journal on the calling thread, so that the segments of a stopped broker are complete without it.
+    pub(crate) fn empty_journal(&mut self) -> io::Result<()> {
+        self.journal.end_lap();
+        while let Some(job) = self.journal.next_checkpoint() {
+            self.journal.done(self.now, job.run())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,489 @@
+//! The executor, which performs a shard's effects on disk and passes all other effects to its environment.
+//!
+//! It runs on the shard's thread, performs effects in order and makes no decisions. Threads, sockets and clocks are
+//! behind [`Outside`], so the simulator runs this same code. A turn has these steps:
+//!
+//! 1. [`Executor::admit`] filters the incoming events. Entries wait while another thread preallocates space for them.
+//! 2. [`Executor::perform`] performs the turn's effects. Appends are buffered. A group's buffer is written, with one
+//!    write, before any effect that reads, replaces or acknowledges it: `Replicate`, `Read`, `Truncate` or `Send`.
+//! 3. [`Executor::end_turn`] writes the remaining buffers, continues opening logs, and starts a sync round if none is
+//!    in flight. Rounds need no timer: the writes made during one round form the next.
+//! 4. Steps 2 and 3 return answers: events that the next turn must receive *before* all others.
+//!
+//! No write is reported as durable before its round has returned through [`Executor::sync_done`]. The durable floors
+//! are raised after that and flushed lazily, so they may lag behind the durable data but never exceed it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use raftline_proto::ids::{GroupId, Incarnation, Index};
+use raftline_proto::payload::encode_membership;
+use raftline_proto::time::{Monotonic, Now};
+use raftline_shard::types::{Effect, Event, FailureCause, LogConfig};
+use raftline_storage::{
+    Allocation, Disk, Lazy, Log, LogOptions, SharedJournal, StateError, StateFile, logs_dir,
+};
+
+use crate::payload::{OutReply, Payload};
+use crate::shard_dirs::torn_by;
+
+mod admitting;
+mod compacting;
+mod deferring;
+mod deletion;
+pub mod fetch_budget;
+mod fetching;
+mod filing;
+mod journaling;
+mod limits;
+pub mod machine_log;
+mod open_logs;
+mod opening;
+mod outside;
+pub mod payload;
+pub mod readmission;
+mod repairing;
+pub mod resharding;
+mod resting;
+pub mod restore;
+mod round;
+mod serving;
+pub mod shard_dirs;
+mod shipping;
+mod shortages;
+#[cfg(test)]
+mod tests;
+pub mod trash;
+mod voteless;
+
+use admitting::HeldBack;
+use compacting::Compactions;
+pub use compacting::{CompactionDone, CompactionJob};
+use deferring::{ReadOrder, ReadOrders};
+use deletion::Deletions;
+use fetching::LateReads;
+pub use fetching::{ReadDone, ReadJob};
+use filing::FileQueue;
+pub use filing::{FileWork, FileWorkDone};
+pub use journaling::open_journal;
+pub use open_logs::Names;
+use open_logs::OpenLogs;
+use opening::Openings;
+pub use opening::{OpenJob, OpenedLog};
+pub use outside::Outside;
+use repairing::Repairs;
+use resting::Resting;
+pub use round::SyncRound;
+use round::SyncRounds;
+use serving::{OffsetSearch, Replicate};
+use shipping::Arrivals;
+pub use shortages::Lacks;
+use shortages::Shortages;
+use trash::Garbage;
+use voteless::Voteless;
+
+/// The performer of one shard's effects. The module documentation describes a turn.
+///
+/// Each part is defined in the submodule that works on it. Steps that span several parts are methods of the executor.
+pub struct Executor<D: Disk> {
+    disk: D,
+    groups_dir: PathBuf,
+    /// The time of the last turn.
+    now: Monotonic,
+
+    // Writes and their durability.
+    logs: OpenLogs<D>,
+    state: StateFile<D>,
+    journal: SharedJournal<D>,
+    rounds: SyncRounds,
+    held_back: HeldBack,
+    shortages: Shortages<D>,
+
+    // Reads on other threads.
+    late_reads: LateReads,
+    read_orders: ReadOrders,
+
+    // Replicas that are not open.
+    openings: Openings,
+    voteless: Voteless,
+    repairs: Repairs<D>,
+    deletions: Deletions,
+
+    // Background work on files.
+    file_queue: FileQueue,
+    compactions: Compactions<D>,
+    arrivals: Arrivals<D>,
+    garbage: Garbage<D>,
+}
+
+impl<D: Disk> Executor<D> {
+    /// Creates the executor of one shard. `data_dir` must exist.
+    ///
+    /// # Errors
+    /// Fails if the state file cannot be read, the journal cannot be replayed, or an fsync fails. The broker must then
+    /// neither vote nor lead.
+    pub fn new(disk: D, data_dir: &Path, shard: u32, incarnation: Incarnation) -> Result<Self, StateError> {
+        let dir = data_dir.join(format!("shard-{shard}"));
+        let state = StateFile::open(disk.clone(), &dir, shard)?;
+        let (journal, replayed) = journaling::open_journal(&disk, data_dir, shard, incarnation)?;
+        let shortages = Shortages::new(&disk, dir.join("state"));
+        let openings = Openings::new(torn_by(replayed, &state));
+        let groups_dir = logs_dir(data_dir);
+        let garbage = Garbage::find(&disk, &groups_dir, shard)
+            .map_err(|source| StateError::Io { file: groups_dir.clone(), source })?;
+        Ok(Self {
+            voteless: Voteless::of(&state),
+            disk,
+            groups_dir,
+            now: Monotonic::ZERO,
+            logs: OpenLogs::new(),
+            state,
+            journal,
+            rounds: SyncRounds::new(),
+            held_back: HeldBack::default(),
+            shortages,
+            late_reads: LateReads::default(),
+            read_orders: ReadOrders::default(),
+            openings,
+            repairs: Repairs::new(),
+            deletions: Deletions::default(),
+            file_queue: FileQueue::new(),
+            compactions: Compactions::default(),
+            arrivals: Arrivals::new(),
+            garbage,
+        })
+    }
+
+    /// Sets the function that names groups in log lines.
+    #[must_use]
+    pub fn named_by(mut self, names: Names) -> Self {
+        self.logs.names = names;
+        self
+    }
+
+    /// Limits the logs to about `files_max` open files between turns. A few files that are being written may exceed the
+    /// limit.
+    #[must_use]
+    pub fn holding(mut self, files_max: usize) -> Self {
+        // Most files that the journal's two laps keep open are also open in a log, and cost nothing extra.
+        self.journal.limits.files = (files_max / 4).max(2);
+        self.logs.resting = Resting::new(files_max);
+        self
+    }
+
+    /// Sets the number of records at which the state file is rewritten. See [`StateFile::rewritten_from`].
+    #[must_use]
+    pub fn rewriting_state_from(self, records: u64) -> Self {
+        Self { state: self.state.rewritten_from(records), ..self }
+    }
+
+    /// Performs `effects` in order, and appends their immediate results to `answers`.
+    pub fn perform(
+        &mut self,
+        effects: &mut Vec<Effect<Payload>>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        for effect in effects.drain(..) {
+            if !self.rounds.has_failed() {
+                self.perform_one(effect, outside, answers);
+            }
+        }
+    }
+
+    /// Ends the turn: writes the buffered entries, continues opening logs, removes deleted files, and starts a sync
+    /// round if none is in flight.
+    pub fn end_turn(&mut self, now: Now, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
+        if self.rounds.has_failed() {
+            return;
+        }
+        self.now = now.monotonic;
+        self.logs.write_all(&mut self.shortages);
+        self.journal.tick(self.now);
+        self.logs.tell_refused(answers);
+        self.shortages.take_spare_back(&self.disk);
+        self.open_again(outside, answers);
+        self.try_again(now.monotonic, outside, answers);
+        self.replay_some(now.monotonic, outside, answers);
+        self.begin_compaction(outside, answers);
+        if self.rounds.is_idle() {
+            self.put_away(outside, answers);
+        }
+        self.rounds.end_turn(now.monotonic);
+        if self.rounds.is_idle()
+            && let Some(round) = self.begin_round(now.monotonic, self.rounds.lazy_due(now.monotonic), outside)
+        {
+            self.rounds.start();
+            outside.start_sync(round);
+        }
+        if self.shortages.lacks.descriptors {
+            self.journal.end_lap();
+        }
+        if self.rounds.is_idle() {
+            // No round was needed, so some deletions may have become ready.
+            self.put_away(outside, answers);
+        }
+        self.logs.rest_some(now.monotonic);
+    }
+
+    /// Handles the result of a preallocation.
+    pub fn allocated(
+        &mut self,
+        group: GroupId,
+        allocation: Allocation<D>,
+        result: io::Result<()>,
+        outside: &mut impl Outside<D>,
+    ) {
+        // The allocation's fsync also covered entries, and the kernel reports an error only once.
+        if let Err(error) = &result
+            && allocation.sync_failed()
+        {
+            self.rounds.fail(error, outside);
+            return;
+        }
+        if self.deletions.allocated_in_vain(group) {
+            return;
+        }
+        if !allocation.can_wait() {
+            self.held_back.made(group, result.is_ok());
+        }
+        self.repairs.allocated(group);
+        if let Some(open) = self.logs.groups.get_mut(&group) {
+            open.allocations = open.allocations.saturating_sub(1);
+            open.allocating &= allocation.is_awaited();
+            open.log.allocated(allocation, result);
+        }
+    }
+
+    /// Returns the highest metadata index of any [`Effect::Delete`] or [`Effect::Followed`], including those of earlier
+    /// processes.
+    #[must_use]
+    pub fn followed(&self) -> Index {
+        self.state.followed()
+    }
+
+    /// Returns the generation of the shard's state file, which the directory's identity records.
+    #[must_use]
+    pub fn state_generation(&self) -> u64 {
+        self.state.generation()
+    }
+
+    /// Counts the pending work: groups to open, write, fsync or delete, reads to finish, and files to remove.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.logs.waiting()
+            + self.openings.waiting()
+            + self.deletions.waiting()
+            + self.held_back.groups()
+            + self.late_reads.len()
+            + self.read_orders.len()
+            + self.garbage.waiting()
+    }
+
+    /// Returns the number of durable records ever written to the state file. See [`StateFile::recorded`].
+    #[must_use]
+    pub fn recorded(&self) -> u64 {
+        self.state.recorded()
+    }
+
+    /// Returns when [`Executor::end_turn`] must run even if no event arrives.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Monotonic> {
+        if self.rounds.has_failed() {
+            return None;
+        }
+        let deadlines = [
+            self.rounds.deadline(),
+            self.logs.resting.deadline(),
+            self.openings.deadline(),
+            self.held_back.deadline(),
+            self.journal.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns a group's log for checkers and offline comparisons, or `None` if the log is not open.
+    #[must_use]
+    pub fn log(&self, group: GroupId) -> Option<&Log<D>> {
+        self.logs.groups.get(&group).map(|open| &open.log)
+    }
+
+    /// Returns the bytes of entries appended since the last call.
+    pub fn take_bytes_appended(&mut self) -> u64 {
+        std::mem::take(&mut self.logs.bytes_appended)
+    }
+
+    /// Returns the resources that ran out since the last call.
+    pub fn take_lacks(&mut self) -> Lacks {
+        std::mem::take(&mut self.shortages.lacks)
+    }
+
+    /// Returns true once after many logs have become idle and fewer remain active. The caller should then release
+    /// memory.
+    pub fn take_calm(&mut self) -> bool {
+        self.logs.take_calm()
+    }
+
+    /// Returns true while a sync round is in flight.
+    #[must_use]
+    pub fn is_syncing(&self) -> bool {
+        self.rounds.is_in_flight()
+    }
+
+    /// Writes and fsyncs everything, including the floors, on the calling thread. This is the last step of a graceful
+    /// shutdown, and no round may be in flight.
+    ///
+    /// # Errors
+    /// Returns the disk's I/O error.
+    pub fn shutdown(&mut self, outside: &mut impl Outside<D>) -> io::Result<()> {
+        if self.rounds.has_failed() {
+            return Ok(());
+        }
+        assert!(self.rounds.is_idle(), "shutdown requires that no sync round is in flight");
+        self.compactions.cancel();
+        self.logs.write_all(&mut self.shortages);
+        // The second round persists the floors that the first round raised.
+        for _ in 0..2 {
+            let Some(round) = self.begin_round(Monotonic::ZERO, Lazy::Flush, outside) else { break };
+            self.rounds.start();
+            let result = round.run();
+            self.sync_done(round, &result, outside, &mut Vec::new());
+            result?;
+        }
+        self.empty_journal()?;
+        // File work that is already running finishes on its own thread, or at the next start.
+        if let Some(work) = self.next_file_work() {
+            self.files_done(work.run(), outside, &mut Vec::new());
+        }
+        Ok(())
+    }
+
+    fn perform_one(
+        &mut self,
+        effect: Effect<Payload>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        match effect {
+            Effect::Open { group, config } => self.open(group, config, outside, answers),
+            Effect::Configure { group, config } => {
+                self.openings.configure(group, config);
+                self.deletions.configure(group, config);
+                if let Some(open) = self.logs.groups.get_mut(&group) {
+                    open.log.configure(log_options(config));
+                }
+            }
+            Effect::Followed { through } => {
+                self.state.begin_anew(through);
+                // The floors must be written before any data of the new replica is durable.
+                self.write_floors();
+            }
+            Effect::Delete { group, followed } => {
+                self.read_orders.cancel_replication(group, answers);
+                self.delete(group, followed);
+            }
+            Effect::SaveHardState { group, hard_state } => {
+                self.state.set_hard_state(group, hard_state);
+            }
+            Effect::NoteCommit { group, commit } => {
+                self.state.note_commit(group, commit);
+                self.file_queue.check_footers(group);
+                self.rounds.note_lazy();
+            }
+            Effect::Append { entry, payload } => self.logs.append(&entry, payload),
+            Effect::Accept { group, entries, skip_bytes, payload } => {
+                if self.logs.accept(group, &entries, skip_bytes, &payload) {
+                    self.discard_staged(group);
+                }
+            }
+            Effect::RefuseAppends { group } => self.logs.refuse_appends(group, &mut self.shortages),
+            Effect::VerifyCopies(check) => answers.extend(outside.verify_copies(*check)),
+            Effect::Truncate { group, from } => {
+                self.change(group, outside, answers, |log| log.truncate(from));
+            }
+            Effect::Reset { group, start, membership } => {
+                let membership = membership.map(|membership| {
+                    encode_membership(&membership).expect("the engine has checked it").into()
+                });
+                self.change(group, outside, answers, |log| {
+                    log.reset(start.previous, start.offset, membership.clone())
+                });
+            }
+            Effect::Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency } => {
+                self.replicate(
+                    Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency },
+                    outside,
+                    answers,
+                );
+            }
+            Effect::Send { group, to, message, urgency } => self.say(group, to, (message, urgency), outside),
+            Effect::SendSide { group, to, message } => {
+                serving::send_side(group, to, message, Vec::new(), outside)
+            }
+            Effect::Repair { group, order } => self.repair(group, order, outside, answers),
+            Effect::Ship { group, peer, order } => self.ship((group, peer), order, outside, answers),
+            Effect::Reply { request, reply } => {
+                let reply: OutReply = self.completed(reply);
+                outside.reply(request, reply);
+            }
+            Effect::Read(read) => self.read(&read, outside, answers),
+            Effect::ReadSnapshot { request, group, index } => {
+                self.defer(group, ReadOrder::Snapshot { request, index }, outside, answers);
+            }
+            Effect::FindOffset { request, group, by, from, up_to } => {
+                let search = OffsetSearch { request, by, from, up_to };
+                self.defer(group, ReadOrder::Search(search), outside, answers);
+            }
+            Effect::Survey { group } => self.logs.survey(group, answers),
+            Effect::Compact { group, rule } => self.compactions.enqueue(group, rule),
+            Effect::Appraise { group, older_than, bytes_max, up_to } => {
+                self.appraise(group, (older_than, bytes_max), up_to, answers);
+            }
+            Effect::Trim { group, trim } => self.trim(group, trim, answers),
+            Effect::PublishImage(image) => outside.publish_image(image),
+            Effect::LeaderChanged { group, term, leader, role } => {
+                self.read_orders.cancel_replication(group, answers);
+                self.late_reads.note_role(group, role);
+                outside.leader_changed(group, term, leader, role);
+            }
+            Effect::FirstCommit { group, term } => outside.first_commit(group, term),
+            Effect::HandingOver { group } => outside.handing_over(group),
+            Effect::Closed { group, reason } => outside.replica_closed(group, &reason),
+            Effect::InSync { group, term, nodes } => outside.in_sync(group, term, nodes),
+            Effect::Behind { group, nodes } => outside.behind(group, nodes),
+            Effect::Report(report) => outside.report(*report),
+            Effect::Alarm { group, alarm } => outside.alarm(group, alarm),
+            Effect::Drained => outside.drained(),
+        }
+    }
+
+    /// Closes a group's log until it is repaired or the broker restarts, and reports the reason.
+    fn fail(
+        &mut self,
+        group: GroupId,
+        cause: FailureCause,
+        reason: String,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        if cause == FailureCause::Damage {
+            self.set_damaged(group);
+            outside.group_damaged(group);
+        }
+        self.logs.groups.remove(&group);
+        self.logs.dirty.remove(&group);
+        outside.group_failed(group, &reason);
+        answers.push(Event::Failed { group, cause, reason });
+    }
+
+    /// Writes the durable floors. Call this before acknowledging data that has just become durable.
+    fn write_floors(&mut self) {
+        if let Err(error) = self.state.write_floors() {
+            tracing::debug!(%error, "failed to write the durable floors; retrying at the next flush");
+        }
+    }
+}
+
+fn log_options(config: LogConfig) -> LogOptions {
+    LogOptions { segment_bytes: config.segment_bytes, segment_ms: config.segment_ms }
+}

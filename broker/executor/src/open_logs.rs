@@ -1,0 +1,365 @@
+//! The open logs of a shard, and the effects that modify them.
+//!
+//! Appends are buffered and written together. Failed appends are reported at the end of the turn, once per group, with
+//! the log's end at that time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use raftline_proto::batch;
+use raftline_proto::command::TrimReason;
+use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
+use raftline_proto::ids::{GroupId, Index};
+use raftline_proto::time::Timestamp;
+use raftline_shard::types::{CompactionFacts, Event, FailureCause, FetchError, Outlived, Trim};
+use raftline_storage::{AppendError, Disk, Log, SyncTicket, is_shortage};
+
+use super::resting::Resting;
+use super::shortages::Shortages;
+use super::{Executor, Outside};
+use crate::payload::Payload;
+
+/// The open logs of a shard, and the state of their writes.
+pub(crate) struct OpenLogs<D: Disk> {
+    pub(crate) groups: BTreeMap<GroupId, Box<Group<D>>>,
+    /// Groups with buffered entries, each listed once.
+    unwritten: Vec<GroupId>,
+    /// Groups with a failed append in this turn, each listed once.
+    refused: Vec<GroupId>,
+    /// Groups with writes that no sync round covers yet.
+    pub(crate) dirty: BTreeSet<GroupId>,
+    /// Groups whose logs were truncated and need disk space for a new segment.
+    pub(crate) owing: BTreeSet<GroupId>,
+    pub(crate) resting: Resting,
+    pub(crate) bytes_appended: u64,
+    pub(crate) names: Names,
+}
+
+/// An open log, and the executor's state for it.
+pub(crate) struct Group<D: Disk> {
+    pub(crate) log: Log<D>,
+    /// True while entries are buffered. The group is then listed in `OpenLogs::unwritten`.
+    pub(crate) unwritten: bool,
+    /// True after an append failed in this turn. Later appends of the turn would leave a gap, so they are dropped.
+    pub(crate) refused: bool,
+    /// True if the last write failed.
+    pub(crate) full: bool,
+    /// The reason for the latest trim.
+    pub(crate) trim_reason: Option<TrimReason>,
+    /// True while a preallocation that no event waits for is running.
+    pub(crate) allocating: bool,
+    /// The number of running preallocations of any kind.
+    pub(crate) allocations: usize,
+    /// True if the log was read or written since the last check for idle logs.
+    pub(crate) awake: bool,
+}
+
+/// A function that returns a group's topic and partition, for log lines.
+pub type Names = Arc<dyn Fn(GroupId) -> String + Send + Sync>;
+
+impl<D: Disk> OpenLogs<D> {
+    pub(crate) fn new() -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            unwritten: Vec::new(),
+            refused: Vec::new(),
+            dirty: BTreeSet::new(),
+            owing: BTreeSet::new(),
+            resting: Resting::new(usize::MAX),
+            bytes_appended: 0,
+            names: Arc::new(|group| format!("group {group}")),
+        }
+    }
+
+    pub(crate) fn insert(&mut self, group: GroupId, log: Log<D>) {
+        let open = Group {
+            log,
+            unwritten: false,
+            refused: false,
+            full: false,
+            trim_reason: None,
+            allocating: false,
+            allocations: 0,
+            awake: false,
+        };
+        self.groups.insert(group, Box::new(open));
+    }
+
+    /// Closes the log, if it is open, and returns the number of its allocations that are still in flight.
+    pub(crate) fn close(&mut self, group: GroupId) -> usize {
+        self.groups.remove(&group).map_or(0, |open| open.allocations)
+    }
+
+    /// Returns the name of the group in log lines.
+    pub(crate) fn name_of(&self, group: GroupId) -> String {
+        (self.names)(group)
+    }
+
+    /// Counts the pending writes, refusals and fsyncs.
+    pub(crate) fn waiting(&self) -> usize {
+        self.unwritten.len() + self.refused.len() + self.dirty.len() + self.owing.len()
+    }
+
+    /// Takes a ticket from each log with unsynced writes, and starts the preallocations that those logs want.
+    pub(crate) fn begin_sync(&mut self, outside: &mut impl Outside<D>) -> Vec<(GroupId, SyncTicket<D>)> {
+        let mut logs = Vec::new();
+        for group in std::mem::take(&mut self.dirty) {
+            let Some(open) = self.groups.get_mut(&group) else { continue };
+            if let Some(ticket) = open.log.begin_sync() {
+                logs.push((group, ticket));
+            }
+            if !open.allocating
+                && let Some(allocation) = open.log.allocation_wanted()
+            {
+                open.allocating = true;
+                open.allocations += 1;
+                outside.allocate(group, allocation);
+            }
+        }
+        logs
+    }
+
+    /// Buffers an entry that this replica created as the leader.
+    pub(crate) fn append(&mut self, entry: &EntryInfo, payload: Option<Payload>) {
+        let header = entry.header;
+        let Some(open) = self.touch(header.group) else { return };
+        if open.refused {
+            return;
+        }
+        let parts = match (header.kind, payload) {
+            (EntryKind::Data, Some(payload)) => {
+                batch::stamped(payload.bytes(), header.base_offset, header.id.term)
+            }
+            (EntryKind::Data, None) => {
+                panic!("the shard appended a data entry without its batch: {header:?}")
+            }
+            (
+                EntryKind::NoOp
+                | EntryKind::Membership
+                | EntryKind::Metadata
+                | EntryKind::Command
+                | EntryKind::Gap
+                | EntryKind::Snapshot,
+                _,
+            ) => {
+                let encoded = entry.body.encode_payload().expect("only data entries have no encoding");
+                [encoded.into(), bytes::Bytes::new()]
+            }
+        };
+        open.log.append(header, parts);
+        self.bytes_appended += header.entry_bytes();
+        self.stage(header.group);
+    }
+
+    /// Buffers a leader's entries byte for byte. Returns true if any were buffered.
+    pub(crate) fn accept(
+        &mut self,
+        group: GroupId,
+        entries: &[EntryHeader],
+        skip_bytes: u64,
+        payload: &Payload,
+    ) -> bool {
+        let Some(open) = self.touch(group) else { return false };
+        if open.refused || entries.is_empty() {
+            return false;
+        }
+        let skip = usize::try_from(skip_bytes).expect("within a message");
+        let entry_bytes: u64 = entries.iter().map(EntryHeader::entry_bytes).sum();
+        let up_to = skip + usize::try_from(entry_bytes).expect("within a message");
+        open.log.append_encoded(entries, payload.bytes().slice(skip..up_to));
+        self.bytes_appended += entry_bytes;
+        self.stage(group);
+        true
+    }
+
+    /// Writes the buffered entries, then drops the group's further appends of this turn.
+    pub(crate) fn refuse_appends(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
+        self.write(group, shortages);
+        if self.groups.get_mut(&group).is_some_and(|open| !std::mem::replace(&mut open.refused, true)) {
+            self.refused.push(group);
+        }
+    }
+
+    fn stage(&mut self, group: GroupId) {
+        if let Some(open) = self.groups.get_mut(&group)
+            && !open.unwritten
+        {
+            open.unwritten = true;
+            self.unwritten.push(group);
+        }
+    }
+
+    /// Writes the buffered entries of all groups.
+    pub(crate) fn write_all(&mut self, shortages: &mut Shortages<D>) {
+        for group in std::mem::take(&mut self.unwritten) {
+            self.write(group, shortages);
+        }
+    }
+
+    /// Writes one group's buffered entries with a single write.
+    pub(crate) fn write(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
+        let Some(open) = self.groups.get_mut(&group).filter(|open| open.unwritten) else { return };
+        open.unwritten = false;
+        // Even a failed write may have written its first entries.
+        self.dirty.insert(group);
+        match open.log.write() {
+            Ok(()) => {
+                if std::mem::take(&mut open.full) {
+                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "appends succeed again");
+                }
+            }
+            Err(AppendError { last, source }) => {
+                shortages.lacks.descriptors |= is_shortage(&source);
+                shortages.lacks.room |=
+                    group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
+                // Log only the first failure, because a leader retries several times a second.
+                if !std::mem::replace(&mut open.full, true) {
+                    tracing::warn!(partition = (self.names)(group), %last, error = %source, "failed to append to the log: check the disk");
+                }
+                if !std::mem::replace(&mut open.refused, true) {
+                    self.refused.push(group);
+                }
+            }
+        }
+    }
+
+    /// Reports this turn's failed appends ahead of all other answers. Another answer could otherwise make the shard
+    /// append after the missing entries.
+    pub(crate) fn tell_refused(&mut self, answers: &mut Vec<Event<Payload>>) {
+        for group in std::mem::take(&mut self.refused) {
+            if let Some(open) = self.groups.get_mut(&group) {
+                open.refused = false;
+                let (last, next_offset) = (open.log.last(), open.log.next_offset());
+                answers.insert(0, Event::AppendFailed { group, last, next_offset });
+            }
+        }
+    }
+
+    /// Retries creating the segments that truncated logs need in order to continue.
+    pub(crate) fn pay(&mut self) {
+        for group in std::mem::take(&mut self.owing) {
+            let Some(open) = self.touch(group) else { continue };
+            match open.log.pay() {
+                Ok(()) => {
+                    self.dirty.insert(group);
+                }
+                Err(_) => {
+                    self.owing.insert(group);
+                }
+            }
+        }
+    }
+
+    /// Reports how much of a log is compacted.
+    pub(crate) fn survey(&self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
+        let Some(open) = self.groups.get(&group) else { return };
+        let facts = open.log.compaction_facts();
+        let facts = CompactionFacts {
+            clean_bytes: facts.clean_bytes,
+            dirty_bytes: facts.dirty_bytes,
+            dirty_since: facts.dirty_since,
+        };
+        answers.push(Event::Surveyed { group, facts });
+    }
+
+    pub(crate) fn touched(&mut self, group: GroupId) -> Result<&mut Group<D>, FetchError> {
+        self.touch(group)
+            .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Truncates or resets a log. This happens even after a failed append in the same turn, because the shard assumes
+    /// that it did. The `AppendFailed` at the end of the turn then reports the resulting end of the log.
+    pub(crate) fn change(
+        &mut self,
+        group: GroupId,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+        change: impl Fn(&mut Log<D>) -> Result<(), AppendError>,
+    ) {
+        self.logs.write(group, &mut self.shortages);
+        self.logs.touch(group);
+        let Some(open) = self.logs.groups.get_mut(&group) else { return };
+        let mut changed = change(&mut open.log);
+        if changed.as_ref().is_err_and(|refused| is_shortage(&refused.source)) {
+            // The log is unchanged. Another thread may take a freed descriptor first, so free as many as possible.
+            self.shortages.give_spare();
+            self.journal.end_lap();
+            self.logs.close_files();
+            let Some(open) = self.logs.groups.get_mut(&group) else { return };
+            changed = change(&mut open.log);
+        }
+        let Some(open) = self.logs.groups.get_mut(&group) else { return };
+        match changed {
+            Ok(()) => {
+                if open.log.owes_segment() {
+                    let last = open.log.last();
+                    tracing::warn!(
+                        partition = self.logs.name_of(group),
+                        %last,
+                        "the log was truncated and needs free disk space to continue"
+                    );
+                    self.logs.owing.insert(group);
+                }
+                self.logs.dirty.insert(group);
+            }
+            // The log still holds entries that Raft has dropped, so the replica must stay closed.
+            Err(AppendError { last, source }) => {
+                let reason = format!("the log could not be truncated and ends at entry {last}: {source}");
+                let cause = match source.kind() {
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {
+                        FailureCause::Damage
+                    }
+                    _ => FailureCause::Other,
+                };
+                self.fail(group, cause, reason, outside, answers);
+            }
+        }
+    }
+
+    /// Reports which records have exceeded the retention limits.
+    pub(crate) fn appraise(
+        &mut self,
+        group: GroupId,
+        (older_than, bytes_max): (Option<Timestamp>, Option<u64>),
+        up_to: Index,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        self.logs.write(group, &mut self.shortages);
+        let Some(open) = self.logs.groups.get(&group) else { return };
+        let outlived = open.log.outlived(older_than, bytes_max, up_to);
+        let outlived = outlived.map(|outlived| Outlived { below: outlived.below, reason: outlived.reason });
+        answers.push(Event::Appraised { group, outlived });
+    }
+
+    /// Trims the oldest segments. They are removed after the next sync round.
+    pub(crate) fn trim(&mut self, group: GroupId, trim: Trim, answers: &mut Vec<Event<Payload>>) {
+        self.logs.write(group, &mut self.shortages);
+        if self.compactions.holds(group, trim) {
+            return;
+        }
+        let Trim { below, reason, up_to: commit_limit, kept_from } = trim;
+        self.logs.touch(group);
+        let Some(open) = self.logs.groups.get_mut(&group) else { return };
+        let up_to = kept_from.map_or(commit_limit, |kept_from| kept_from.min(commit_limit));
+        match open.log.trim(below, up_to) {
+            Ok(false) => {}
+            Ok(true) => {
+                open.trim_reason = reason;
+                self.logs.dirty.insert(group);
+            }
+            // The remaining segments stay until the next retention check.
+            Err(error) => {
+                tracing::warn!(partition = (self.logs.names)(group), %error, "old segments could not be removed")
+            }
+        }
+        // Report only segments that the limit held back. Segments below the limit remain only after a failed write.
+        if let Some(first_left) = open.log.first_left(below, commit_limit)
+            && first_left > up_to
+        {
+            answers.push(Event::TrimHeld { group, up_to: first_left });
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The payload type of the shards, and the messages and replies that leave them for peers and clients.
+
+use bytes::Bytes;
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
+use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_raft::types::Message;
+use raftline_shard::pulse::Sign;
+use raftline_shard::types::{ReplicaDescription, Reply, SideMessage};
+use std::sync::Arc;
+
+/// Record bytes that pass through a shard, which never reads them.
+#[derive(Clone, Debug)]
+pub enum Payload {
+    /// A client's record batch, not yet stamped with its offset and leader epoch.
+    Batch(Bytes),
+    /// A leader's encoded entries, concatenated, with verified checksums.
+    Entries(Bytes),
+}
+
+impl Payload {
+    /// Returns the bytes of either variant.
+    #[must_use]
+    pub const fn bytes(&self) -> &Bytes {
+        match self {
+            Self::Batch(bytes) | Self::Entries(bytes) => bytes,
+        }
+    }
+}
+
+/// A message to another broker.
+#[derive(Clone, Debug)]
+pub struct PeerMessage {
+    /// The group that the message concerns, or [`GroupId::COORDINATOR`] for a node-level message.
+    pub group: GroupId,
+    /// The content of the message.
+    pub body: PeerBody,
+}
+
+/// A broker's announcement of a group's leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaderNews {
+    pub term: Term,
+    /// The leader, or `None` if no leader is known.
+    pub leader: Option<NodeId>,
+    /// The in-sync replicas according to the last known leader. Empty if unknown.
+    pub in_sync: Vec<NodeId>,
+}
+
+/// The content of a [`PeerMessage`].
+#[derive(Clone, Debug)]
+pub enum PeerBody {
+    /// A broker's heartbeat. The transport adds this process's boot id.
+    Alive(Sign),
+    /// The sender's knowledge of the group's leader.
+    Leads(LeaderNews),
+    /// The complete list of the sender's closed replicas.
+    Closed {
+        /// The groups of the closed replicas.
+        groups: Vec<GroupId>,
+    },
+    /// The metadata index through which the sender's APIs serve the metadata.
+    Applied(Index),
+    /// A repair or shipping message between replicas, with its entries.
+    Side { message: SideMessage, entries: Vec<Bytes> },
+    /// A Raft message.
+    Raft {
+        message: Message,
+        /// The entries of an append: whole entries, concatenated across the parts.
+        entries: Vec<Bytes>,
+    },
+}
+
+impl PeerMessage {
+    /// Returns the size of the message's entries. A queue with a byte limit should count this, plus its own overhead.
+    #[must_use]
+    pub fn entry_bytes(&self) -> u64 {
+        match &self.body {
+            PeerBody::Alive(_) | PeerBody::Leads(_) | PeerBody::Applied(_) => 0,
+            PeerBody::Closed { groups } => 8 * groups.len() as u64,
+            PeerBody::Raft { entries, .. } | PeerBody::Side { entries, .. } => {
+                entries.iter().map(|part| part.len() as u64).sum()
+            }
+        }
+    }
+}
+
+/// The result of handing a message to the transport.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SendOutcome {
+    /// The message is in the peer's queue.
+    Sent,
+    /// The message was dropped, because the queue is full or there is no connection.
+    Busy,
+}
+
+/// A shard thread's interface for sending to peers, which the peer transport implements.
+pub trait PeerSender: Send + 'static {
+    /// Queues a message. Never blocks.
+    fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
+    /// Queues a message that is sent with the next one on its connection, or at `due` at the latest.
+    fn send_by(&mut self, due: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome;
+    /// Releases the delayed messages that are due by `now`, for the next flush.
+    fn flush_unhurried(&mut self, now: Monotonic);
+    /// Returns when the first delayed message is due.
+    fn deadline(&self) -> Option<Monotonic>;
+    /// Sends the queued messages at the end of a turn. Never blocks.
+    fn flush(&mut self);
+}
+
+/// The response to a client's request.
+#[derive(Clone, Debug)]
+pub enum OutReply {
+    /// The shard's own reply, unchanged.
+    Shard(Reply),
+    /// The records for a fetch.
+    Fetched(FetchedBatches),
+    /// The state of a group's replica on this broker.
+    Described {
+        /// The shard's description of the replica.
+        description: Box<ReplicaDescription>,
+        /// The size of the log's segments on disk, without their preallocated space.
+        log_bytes: u64,
+    },
+    /// One part of a state machine's snapshot.
+    Snapshot {
+        /// The part's bytes, in the machine's own encoding.
+        state: Arc<[u8]>,
+        /// The offset of the first record after the part.
+        offset: Offset,
+        /// True for the last part of the snapshot.
+        is_last: bool,
+    },
+    /// The result of a query for the end of a term.
+    EndOfTerm {
+        /// The requested term or the latest earlier one, and the offset after its last record. `None` if the log starts
+        /// later.
+        found: Option<(Term, Offset)>,
+        /// The log start offset.
+        start: Offset,
+    },
+    /// The result of a query for the offset at a timestamp.
+    FoundOffset {
+        /// The offset and timestamp of the first record at or after the requested timestamp. `None` if every record is
+        /// older.
+        found: Option<(Offset, Timestamp)>,
+        /// The high watermark that bounded the search.
+        high_watermark: Offset,
+    },
+}
+
+/// The records of a fetch.
+#[derive(Clone, Debug)]
+pub struct FetchedBatches {
+    /// Whole record batches. The first may start before the requested offset.
+    pub batches: Vec<Bytes>,
+    /// The log start offset.
+    pub start_offset: Offset,
+    pub high_watermark: Offset,
+}
+
+impl FetchedBatches {
+    pub fn bytes(&self) -> u64 {
+        self.batches.iter().map(|batch| batch.len() as u64).sum()
+    }
+}

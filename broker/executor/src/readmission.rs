@@ -1,0 +1,485 @@
+//! Readmission: rebuilds a lost or corrupt state file from the terms that other brokers report (docs/decisions/0024).
+
+use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_raft::types::Role;
+use raftline_shard::image::MetadataImage;
+use raftline_shard::types::ReplicaDescription;
+use raftline_storage::journal::sync_logs;
+use raftline_storage::{
+    Disk, GROUPS_UNKNOWN, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile, log_dir,
+    logs_dir,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::Path;
+
+/// The failure reason of a replica that is closed until it is readmitted.
+pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have \
+                              told their terms: start those, or see `raftline partition recover`";
+
+/// A state file's record count is less than this step times the higher of its generation and the number of its
+/// directory's next start.
+pub(crate) const RECORDED_STEP: u64 = 1 << 40;
+
+/// The replica states that other brokers have reported since this broker stopped.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// The reported terms, by group and broker.
+    terms: BTreeMap<GroupId, BTreeMap<NodeId, Term>>,
+    /// The other voter of each reported replica whose group has exactly two voters.
+    partners: BTreeMap<(GroupId, NodeId), NodeId>,
+    voteless: BTreeSet<(GroupId, NodeId)>,
+    ends: BTreeMap<(GroupId, NodeId), EntryId>,
+    /// The voters according to each leader, by group and by that leader's term.
+    led: BTreeMap<(GroupId, Term), Membership>,
+}
+
+/// One broker's part of a [`Survey`].
+#[derive(Debug, Default)]
+pub struct ReplicaTerms {
+    pub terms: Vec<(GroupId, Term)>,
+    /// The other voter of each group whose only voters are this broker and one other.
+    pub partners: Vec<(GroupId, NodeId)>,
+    /// The groups in which this broker has also lost its votes.
+    pub voteless: Vec<GroupId>,
+    /// The last entry of each open log.
+    pub ends: Vec<(GroupId, EntryId)>,
+    /// The voters of each group that this broker leads.
+    pub led: Vec<(GroupId, Membership)>,
+    /// The groups for which this broker reports a term but cannot vote, because its replica is closed or has lost its
+    /// votes.
+    pub abstaining: Vec<GroupId>,
+}
+
+impl ReplicaTerms {
+    /// Returns the groups in which the broker can vote.
+    #[must_use]
+    pub fn voting(&self) -> BTreeSet<GroupId> {
+        let abstaining: BTreeSet<&GroupId> = self.abstaining.iter().collect();
+        self.terms.iter().map(|(group, _)| *group).filter(|group| !abstaining.contains(group)).collect()
+    }
+
+    /// Adds a replica of broker `own`.
+    pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
+        if replica.failure.as_deref() == Some(VOTES_LOST) {
+            return self.voteless.push(group);
+        }
+        self.terms.push((group, replica.term));
+        // A replica that is being opened has its term, but no entries yet.
+        let abstains = replica.is_joining || replica.failure.is_some() || replica.last.term == Term::ZERO;
+        self.abstaining.extend(abstains.then_some(group));
+        self.ends.extend(replica.failure.is_none().then_some((group, replica.last)));
+        if replica.failure.is_none() && replica.role == Role::Leader {
+            self.led.push((group, replica.membership.clone()));
+        }
+        let Membership { voters, outgoing, .. } = &replica.membership;
+        if voters.len() == 2 && outgoing.is_empty() && voters.contains(&own) {
+            self.partners.extend(voters.iter().filter(|node| **node != own).map(|node| (group, *node)));
+        }
+    }
+}
+
+impl Survey {
+    /// Adds one broker's report.
+    pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
+        self.partners.extend(told.partners.into_iter().map(|(group, partner)| ((group, from), partner)));
+        self.voteless.extend(told.voteless.into_iter().map(|group| (group, from)));
+        self.ends.extend(told.ends.into_iter().map(|(group, end)| ((group, from), end)));
+        for (group, term) in told.terms {
+            self.terms.entry(group).or_default().insert(from, term);
+        }
+        for (group, membership) in told.led {
+            let term = self.terms.get(&group).and_then(|terms| terms.get(&from));
+            self.led.extend(term.map(|term| ((group, *term), membership)));
+        }
+    }
+
+    /// Returns a broker whose term is still needed to readmit the replica on `own`. The metadata group needs only its
+    /// leader's term, because a majority has confirmed that.
+    #[must_use]
+    pub fn awaited(&self, partition: &PartitionRecord, own: NodeId) -> Option<NodeId> {
+        let spared = match partition.replicas.len() {
+            _ if !partition.replicas.contains(&own) => return None,
+            // A survivor starts a new epoch, above all earlier terms.
+            _ if is_survivor(partition, own) => return None,
+            _ if self.has_sound_majority(partition, own) => return None,
+            _ if partition.is_moving() || !partition.witnesses().is_empty() => 0,
+            ..=2 => 0,
+            // Without this broker, an election needs all the others, so the winner's term also exceeds the silent
+            // broker's. A leader elected earlier, in an unreported term, can only be the silent broker itself.
+            3 | 4 => 1,
+            // Reports from a majority cover every term that had a leader.
+            voters => voters - 1 - (voters / 2 + 1),
+        };
+        self.silent(partition, own).nth(spared)
+    }
+
+    /// Returns true if [`Survey::is_led_without`] proves that no later term had a leader. It proves nothing after an
+    /// unsafe recovery, because the majority may be the abandoned one.
+    fn has_sound_majority(&self, partition: &PartitionRecord, own: NodeId) -> bool {
+        partition.recovery().is_none() && self.is_led_without(partition.group, own)
+    }
+
+    /// Returns true if a majority without `absent` is in the highest reported term, counted by the voters that its
+    /// leader knows. No later term has then had a leader, so this leader holds all committed entries.
+    #[must_use]
+    pub fn is_led_without(&self, group: GroupId, absent: NodeId) -> bool {
+        let term = self.highest(group);
+        let follows =
+            |node| node != absent && self.terms.get(&group).and_then(|told| told.get(&node)) == Some(&term);
+        self.led.get(&(group, term)).is_some_and(|voters| voters.is_majority(follows))
+    }
+
+    /// Returns true if all other replicas of the partition have reported their terms.
+    #[must_use]
+    pub fn covers(&self, partition: &PartitionRecord, own: NodeId) -> bool {
+        self.silent(partition, own).next().is_none()
+    }
+
+    /// Returns true if a log that ends with `last` is known to be at least as up to date as all other replicas (Raft
+    /// §5.4.1). It then holds every entry committed on any of them.
+    fn is_up_to_date(&self, partition: &PartitionRecord, own: NodeId, last: EntryId) -> bool {
+        let mut others = partition.replicas.iter().filter(|node| **node != own);
+        others.all(|node| self.ends.get(&(partition.group, *node)).is_some_and(|end| *end <= last))
+    }
+
+    /// Returns true if waiting is pointless, because every broker that reported no term has lost its votes too.
+    fn is_in_vain(&self, partition: &PartitionRecord, own: NodeId) -> bool {
+        self.silent(partition, own).all(|node| self.voteless.contains(&(partition.group, node)))
+    }
+
+    fn silent(&self, partition: &PartitionRecord, own: NodeId) -> impl Iterator<Item = NodeId> {
+        let told = self.terms.get(&partition.group);
+        partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(move |node| *node != own && !told.is_some_and(|told| told.contains_key(node)))
+    }
+
+    fn highest(&self, group: GroupId) -> Term {
+        self.terms.get(&group).and_then(|told| told.values().copied().max()).unwrap_or_default()
+    }
+}
+
+/// The initial states of a shard's readmitted replicas. A replica with too few reports has
+/// [`GroupState::VOTES_UNKNOWN`].
+#[derive(Clone, Debug)]
+pub struct Readmitted {
+    pub groups: BTreeMap<GroupId, GroupState>,
+    /// The metadata index as of which `groups` is complete.
+    pub followed: Index,
+}
+
+impl Readmitted {
+    /// Returns the state before any report, in which the shard opens no replica. Not valid for shard 0, which holds the
+    /// metadata.
+    #[must_use]
+    pub const fn nothing() -> Self {
+        Self { groups: BTreeMap::new(), followed: GROUPS_UNKNOWN }
+    }
+
+    /// Durably replaces a shard's state file. `generation` and the number of `starts` come from the directory's
+    /// identity.
+    ///
+    /// # Errors
+    /// Returns the disk's I/O error. The call may be repeated.
+    pub fn replace_state(
+        self,
+        disk: &impl Disk,
+        data_dir: &Path,
+        shard: u32,
+        (generation, starts): (u64, u64),
+    ) -> Result<(), StateError> {
+        // The logs may stay closed for a long time. Without their floors, a tail torn by a power cut meanwhile would
+        // look like corruption.
+        sync_logs(disk, data_dir).map_err(|source| StateError::Io { file: logs_dir(data_dir), source })?;
+        let Self { mut groups, followed } = self;
+        for (group, floor) in missed_floors(disk, data_dir, shard) {
+            if followed == GROUPS_UNKNOWN {
+                groups
+                    .entry(group)
+                    .or_insert(GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() });
+            }
+            groups.entry(group).and_modify(|state| state.floor = state.floor.max(floor));
+        }
+        // Exceed any count that peers may have seen, or they would reject the directory as an old copy.
+        let recorded = starts.max(generation).saturating_mul(RECORDED_STEP).min(u64::MAX >> 8);
+        let replacement = Replacement { groups, followed, generation, recorded };
+        StateFile::replace(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard, replacement)
+    }
+}
+
+/// The information that a shard still lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unknown {
+    /// The groups in which the shard has voted.
+    Groups,
+    /// The shard's terms in these groups.
+    Terms(BTreeSet<GroupId>),
+}
+
+impl Unknown {
+    /// Reads the missing information from a shard's state file, or returns `None` if it is complete. No engine may be
+    /// running.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read.
+    pub fn on_disk(disk: &impl Disk, data_dir: &Path, shard: u32) -> Result<Option<Self>, StateError> {
+        let (groups, followed) =
+            StateFile::inspect_all(disk, &data_dir.join(format!("shard-{shard}")), shard)?;
+        Ok(Self::after(&Readmitted { groups, followed }))
+    }
+
+    /// Returns the information that is still missing after a readmission.
+    #[must_use]
+    pub fn after(Readmitted { groups, followed }: &Readmitted) -> Option<Self> {
+        if *followed == GROUPS_UNKNOWN {
+            return Some(Self::Groups);
+        }
+        let unknown = groups.iter().filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
+        Some(unknown.map(|(group, _)| *group).collect::<BTreeSet<_>>())
+            .filter(|it| !it.is_empty())
+            .map(Self::Terms)
+    }
+}
+
+/// The information that a broker has collected after losing its votes.
+pub struct Readmission<'a> {
+    pub node: NodeId,
+    pub shards: u32,
+    /// The metadata, confirmed by a majority since this broker stopped.
+    pub image: &'a MetadataImage,
+    pub survey: &'a Survey,
+}
+
+impl Readmission<'_> {
+    /// Computes the initial states of one shard's replicas. Reads their logs, which must not be open.
+    #[must_use]
+    pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
+        let Self { node, image, survey, shards } = *self;
+        let dir_of = |group: GroupId| log_dir(data_dir, group);
+        let is_unknown = |it: &&PartitionRecord| match unknown {
+            Unknown::Terms(groups) => groups.contains(&it.group),
+            Unknown::Groups if it.group.0 % u64::from(shards) != u64::from(shard) => false,
+            // A replica that is being removed may be assigned again before this broker has deleted it.
+            Unknown::Groups => {
+                it.replicas.contains(&node)
+                    || it.changes.as_ref().is_some_and(|it| it.former.contains(&node))
+                        && disk.list(&dir_of(it.group)).is_ok()
+            }
+        };
+        let states = partitions(image)
+            .filter(is_unknown)
+            .map(|it| (it.group, self.state_of(it, disk, &dir_of(it.group))));
+        let mut groups: BTreeMap<GroupId, GroupState> = states.collect();
+        if shard == 0 && *unknown == Unknown::Groups {
+            let term = survey.highest(GroupId::COORDINATOR).next();
+            let hard_state = HardState { term, voted_for: None, joining: true };
+            groups.insert(GroupId::COORDINATOR, GroupState { hard_state, ..GroupState::default() });
+        }
+        Readmitted { groups, followed: image.applied }
+    }
+
+    /// Computes the initial state of this broker's replica of a partition, whose log is in `dir`.
+    fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
+        let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
+        let lacks_terms = self.survey.awaited(partition, own).is_some();
+        if lacks_terms && !self.survey.is_in_vain(partition, own) {
+            return GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() };
+        }
+        let is_held = partition.replicas.contains(&own);
+        let is_one_of_two = partition.quorums().any(|voters| voters.len() <= 2 && voters.contains(&own))
+            // With a witness, a full replica can become a learner, which the metadata does not show.
+            || is_held && !partition.witnesses().is_empty()
+                && partition.replicas.iter().any(|other| self.survey.partners.get(&(group, *other)) == Some(&own));
+        // With two voters no election can succeed without this replica, so it votes at once. That requires its complete
+        // log, which also holds the membership:
+        // 1. A partition starts on this broker alone, and later gets a second replica.
+        // 2. The log here is lost, truncated or half copied, and lists this broker as the only voter.
+        // 3. The replica would elect itself and assign the same offsets again.
+        // A floor cannot prove that a log is complete, because the floor may be old or belong to such a copy.
+        let may_count = is_one_of_two && !lacks_terms;
+        let log = may_count.then(|| Log::inspect(disk.clone(), dir, group, Position::ZERO).ok()).flatten();
+        let last = log.as_ref().map_or(EntryId::ZERO, Log::last);
+        let is_whole = is_survivor(partition, own) || self.survey.is_up_to_date(partition, own, last);
+        // Otherwise the replica does not vote, as when terms are lost permanently, and an operator may have to recover
+        // the partition.
+        let joining = !(may_count && is_whole);
+        // A sole replica whose log is missing stays closed, or it would assign its offsets again. It cannot be
+        // distinguished from a new replica here, because this broker's metadata may be lost too, or too old.
+        let is_only_copy = !joining && partition.quorums().any(|voters| voters == [own]);
+        let floor = log
+            .filter(|_| !joining)
+            .and_then(|log| cautious_floor(&log))
+            .unwrap_or(Position(is_only_copy.into()));
+        let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
+        GroupState {
+            hard_state: HardState { term, voted_for: None, joining },
+            floor,
+            ..GroupState::default()
+        }
+    }
+}
+
+/// The extent of a log whose replica awaits readmission. An operator may have to recover the partition from it.
+#[derive(Clone, Debug)]
+pub struct WaitingLog {
+    pub last: EntryId,
+    pub offsets: Range<Offset>,
+}
+
+impl WaitingLog {
+    /// Reads the whole log, which must not be open. Returns `None` if opening it would fail: it ends below its `floor`,
+    /// or it has no floor and is torn.
+    #[must_use]
+    pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId, floor: Option<Position>) -> Option<Self> {
+        let log =
+            Log::inspect(disk.clone(), &log_dir(data_dir, group), group, floor.unwrap_or_default()).ok()?;
+        if floor.is_none() && goes_on(&log) {
+            return None;
+        }
+        Some(Self { last: log.last(), offsets: log.start().1..log.next_offset() })
+    }
+}
+
+/// Returns the durable floors of a shard's logs, as far as they are still known.
+pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<GroupId, Position> {
+    StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
+}
+
+/// Returns the floors in the state file that their logs do not reach, for when only the floors file is lost. The state
+/// file's other floors lag, and would make corruption above them look like a torn tail.
+fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId, Position)> {
+    let told = floors_of(disk, data_dir, shard);
+    let states =
+        StateFile::inspect(disk, &data_dir.join(format!("shard-{shard}")), shard).unwrap_or_default();
+    let floors = states.into_iter().map(|(group, state)| (group, state.floor));
+    let is_missed = |(group, floor): &(GroupId, Position)| {
+        !told.contains_key(group) && Log::ends_below(disk, &log_dir(data_dir, *group), *group, *floor)
+    };
+    floors.filter(is_missed).collect()
+}
+
+fn is_survivor(partition: &PartitionRecord, own: NodeId) -> bool {
+    partition.recovery().is_some_and(|recovery| recovery.survivor == Some(own))
+}
+
+fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
+    image.topics.iter().flat_map(|topic| &topic.partitions)
+}
+
+/// Returns a floor for a log that votes at once, in case its own floor is lost. Corruption then cannot be distinguished
+/// from a torn tail, so nothing may be truncated. Returns `None` for an empty log.
+fn cautious_floor<D: Disk>(log: &Log<D>) -> Option<Position> {
+    let is_used = log.recovery().segments.iter().any(|segment| !segment.blank);
+    // An intact log gets a zero floor: its end may be only in the page cache, and opening fsyncs only the data above
+    // the floor.
+    if goes_on(log) { Some(log.durable_position() + 1) } else { is_used.then_some(Position::ZERO) }
+}
+
+/// Returns true if the log's files contain data beyond the last readable entry.
+fn goes_on<D: Disk>(log: &Log<D>) -> bool {
+    let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
+    log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the broker that node 1 waits for, with a partition on nodes 1 to `replicas`.
+    fn awaited(replicas: u32, answering: &[u32]) -> Option<u32> {
+        let partition = PartitionRecord {
+            group: GroupId(1),
+            replicas: (1..=replicas).map(NodeId).collect(),
+            changes: None,
+        };
+        let mut survey = Survey::default();
+        for node in answering {
+            let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];
+            survey.add(NodeId(*node), ReplicaTerms { terms, ..ReplicaTerms::default() });
+        }
+        survey.awaited(&partition, NodeId(1)).map(|node| node.0)
+    }
+
+    #[test]
+    fn log_is_up_to_date_only_if_all_others_report_no_later_end() {
+        let (group, id) = (GroupId(1), |term, index| EntryId::new(Term(term), Index(index)));
+        let partition = PartitionRecord { group, replicas: [1, 2, 3].map(NodeId).into(), changes: None };
+        let mut survey = Survey::default();
+        survey.add(NodeId(2), ReplicaTerms { ends: vec![(group, id(2, 5))], ..ReplicaTerms::default() });
+        assert!(!survey.is_up_to_date(&partition, NodeId(1), id(9, 9)), "node 3 has not reported");
+        survey.add(NodeId(3), ReplicaTerms { ends: vec![(group, id(1, 7))], ..ReplicaTerms::default() });
+        let judged = [id(2, 5), id(3, 5), id(2, 4), id(1, 9)]
+            .map(|last| survey.is_up_to_date(&partition, NodeId(1), last));
+        assert_eq!(judged, [true, true, false, false]);
+    }
+
+    #[test]
+    fn majority_in_its_leaders_term_suffices_regardless_of_the_metadata() {
+        use raftline_proto::metadata::ReplicaChanges;
+        let group = GroupId(1);
+        let changes = ReplicaChanges { witnesses: vec![NodeId(4)], ..ReplicaChanges::default() };
+        let partition =
+            PartitionRecord { group, replicas: (1..=5).map(NodeId).collect(), changes: Some(changes.into()) };
+        let is_enough = |terms: &[u64], outgoing: &[u32]| {
+            let mut survey = Survey::default();
+            for (node, term) in (2..).zip(terms) {
+                let outgoing = outgoing.iter().copied().map(NodeId).collect();
+                let voters = Membership { outgoing, ..Membership::of_voters(partition.replicas.clone()) };
+                let led = (node == 2).then_some((group, voters)).into_iter().collect();
+                survey.add(
+                    NodeId(node),
+                    ReplicaTerms { terms: vec![(group, Term(*term))], led, ..ReplicaTerms::default() },
+                );
+            }
+            survey.awaited(&partition, NodeId(1)).is_none()
+        };
+        assert!(is_enough(&[3, 3, 3], &[]));
+        assert!(!is_enough(&[3, 3], &[]), "a majority would need the broker that lost its votes");
+        assert!(!is_enough(&[3, 3, 4], &[]), "the broker in term 4 may have been elected");
+        assert!(!is_enough(&[3, 3, 3], &[1, 2, 5]), "the outgoing voters have no majority");
+    }
+
+    #[test]
+    fn broker_votes_only_where_its_replica_is_open_and_has_its_votes() {
+        let open = ReplicaDescription {
+            group: GroupId(1),
+            partition: None,
+            role: Role::Follower,
+            is_joining: false,
+            term: Term(3),
+            leader: None,
+            membership: Membership::default(),
+            voters_before: Vec::new(),
+            last: EntryId::new(Term(2), Index(9)),
+            commit: Index(9),
+            durable: Index(9),
+            start_offset: Offset::ZERO,
+            high_watermark: Offset::ZERO,
+            end_offset: Offset::ZERO,
+            followers: Vec::new(),
+            failure: None,
+        };
+        let joining = ReplicaDescription { is_joining: true, ..open.clone() };
+        let closed = ReplicaDescription { failure: Some("bad sector".into()), ..open.clone() };
+        let opening = ReplicaDescription { last: EntryId::ZERO, ..open.clone() };
+        let mut told = ReplicaTerms::default();
+        for (group, replica) in (1..).zip([open, joining, closed, opening]) {
+            told.add(NodeId(1), GroupId(group), &replica);
+        }
+        assert_eq!(told.voting(), BTreeSet::from([GroupId(1)]));
+    }
+
+    #[test]
+    fn silent_broker_is_awaited_only_if_a_lost_vote_could_have_elected_it() {
+        assert_eq!(awaited(3, &[2, 3]), None, "nothing is shared with 4 and 5");
+        assert_eq!(awaited(3, &[2, 4, 5]), None, "one of three");
+        assert_eq!(awaited(3, &[4, 5]), Some(3), "two of three");
+        assert_eq!(awaited(2, &[3, 4, 5]), Some(2), "one of two");
+        assert_eq!(awaited(5, &[3, 4, 5]), None, "one of five");
+        assert_eq!(awaited(5, &[4, 5]), Some(3), "two of five");
+    }
+}

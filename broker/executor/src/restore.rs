@@ -1,0 +1,402 @@
+//! Builds a new cluster from copies of an old cluster's data directories (docs/decisions/0026).
+//!
+//! The copies may have been taken at different times, and some may be missing, so their votes are meaningless. For each
+//! group, every new replica gets the most complete log. The copies are only read.
+
+use crate::shard_dirs::current_dir;
+use bytes::Bytes;
+use raftline_identity::{Identity, IdentityError};
+use raftline_proto::entry::{EntryBody, EntryInfo};
+use raftline_proto::ids::{
+    ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset, Position, Term,
+};
+use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
+use raftline_shard::coordinator::apply::apply;
+use raftline_shard::coordinator::recovery::unused_producer_id;
+use raftline_shard::coordinator::snapshots;
+use raftline_shard::image::access::Access;
+use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_storage::journal::{Redo, write_back};
+use raftline_storage::{
+    Disk, GroupState, Log, LogOptions, Overlay, RealDisk, Replacement, StateFile, log_dir,
+};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The plan of a restore.
+pub struct Restore {
+    /// The old cluster's name, which the new one keeps.
+    pub cluster_name: String,
+    /// The brokers of the new cluster, each with its number of shards.
+    pub nodes: BTreeMap<NodeId, u32>,
+    /// The partitions, sorted by topic and index.
+    pub partitions: Vec<RestoredPartition>,
+    /// Whether the best copy of the metadata log is truncated, so that topics, configs or schemas may be missing.
+    pub are_metadata_cut: bool,
+    /// Like [`BestLog::passed_over`], for the metadata log.
+    pub metadata_passed_over: Vec<NodeId>,
+    image: MetadataImage,
+}
+
+/// The plan for one partition.
+pub struct RestoredPartition {
+    /// The name, as `TOPIC/PARTITION`.
+    pub name: String,
+    /// The partition's placement in the new cluster.
+    pub record: PartitionRecord,
+    /// The log to restore. `None` if no directory has a readable one; the partition then starts empty.
+    pub source: Option<BestLog>,
+}
+
+/// The most complete copy of a group's log.
+pub struct BestLog {
+    pub node: NodeId,
+    pub offsets: Range<Offset>,
+    /// Whether the log is truncated, because it is corrupt or was copied while being written.
+    pub is_cut: bool,
+    /// The nodes whose copies are corrupt, and may have held more than this one.
+    pub passed_over: Vec<NodeId>,
+    last: EntryId,
+    end: Position,
+    files: Vec<PathBuf>,
+    /// The records for these files in the copy's journal.
+    journaled: Vec<Redo>,
+}
+
+/// The reason why a restore failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// A source is not a broker's data directory, or a new one cannot be initialised.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The directories belong to different clusters, or two belong to the same node.
+    #[error("{} belongs to another cluster than the directories before it, or to the same node as one of them: name one \
+     copy of each broker", .0.display())]
+    Misfit(PathBuf),
+    /// No copy has the metadata that maps logs to partitions.
+    #[error(
+        "no directory has a readable copy of the metadata: run `raftline log verify DIR` to find the cause"
+    )]
+    NoMetadata,
+    /// A copy's journal is unreadable, has a newer format, or belongs to another directory.
+    #[error("the journals in {} hold its last records, and cannot be read: {error}", directory.display())]
+    Journal { directory: PathBuf, error: io::Error },
+    /// The output already exists. A restore never overwrites anything.
+    #[error("{} already exists: remove it, or restore to another place", .0.display())]
+    Exists(PathBuf),
+    /// A write failed, for example on a full disk.
+    #[error("{} could not be written: {error}. Remove the partial output, and restore again", directory.display())]
+    Io { directory: PathBuf, error: io::Error },
+}
+
+/// The copy of one broker's data directory.
+pub struct Backup<'p, D> {
+    disk: Overlay<D>,
+    directory: &'p Path,
+    shards: u32,
+    states: BTreeMap<GroupId, GroupState>,
+}
+
+impl<'p, D: Disk> Backup<'p, D> {
+    /// Opens the copy of a broker with `shards` shards. Unreadable state files are ignored.
+    ///
+    /// # Errors
+    /// [`RestoreError::Journal`].
+    pub fn new(
+        disk: D,
+        directory: &'p Path,
+        shards: u32,
+        owner: Option<Incarnation>,
+    ) -> Result<Self, RestoreError> {
+        let disk = Overlay::of(disk, directory, owner)
+            .map_err(|error| RestoreError::Journal { directory: directory.to_owned(), error })?;
+        let states = (0..shards).flat_map(|shard| {
+            StateFile::inspect(&disk, &current_dir(&disk, directory, shard, shards), shard)
+        });
+        Ok(Self { states: states.flatten().collect(), disk, directory, shards })
+    }
+}
+
+impl Restore {
+    /// Reads every log of the copies, and plans the new cluster.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    pub fn plan<D: Disk>(disk: &D, directories: &[PathBuf]) -> Result<Self, RestoreError> {
+        let (mut backups, mut cluster) = (BTreeMap::new(), None);
+        for directory in directories {
+            let (node, id) = Identity::owner(directory)?;
+            let shards = u32::try_from(Identity::promised(directory)?.len().max(1)).unwrap_or(1);
+            if *cluster.get_or_insert(id) != id || backups.contains_key(&node) {
+                return Err(RestoreError::Misfit(directory.clone()));
+            }
+            backups.insert(
+                node,
+                Backup::new(disk.clone(), directory, shards, Identity::incarnation_of(directory))?,
+            );
+        }
+        Self::of_backups(&backups, ClusterId(rand::random()))
+    }
+
+    /// Plans a cluster with the id `id` from copies that are known to belong together.
+    ///
+    /// # Errors
+    /// [`RestoreError::NoMetadata`].
+    pub fn of_backups<D: Disk>(
+        backups: &BTreeMap<NodeId, Backup<'_, D>>,
+        id: ClusterId,
+    ) -> Result<Self, RestoreError> {
+        let nodes = backups.iter().map(|(node, backup)| (*node, backup.shards)).collect();
+        let (log, BestLog { is_cut: are_metadata_cut, passed_over: metadata_passed_over, .. }) =
+            best_log(backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
+        let old = read_image(&log);
+        let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
+            return Err(RestoreError::NoMetadata);
+        };
+        let mut image = inherited(&old, (id, cluster_name.clone()));
+        let mut partitions = Vec::new();
+        let mut topics: Vec<TopicImage> = old.topics.iter().map(|topic| TopicImage::clone(topic)).collect();
+        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        for mut topic in topics {
+            for (index, record) in topic.partitions.iter_mut().enumerate() {
+                let source = best_log(backups, record.group, record.witnesses()).map(|(_, best)| best);
+                *record = placed(record, &nodes, source.as_ref());
+                partitions.push(RestoredPartition {
+                    name: format!("{}/{index}", topic.name),
+                    record: record.clone(),
+                    source,
+                });
+            }
+            image.topics.insert(Arc::new(topic));
+        }
+        Ok(Self { cluster_name, nodes, partitions, are_metadata_cut, metadata_passed_over, image })
+    }
+
+    /// Returns whether the old cluster had users, ACLs or quotas.
+    #[must_use]
+    pub fn has_access_records(&self) -> bool {
+        self.image.access != Access::default()
+    }
+
+    /// Returns the path at which [`Restore::write`] creates a broker's data directory.
+    #[must_use]
+    pub fn data_dir(to: &Path, node: NodeId) -> PathBuf {
+        to.join(format!("node-{node}"))
+    }
+
+    /// Creates the data directories durably. Each has the extension `.partial` until it is complete.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    pub fn write(&self, to: &Path) -> Result<(), RestoreError> {
+        let names =
+            |node: &NodeId| [Self::data_dir(to, *node), Self::data_dir(to, *node).with_extension("partial")];
+        if let Some(taken) = self.nodes.keys().flat_map(names).find(|name| name.exists()) {
+            return Err(RestoreError::Exists(taken));
+        }
+        for node in self.nodes.keys() {
+            let [directory, partial] = names(node);
+            let identity = Identity::claim(&partial, *node, &self.cluster_name, Incarnation(rand::random()))?;
+            identity.configure_members(self.nodes.keys().copied().collect())?;
+            self.image.cluster.iter().try_for_each(|(id, _)| identity.learn_cluster(*id))?;
+            identity.learn_feature_level(self.image.feature_level)?;
+            // Record the shard count, so that even the first start can use a different one.
+            identity.note_shards(vec![1; self.nodes[node] as usize], 0)?;
+            // Copy only the contents, not the permissions: a backup may be read-only.
+            let copy = |_, from: &Path, to: &Path| {
+                io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
+            };
+            let written = RealDisk::new(&partial).and_then(|disk| {
+                self.write_groups(&disk, &partial, *node, copy)?;
+                rustix::fs::syncfs(File::open(to)?)?;
+                std::fs::rename(&partial, &directory)?;
+                File::open(to)?.sync_all()
+            });
+            written.map_err(|error| RestoreError::Io { directory: partial, error })?;
+        }
+        Ok(())
+    }
+
+    /// Writes the logs and state files for one of [`Restore::nodes`]. `copy` copies a file from a node's backup to
+    /// `disk`. The caller must fsync the copied files.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn write_groups(
+        &self,
+        disk: &impl Disk,
+        directory: &Path,
+        node: NodeId,
+        copy: impl Fn(NodeId, &Path, &Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let shards = self.nodes[&node];
+        let options = LogOptions { segment_bytes: u64::MAX, segment_ms: i64::MAX };
+        let open = |group, floor| {
+            Log::open(disk.clone(), &log_dir(directory, group), group, options, floor)
+                .map_err(io::Error::other)
+        };
+        // Start the log as if all entries before the snapshot had been trimmed.
+        let mut metadata = open(GroupId::COORDINATOR, Position::ZERO)?;
+        metadata.reset(EntryId::new(Term(1), Index(1)), Offset::ZERO, None).map_err(io::Error::other)?;
+        let snapshot = snapshots::parts(&self.image).into_iter().map(EntryBody::Snapshot);
+        let mut states = BTreeMap::from([(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]);
+        for RestoredPartition { record, source, .. } in
+            self.partitions.iter().filter(|it| it.record.replicas.contains(&node))
+        {
+            let (Some(source), Some(changes)) = (source, &record.changes) else { continue };
+            let dir = log_dir(directory, record.group);
+            disk.create_dir_all(&dir)?;
+            for file in &source.files {
+                copy(source.node, file, &dir.join(file.file_name().unwrap_or_default()))?;
+            }
+            write_back(disk, directory, &source.journaled)?;
+            let members = EntryBody::Membership(Membership {
+                wish: changes.wish,
+                ..Membership::of_voters(record.replicas.clone())
+            });
+            states.insert(record.group, commit(open(record.group, source.end)?, changes.settled, [members])?);
+        }
+        (0..shards).try_for_each(|shard| {
+            let groups =
+                states.extract_if(.., |group, _| group.0 % u64::from(shards) == u64::from(shard)).collect();
+            let replacement = Replacement { groups, ..Replacement::default() };
+            StateFile::replace(disk.clone(), &directory.join(format!("shard-{shard}")), shard, replacement)
+                .map_err(io::Error::other)
+        })
+    }
+}
+
+/// Appends and fsyncs entries that every replica receives. Returns a replica state in which they are committed.
+fn commit(
+    mut log: Log<impl Disk>,
+    term: Term,
+    bodies: impl IntoIterator<Item = EntryBody>,
+) -> io::Result<GroupState> {
+    for body in bodies {
+        let entry =
+            EntryInfo::new(log.group(), EntryId::new(term, log.last().index.next()), log.next_offset(), body);
+        log.append(entry.header, [entry.body.encode_payload().unwrap_or_default().into(), Bytes::new()]);
+        log.write().map_err(io::Error::other)?;
+    }
+    if let Some(ticket) = log.begin_sync() {
+        ticket.run()?;
+        log.durable_through(ticket.through());
+    }
+    let hard_state = HardState { term, ..HardState::default() };
+    Ok(GroupState { hard_state, commit_hint: log.last().index, floor: log.durable_position() })
+}
+
+/// Places a partition on the new cluster. It keeps its brokers, and other brokers replace the missing ones.
+fn placed(old: &PartitionRecord, nodes: &BTreeMap<NodeId, u32>, source: Option<&BestLog>) -> PartitionRecord {
+    let mut replicas: Vec<NodeId> = old.wanted().chain(old.awaited()).collect();
+    let count = replicas.len();
+    let others: Vec<NodeId> = nodes.keys().copied().filter(|node| !replicas.contains(node)).collect();
+    replicas.retain(|node| nodes.contains_key(node));
+    replicas.extend(others);
+    replicas.truncate(count);
+    let changes = source.map(|source| ReplicaChanges {
+        first: old.first().to_vec(),
+        settled: source.last.term.next(),
+        wish: 1,
+        ..ReplicaChanges::default()
+    });
+    PartitionRecord { group: old.group, replicas, changes: changes.map(Box::new) }
+}
+
+fn best_log<D: Disk>(
+    backups: &BTreeMap<NodeId, Backup<'_, D>>,
+    group: GroupId,
+    witnesses: &[NodeId],
+) -> Option<(Log<Overlay<D>>, BestLog)> {
+    let read = |(node, backup): (&NodeId, &Backup<'_, D>)| {
+        let log = Log::inspect(backup.disk.clone(), &log_dir(backup.directory, group), group, Position::ZERO)
+            .ok()?;
+        let (last, end) = (log.last(), log.durable_position());
+        let files: Vec<PathBuf> = log
+            .recovery()
+            .segments
+            .iter()
+            .filter(|segment| segment.live)
+            .map(|segment| segment.file.clone())
+            .collect();
+        let is_cut = backup.states.get(&group).map_or(log.recovery().torn, |state| state.floor > end);
+        let best = BestLog {
+            node: *node,
+            offsets: log.start().1..log.next_offset(),
+            is_cut,
+            passed_over: Vec::new(),
+            last,
+            end,
+            journaled: files.iter().flat_map(|file| backup.disk.records_of(file)).cloned().collect(),
+            files,
+        };
+        (last != EntryId::ZERO).then_some((log, best))
+    };
+    let (mut logs, mut damaged) = (Vec::new(), Vec::new());
+    for (node, backup) in backups.iter().filter(|(node, _)| !witnesses.contains(node)) {
+        let (log, state) = (read((node, backup)), backup.states.get(&group));
+        let has_files =
+            || backup.disk.list(&log_dir(backup.directory, group)).is_ok_and(|names| !names.is_empty());
+        let had_entries = || state.map_or_else(has_files, |state| state.floor > Position::ZERO);
+        if log.as_ref().map_or_else(had_entries, |(_, log)| log.is_cut) {
+            damaged.push(*node);
+        }
+        logs.extend(log);
+    }
+    let (log, best) = logs.into_iter().max_by_key(|(_, best)| (best.last, !best.is_cut))?;
+    damaged.retain(|node| *node != best.node);
+    Some((log, BestLog { passed_over: damaged, ..best }))
+}
+
+/// Builds the metadata image from the whole metadata log.
+fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
+    let (mut image, mut parts) = (MetadataImage::default(), Vec::new());
+    for entry in log.replay(Index::ZERO) {
+        let (header, payload) = entry.ok()?;
+        match EntryInfo::decode(header, &payload).ok()?.body {
+            // Skip records that do not apply, as the brokers did.
+            EntryBody::Metadata(records) => {
+                records.iter().for_each(|record| apply(&mut image, record).unwrap_or_default())
+            }
+            EntryBody::Snapshot(part) => {
+                parts.truncate(part.part as usize);
+                let is_whole = part.is_last && parts.len() == part.part as usize;
+                parts.push(part);
+                if is_whole {
+                    image = snapshots::restored(&image, &parts).ok()?;
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(image)
+}
+
+/// Returns the metadata that the new cluster inherits, except for topics. Every field is listed, so that a new field
+/// cannot be lost unnoticed.
+fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage {
+    let new = MetadataImage::default();
+    MetadataImage {
+        cluster: Some(cluster),
+        feature_level: FEATURE_LEVEL_MAX,
+        next_group: old.next_group,
+        next_producer: unused_producer_id(old),
+        schemas: old.schemas.clone(),
+        access: old.access.clone(),
+        applied: new.applied,
+        term: new.term,
+        topics: new.topics,
+        deleted_groups: new.deleted_groups,
+        // The brokers register again.
+        brokers: new.brokers,
+        broker_configs: new.broker_configs,
+        removed: new.removed,
+        coordinators: new.coordinators,
+        recoveries: new.recoveries,
+    }
+}

@@ -1,0 +1,296 @@
+//! Checks that a data directory's state files match the shards that are about to start.
+//!
+//! A group's vote and durable floor are stored in its shard's state file. If the number of shards changed without
+//! `resharding`, a group would not find them:
+//! 1. Group 1 votes in term 5, and the vote is stored in `shard-0/state`.
+//! 2. The broker restarts with two shards, and group 1 now reads `shard-1/state`.
+//! 3. The group votes again in term 5 for another candidate, so the term has two leaders.
+
+use raftline_identity::Copies;
+use raftline_proto::ids::{GroupId, Position, Term};
+use raftline_storage::journal::Replayed;
+use raftline_storage::{Disk, FloorsFile, StateError, StateFile, logs_dir};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The reason why the shards must not start.
+#[derive(Debug, thiserror::Error)]
+pub enum ShardDirsError {
+    /// The directory was written by a number of shards that its identity does not record.
+    #[error(
+        "{data_dir} was written by {found} shard(s), not {configured}, and its identity does not say so. If a part of it was \
+         put back or added, undo that. Otherwise start it once with --shards {found}"
+    )]
+    Count {
+        data_dir: PathBuf,
+        /// The number of shards that wrote the directory.
+        found: usize,
+        /// The number of shards to start.
+        configured: usize,
+    },
+    /// A vote is stored in a shard that does not own its group.
+    #[error(
+        "{file} has the vote of group {group}, which is another shard's: this file and the identity file \
+         were written with different numbers of shards. Restore the newer version of both"
+    )]
+    Misplaced { file: PathBuf, group: GroupId },
+    /// A shard's state file, with its votes, is missing.
+    #[error(
+        "{file} is missing, and with it the votes of this directory's groups. The broker must not vote \
+         without them: restore the file. If it is lost, start the broker while the other brokers form a \
+         majority, and it is readmitted"
+    )]
+    Missing { file: PathBuf },
+    /// All logs are missing too. This may be the wrong directory, so no readmission is attempted.
+    #[error(
+        "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
+         contents. If they are lost, run `raftline cluster replace NODE`. Only if that succeeds, empty the \
+         directory completely and start this broker with --join"
+    )]
+    Emptied { file: PathBuf },
+    /// A shard's durable floors are lost.
+    #[error(
+        "{file} is {what}. The broker needs this file to detect missing log data. Restore the file, or \
+         start the broker while the other brokers form a majority, and it is readmitted. If there are no \
+         other brokers, see `raftline cluster restore`"
+    )]
+    Floors {
+        file: PathBuf,
+        /// Either `missing` or `damaged`.
+        what: &'static str,
+    },
+    /// A part of the directory was replaced by a copy.
+    #[error(
+        "{file} is a copy, but the rest of the directory is not. Data that the broker acknowledged after \
+         the copy was made is missing. Put the original back. If the broker was stopped when the copy was \
+         made, and was never started since, the copy can be adopted"
+    )]
+    Copied { file: PathBuf },
+    /// A state file is older than the directory's identity records.
+    #[error(
+        "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It \
+         lacks votes, and the broker must not vote without them: put the right file back. If that is lost, \
+         run `raftline cluster replace NODE`, and empty the data directory only if that succeeds"
+    )]
+    Older {
+        file: PathBuf,
+        found: u64,
+        /// The generation that was opened last.
+        promised: u64,
+    },
+    /// A state file cannot be read.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The directory cannot be listed, or a subdirectory cannot be removed or renamed.
+    #[error("the data directory cannot be listed or changed: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// Checks that every state file that the directory's identity records exists and is not outdated. `promised` holds the
+/// last opened generation of each shard. Without this check, deleting `groups` and `shard-0` but keeping the identity
+/// would yield a broker that votes under its old identity with no memory. The floors files must also exist, because
+/// they reveal missing or outdated logs.
+///
+/// # Errors
+/// See [`ShardDirsError`].
+pub fn check_promised<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    promised: &[u64],
+    copies: Copies,
+) -> Result<(), ShardDirsError> {
+    let shards = count(promised);
+    for (shard, promised) in (0..).zip(promised.iter().copied()) {
+        let folder = current_dir(disk, data_dir, shard, shards);
+        let file = folder.join("state");
+        match StateFile::generation_of(disk, &folder, shard)? {
+            None if !has_logs(disk, data_dir)? => return Err(ShardDirsError::Emptied { file }),
+            None => return Err(ShardDirsError::Missing { file }),
+            Some(found) if found < promised => return Err(ShardDirsError::Older { file, found, promised }),
+            Some(_) => {}
+        }
+        for (group, state) in StateFile::inspect(disk, &folder, shard)? {
+            if state.hard_state.term > Term::ZERO && !is_on(group, shard, shards) {
+                return Err(ShardDirsError::Misplaced { file, group });
+            }
+        }
+        let file = folder.join("floors");
+        match StateFile::floors_file(disk, &folder)? {
+            FloorsFile::Missing => return Err(ShardDirsError::Floors { file, what: "missing" }),
+            FloorsFile::Damaged => return Err(ShardDirsError::Floors { file, what: "damaged" }),
+            FloorsFile::Copied if copies == Copies::Refused => return Err(ShardDirsError::Copied { file }),
+            FloorsFile::Copied | FloorsFile::Own => {}
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the directory was written by `configured` shards. A directory without logs accepts any number.
+///
+/// # Errors
+/// See [`ShardDirsError`].
+pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<(), ShardDirsError> {
+    if !has_logs(disk, data_dir)? {
+        return Ok(());
+    }
+    let number = |name: String| name.strip_prefix("shard-").and_then(|number| number.parse::<usize>().ok());
+    // An extra empty directory is not a shard. If it had been one, the identity check would report its missing state
+    // file.
+    let is_shard = |shard: &usize| {
+        *shard < configured
+            || !list(disk, &data_dir.join(format!("shard-{shard}"))).is_ok_and(|names| names.is_empty())
+    };
+    let numbers: Vec<usize> = list(disk, data_dir)?.into_iter().filter_map(number).filter(is_shard).collect();
+    let found = numbers.iter().max().map_or(0, |last| last + 1);
+    for shard in 0..found.max(1) {
+        let folder = data_dir.join(format!("shard-{shard}"));
+        if !list(disk, &folder)?.iter().any(|name| name == "state") {
+            return Err(ShardDirsError::Missing { file: folder.join("state") });
+        }
+    }
+    if found != configured {
+        return Err(ShardDirsError::Count { data_dir: data_dir.to_owned(), found, configured });
+    }
+    Ok(())
+}
+
+/// Returns a shard's directory when the identity records `shards` shards. This is the staged directory if a process
+/// died before renaming it.
+pub fn current_dir(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> PathBuf {
+    match is_staged(disk, data_dir, shard, shards) {
+        Ok(true) => staged_dir(data_dir, shard, shards),
+        Ok(false) | Err(_) => shard_dir(data_dir, shard),
+    }
+}
+
+/// Returns true if a resharding to `shards` shards has left a staged directory for this shard.
+///
+/// # Errors
+/// Returns the disk's I/O error.
+pub fn is_staged(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> io::Result<bool> {
+    list(disk, &staged_dir(data_dir, shard, shards)).map(|names| !names.is_empty())
+}
+
+/// Returns the number of shards whose state files the identity records.
+#[must_use]
+pub fn count(promised: &[u64]) -> u32 {
+    u32::try_from(promised.len()).unwrap_or(u32::MAX)
+}
+
+pub(crate) fn is_on(group: GroupId, shard: u32, shards: u32) -> bool {
+    group.0 % u64::from(shards) == u64::from(shard)
+}
+
+pub(crate) fn shard_dir(data_dir: &Path, shard: u32) -> PathBuf {
+    data_dir.join(format!("shard-{shard}"))
+}
+
+pub(crate) fn staged_dir(data_dir: &Path, shard: u32, shards: u32) -> PathBuf {
+    data_dir.join(format!("shard-{shard}.of-{shards}"))
+}
+
+pub(crate) fn is_staged_name(name: &str) -> bool {
+    let numbers = name.strip_prefix("shard-").and_then(|rest| rest.split_once(".of-"));
+    numbers.is_some_and(|(shard, shards)| shard.parse::<u32>().is_ok() && shards.parse::<u32>().is_ok())
+}
+
+fn has_logs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<bool> {
+    Ok(list(disk, &logs_dir(data_dir))?.iter().any(|name| name.parse::<u64>().is_ok()))
+}
+
+fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
+    match disk.list(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+/// Returns the logs that may have lost their last entries with the journal's torn tail.
+pub(crate) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
+    let Replayed { is_torn, mut homeless, .. } = replayed;
+    homeless.retain(|group| state.get(*group).floor > Position::ZERO);
+    if !homeless.is_empty() {
+        tracing::warn!(groups = ?homeless, "the journal held entries of logs whose directories are missing; after a power cut, those directories \
+         lack the entries if they are restored");
+    }
+    state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_storage::RealDisk;
+
+    fn folder(files: &[&str]) -> tempfile::TempDir {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        for file in files {
+            let path = folder.path().join(file);
+            std::fs::create_dir_all(path.parent().expect("it has one")).expect("it can be made");
+            std::fs::write(path, b"").expect("it can be written");
+        }
+        folder
+    }
+
+    fn verdict(files: &[&str], configured: usize) -> Result<(), ShardDirsError> {
+        let folder = folder(files);
+        let disk = RealDisk::new(folder.path()).expect("the folder is there");
+        check(&disk, folder.path(), configured)
+    }
+
+    #[test]
+    fn directory_without_groups_accepts_any_number_of_shards() {
+        assert!(verdict(&[], 2).is_ok());
+        assert!(verdict(&["shard-0/state"], 2).is_ok());
+    }
+
+    #[test]
+    fn wrong_number_of_shards_is_rejected_with_the_correct_number() {
+        let files = ["shard-0/state", "groups/7/x"];
+        assert!(verdict(&files, 1).is_ok());
+        let error = verdict(&files, 2).expect_err("the votes of group 7 would be forgotten");
+        assert!(error.to_string().contains("--shards 1"), "{error}");
+        let error = verdict(&["shard-0/state", "shard-1/state", "groups/7/x"], 1).expect_err("likewise");
+        assert!(error.to_string().contains("--shards 2"), "{error}");
+    }
+
+    #[test]
+    fn missing_copied_or_outdated_state_files_are_rejected() {
+        let folder = folder(&[]);
+        let disk = RealDisk::new(folder.path()).expect("the folder is there");
+        assert!(check_promised(&disk, folder.path(), &[], Copies::Refused).is_ok());
+        let shard = folder.path().join("shard-0");
+        let open = || drop(StateFile::open(disk.clone(), &shard, 0).expect("it can be made"));
+        open();
+        let old = std::fs::read(shard.join("state")).expect("it is there");
+        open();
+        let check = |copies| check_promised(&disk, folder.path(), &[2], copies);
+        assert!(check(Copies::Refused).is_ok());
+        let floors = std::fs::read(shard.join("floors")).expect("it is there");
+        std::fs::write(shard.join("floors"), b"").expect("it can be written");
+        let error = check(Copies::Taken).expect_err("the durable floors are unknown");
+        assert!(error.to_string().contains("shard-0/floors is damaged"), "{error}");
+        std::fs::remove_file(shard.join("floors")).expect("it can be removed");
+        let error = check(Copies::Taken).expect_err("the durable floors are unknown");
+        assert!(error.to_string().contains("shard-0/floors is missing"), "{error}");
+        std::fs::write(shard.join("floors"), floors).expect("it can be written");
+        let error = check(Copies::Refused).expect_err("it may be an older one");
+        assert!(error.to_string().contains("shard-0/floors is a copy"), "{error}");
+        assert!(check(Copies::Taken).is_ok());
+        std::fs::write(shard.join("state"), old).expect("it can be written");
+        let error = check(Copies::Taken).expect_err("votes are missing");
+        assert!(error.to_string().contains("shard-0/state is an old copy"), "{error}");
+        std::fs::remove_dir_all(&shard).expect("it can be removed");
+        let error = check(Copies::Taken).expect_err("all votes are gone");
+        assert!(error.to_string().contains("shard-0/state is missing"), "{error}");
+    }
+
+    #[test]
+    fn error_names_the_missing_state_file() {
+        for files in [&["groups/7/x"][..], &["shard-1/state", "groups/7/x"], &["shard-0/other", "groups/7/x"]]
+        {
+            let error = verdict(files, 1).expect_err("the votes are gone");
+            assert!(error.to_string().contains("shard-0/state is missing"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Segment shipping. The sender reads chunks on a reader thread, and the receiver stores them with its other file
+//! operations.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_shard::types::{Event, SegmentChunk, ShipOrder, SideMessage};
+use raftline_storage::ship::{Staging, manifest};
+use raftline_storage::{AdoptError, Disk};
+
+use super::deferring::ReadOrder;
+use super::serving::send_side;
+use super::{Executor, Outside};
+use crate::limits;
+use crate::payload::Payload;
+
+/// The shipped segments that this shard is receiving.
+pub(crate) struct Arrivals<D: Disk> {
+    pub(crate) jobs: Vec<StagingJob<D>>,
+    /// Logs with staged segments that are not installed yet.
+    pub(crate) staged: BTreeSet<GroupId>,
+    /// The smallest total size of sealed segments that this shard ships.
+    bytes_min: u64,
+}
+
+/// A job that stores or discards staged data, to run on another thread.
+pub(crate) struct StagingJob<D: Disk> {
+    group: GroupId,
+    staging: Staging<D>,
+    /// The sender, description and data of the chunk to store. `None` discards all staged segments.
+    chunk: Option<(NodeId, SegmentChunk, Bytes)>,
+}
+
+/// The result of storing a chunk.
+pub(crate) struct StagingJobDone {
+    group: GroupId,
+    from: NodeId,
+    chunk: SegmentChunk,
+    stored: Result<u64, AdoptError>,
+}
+
+impl<D: Disk> Arrivals<D> {
+    pub(crate) const fn new() -> Self {
+        Self { jobs: Vec::new(), staged: BTreeSet::new(), bytes_min: limits::SHIPPED_BYTES_MIN }
+    }
+
+    /// Drops the pending work of a group whose directory is being deleted.
+    pub(crate) fn forget(&mut self, group: GroupId) {
+        self.staged.remove(&group);
+        self.jobs.retain(|job| job.group != group);
+    }
+}
+
+impl<D: Disk> StagingJob<D> {
+    pub(crate) fn run(self) -> Option<StagingJobDone> {
+        let Some((from, chunk, bytes)) = self.chunk else {
+            self.staging.discard(Index(u64::MAX));
+            return None;
+        };
+        if chunk.at == 0 {
+            // Retention on the sender may have removed the first segments of an earlier shipment.
+            self.staging.discard(chunk.previous);
+        }
+        Some(StagingJobDone {
+            group: self.group,
+            from,
+            chunk,
+            stored: self.staging.store(chunk.segment, chunk.at, &bytes),
+        })
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Sets the smallest total size of sealed segments that is shipped, for simulations with tiny segments.
+    #[must_use]
+    pub fn shipping_from(mut self, bytes: u64) -> Self {
+        self.arrivals.bytes_min = bytes;
+        self
+    }
+
+    pub(crate) fn ship(
+        &mut self,
+        (group, peer): (GroupId, NodeId),
+        order: ShipOrder<Payload>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let bytes_min = self.arrivals.bytes_min;
+        let Some(open) = self.logs.touch(group) else { return };
+        match order {
+            ShipOrder::List { committed } => {
+                let found = open.log.sealed_segments(committed).filter(|(_, segments)| {
+                    segments.len() <= limits::SHIPPED_SEGMENTS_MAX
+                        && segments.iter().map(|segment| segment.bytes).sum::<u64>() >= bytes_min
+                });
+                answers.push(Event::Sealed { group, peer, found });
+            }
+            ShipOrder::Send { chunk, bytes_max } => {
+                self.defer(group, ReadOrder::Chunk { peer, chunk, bytes_max }, outside, answers);
+            }
+            ShipOrder::Conclude { term, range, segments } => send_side(
+                group,
+                peer,
+                SideMessage::Install { term, range },
+                vec![manifest(&segments)],
+                outside,
+            ),
+            // Drop the chunk as if it were lost. The sender repeats it.
+            ShipOrder::Store { .. } if self.arrivals.jobs.len() >= limits::CHUNKS_WAITING_MAX => {}
+            ShipOrder::Store { chunk, bytes } => {
+                self.arrivals.staged.insert(group);
+                self.queue_staging(group, Some((peer, chunk, bytes.bytes().clone())));
+            }
+        }
+    }
+
+    /// Discards a log's staged segments, which can never be installed once the log accepts entries.
+    pub(crate) fn discard_staged(&mut self, group: GroupId) {
+        if self.arrivals.staged.remove(&group) {
+            self.queue_staging(group, None);
+        }
+    }
+
+    fn queue_staging(&mut self, group: GroupId, chunk: Option<(NodeId, SegmentChunk, Bytes)>) {
+        let staging = Staging::new(self.disk.clone(), self.group_dir(group), group);
+        self.arrivals.jobs.push(StagingJob { group, staging, chunk });
+    }
+
+    pub(crate) fn chunk_stored(&mut self, done: StagingJobDone, outside: &mut impl Outside<D>) {
+        let StagingJobDone { group, from, chunk, stored } = done;
+        let bytes = match stored {
+            _ if self.rounds.has_failed() => return,
+            Ok(bytes) => bytes,
+            Err(AdoptError::SyncFailed { source, .. }) => {
+                return self.rounds.fail(&source, outside);
+            }
+            Err(error) => {
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to store a shipped segment");
+                0
+            }
+        };
+        self.logs.bytes_appended += bytes.saturating_sub(chunk.at);
+        send_side(group, from, SideMessage::Stored { chunk, bytes }, Vec::new(), outside);
+    }
+}

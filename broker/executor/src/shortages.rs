@@ -1,0 +1,58 @@
+//! Shortages of file descriptors and disk space, which affect all groups of a shard at once.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use raftline_proto::time::Monotonic;
+use raftline_storage::Disk;
+
+use crate::limits;
+use raftline_common::log_limit::LogLimit;
+
+/// The resources that a shard has run out of, and its spare file descriptor.
+pub(crate) struct Shortages<D: Disk> {
+    pub(crate) lacks: Lacks,
+    warnings: LogLimit,
+    /// A file that is open only to reserve a descriptor for truncations. Other work can wait or be rejected. A
+    /// truncation cannot, because the shard has already dropped the entries and continues from the new end.
+    spare: Option<Arc<D::File>>,
+    spare_path: PathBuf,
+}
+
+/// The resources that an executor ran out of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lacks {
+    /// A file could not be opened or created for lack of file descriptors.
+    pub descriptors: bool,
+    /// The disk had no space for the metadata log or for votes.
+    pub room: bool,
+}
+
+impl<D: Disk> Shortages<D> {
+    /// Reserves the spare descriptor by opening `spare_path`, which must exist.
+    pub(crate) fn new(disk: &D, spare_path: PathBuf) -> Self {
+        Self {
+            lacks: Lacks::default(),
+            warnings: LogLimit::once_in(limits::SHORTAGE_LINE_EVERY),
+            spare: disk.open(&spare_path).ok(),
+            spare_path,
+        }
+    }
+
+    /// Returns true if the rate limit allows another warning about a shortage.
+    pub(crate) fn may_warn(&self, now: Monotonic) -> bool {
+        self.warnings.admit(now).is_some()
+    }
+
+    /// Releases the spare descriptor for the next `open`.
+    pub(crate) fn give_spare(&mut self) {
+        self.spare = None;
+    }
+
+    /// Reserves a spare descriptor again, if one is available.
+    pub(crate) fn take_spare_back(&mut self, disk: &D) {
+        if self.spare.is_none() {
+            self.spare = disk.open(&self.spare_path).ok();
+        }
+    }
+}

@@ -1,0 +1,395 @@
+//! The identity file: a header line with the format and a checksum, followed by human-readable TOML.
+//!
+//! ```text
+//! raftline identity, format 4, crc 5f0a2b11
+//! node = 1
+//! incarnation = "00000000d15c0000"
+//! cluster-name = "prod"
+//! cluster-id = "…32 hex digits…"
+//! starts = 12
+//! shards = [12, 12]
+//! alone-with = 3507
+//! witnessed = true
+//! inode = "1050626"
+//! born = "1764590000.123456789"
+//! [peers]
+//! 2 = "000000000000beef"
+//! [peer-starts]
+//! 2 = "31 00000000c0ffee00 4711"
+//! ```
+//!
+//! - `inode` and `born` identify this very file. A copy of it has different values.
+//! - `shards` is the generation of each shard's state file when it was last opened.
+//! - `peer-starts` is each peer's last start: its number, its boot id, and the highest record count that it reported.
+//! - `alone-with` is this directory's record count at its first start since a peer last accepted it.
+//! - `witnessed` says that the directory must contain the file `recorded`.
+//!
+//! Format 1 lacks `starts` and the scalar fields after it, and `peer-starts`. Format 2 lacks the record count in
+//! `peer-starts`, and format 3 lacks `witnessed`. Format 5 is written from feature level 2, so that a version that may
+//! not support the level rejects the directory. It adds `feature-level` and `members`, the initial brokers. Format 6 is
+//! written if the file has `joined` (the metadata position at which this broker rejoined), `gone` (removed brokers) or
+//! `addresses` (registered addresses that are not configured).
+//!
+//! The checksum is the CRC-32 of the format (four bytes, little-endian; omitted before format 3) and of everything
+//! after the first line. The file is replaced atomically: write a temporary file, fsync, rename, fsync the directory.
+//! No peer has a copy of it, so reading corrects a single flipped bit from the checksum.
+
+use super::{IdentityError, Start, io_error};
+use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
+use raftline_shard::config::Joined;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+/// The contents of the identity file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Facts {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) cluster_name: String,
+    pub(crate) cluster_id: Option<ClusterId>,
+    /// The cluster's feature level.
+    pub(crate) feature_level: u32,
+    /// The cluster's initial brokers; empty if unknown.
+    pub(crate) members: BTreeSet<NodeId>,
+    /// The brokers that were removed from the cluster.
+    pub(crate) gone: BTreeSet<NodeId>,
+    /// The metadata index of the last disk replacement or removal. Older metadata cannot undo it.
+    pub(crate) disks_through: Index,
+    /// The last registered addresses of brokers, where they differ from the configured ones.
+    pub(crate) addresses: BTreeMap<NodeId, String>,
+    /// The position of the metadata log when this node rejoined the cluster.
+    pub(crate) joined: Option<Joined>,
+    pub(crate) starts: u64,
+    /// The message of a peer that rejected this directory as an old copy.
+    pub(crate) refused: Option<String>,
+    /// For each shard, the generation of its state file.
+    pub(crate) shards: Vec<u64>,
+    /// The record count at the first start since a peer last accepted this node. `None` once a peer has accepted it
+    /// again.
+    pub(crate) alone_with: Option<u64>,
+    /// Whether the rollback marker, the file `recorded`, must exist.
+    pub(crate) is_witnessed: bool,
+    pub(crate) peers: BTreeMap<NodeId, Incarnation>,
+    /// The last start of each peer.
+    pub(crate) peer_starts: BTreeMap<NodeId, Start>,
+}
+
+/// The inode number and creation time of a file, which distinguish it from a copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Birth {
+    pub(crate) inode: String,
+    /// The creation time. Empty if the file system does not report it.
+    pub(crate) born: String,
+}
+
+impl Birth {
+    pub(crate) fn of(file: &File) -> io::Result<Self> {
+        let facts = file.metadata()?;
+        let since = facts.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+        let born = since.map(|since| format!("{}.{:09}", since.as_secs(), since.subsec_nanos()));
+        Ok(Self { inode: facts.ino().to_string(), born: born.unwrap_or_default() })
+    }
+
+    /// Returns whether both identify the same file. The creation time counts only if both have one.
+    pub(crate) fn is(&self, other: &Self) -> bool {
+        let born = self.born.is_empty() || other.born.is_empty() || self.born == other.born;
+        self.inode == other.inode && born
+    }
+}
+
+/// The result of reading the identity file.
+pub(crate) struct FactsRead {
+    pub(crate) facts: Facts,
+    /// Whether the file is a copy of the one that the broker wrote.
+    pub(crate) is_copy: bool,
+}
+
+impl Facts {
+    pub(crate) const fn new(node: NodeId, incarnation: Incarnation, cluster_name: String) -> Self {
+        Self {
+            node,
+            incarnation,
+            cluster_name,
+            cluster_id: None,
+            feature_level: 1,
+            members: BTreeSet::new(),
+            gone: BTreeSet::new(),
+            disks_through: Index::ZERO,
+            addresses: BTreeMap::new(),
+            joined: None,
+            starts: 0,
+            refused: None,
+            shards: Vec::new(),
+            alone_with: None,
+            is_witnessed: false,
+            peers: BTreeMap::new(),
+            peer_starts: BTreeMap::new(),
+        }
+    }
+}
+
+/// Reads the directory's identity file. Returns `None` if there is none.
+pub(crate) fn read(directory: &Path) -> Result<Option<FactsRead>, IdentityError> {
+    let path = directory.join(NAME);
+    let read = File::open(&path).and_then(|mut file| {
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        Ok((bytes, Birth::of(&file)?))
+    });
+    let (bytes, birth) = match read {
+        Ok(read) => read,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(io_error("read", &path, error)),
+    };
+    let decoded = decode(&bytes).or_else(|flaw| {
+        let corrected = correct_one_bit(bytes).ok_or(flaw)?;
+        tracing::warn!(file = %path.display(), "corrected a flipped bit in the identity file: check the disk");
+        Ok(corrected)
+    });
+    match decoded {
+        Ok((facts, recorded)) => {
+            let is_copy = recorded.is_some_and(|recorded| !recorded.is(&birth));
+            Ok(Some(FactsRead { facts, is_copy }))
+        }
+        Err(Flaw::Newer(found)) => Err(IdentityError::Newer { path, found, known: FORMAT }),
+        Err(Flaw::Damaged(reason)) => Err(IdentityError::Damaged { path, reason }),
+    }
+}
+
+/// Returns the peers that the directory knows, if it was last used by the first release. That release wrote format 1 and did not count starts.
+pub fn first_release_peers(directory: &Path) -> Option<BTreeSet<NodeId>> {
+    let facts = read(directory).ok()??.facts;
+    (facts.starts == 0).then(|| facts.peers.into_keys().collect())
+}
+
+/// Finds the one bit whose inversion makes the file valid. CRC-32 gives each single-bit error a different checksum, so there is at most one.
+fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(Facts, Option<Birth>)> {
+    if bytes.len() > CORRECTED_BYTES_MAX {
+        return None;
+    }
+    (0..bytes.len() * 8).find_map(|bit| {
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let decoded = decode(&bytes).ok();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        decoded
+    })
+}
+
+/// Durably replaces the directory's identity file.
+///
+/// Two files alternate, so that the write also succeeds on a full disk. Otherwise such a broker would reject every peer
+/// that restarted.
+pub(crate) fn write(directory: &Path, facts: &Facts) -> Result<(), IdentityError> {
+    let path = directory.join(NAME);
+    let other = directory.join(format!("{NAME}.tmp"));
+    let opened = OpenOptions::new().write(true).create(true).truncate(false).open(&other);
+    let written = opened.and_then(|mut file| {
+        // The inode and the creation time survive the rename.
+        let birth = Birth::of(&file)?;
+        let bytes = encode(facts, &birth);
+        file.write_all(&bytes)?;
+        // Truncate only after writing: on a full disk, the file's own blocks may be the only space available.
+        file.set_len(bytes.len() as u64)?;
+        file.sync_all()
+    });
+    written.map_err(|error| io_error("write", &other, error))?;
+    // The first write has no file to exchange with, and some file systems cannot exchange.
+    renameat_with(CWD, &other, CWD, &path, RenameFlags::EXCHANGE)
+        .or_else(|_| std::fs::rename(&other, &path))
+        .map_err(|error| io_error("rename", &other, error))?;
+    // Without this fsync, a power failure could restore the old file, which does not record the peer's disk.
+    let synced = File::open(directory).and_then(|directory| directory.sync_all());
+    synced.map_err(|error| io_error("sync", directory, error))
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+struct Layout {
+    node: u32,
+    incarnation: String,
+    cluster_name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster_id: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    feature_level: Option<u32>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    members: Vec<u32>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    gone: Vec<u32>,
+    /// The term and the index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined: Option<[u64; 2]>,
+    #[serde(default)]
+    starts: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    refused: Option<String>,
+    #[serde(default)]
+    shards: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    alone_with: Option<u64>,
+    #[serde(default)]
+    witnessed: bool,
+    #[serde(default)]
+    inode: Option<String>,
+    #[serde(default)]
+    born: String,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    disks_through: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    addresses: BTreeMap<String, String>,
+    #[serde(default)]
+    peers: BTreeMap<String, String>,
+    #[serde(default)]
+    peer_starts: BTreeMap<String, String>,
+}
+
+enum Flaw {
+    Newer(u32),
+    Damaged(String),
+}
+
+fn encode(facts: &Facts, birth: &Birth) -> Vec<u8> {
+    let peer_starts = facts.peer_starts.iter().map(|(node, Start { number, boot, recorded })| {
+        (node.to_string(), format!("{number} {:016x} {recorded}", boot.0))
+    });
+    let peers = facts.peers.iter().map(|(node, incarnation)| (node.to_string(), incarnation.to_string()));
+    let addresses = facts.addresses.iter().map(|(node, address)| (node.to_string(), address.clone()));
+    let layout = Layout {
+        node: facts.node.0,
+        incarnation: facts.incarnation.to_string(),
+        cluster_name: facts.cluster_name.clone(),
+        cluster_id: facts.cluster_id.map(|id| id.to_string()),
+        feature_level: (facts.feature_level > 1).then_some(facts.feature_level),
+        members: facts.members.iter().map(|node| node.0).collect(),
+        gone: facts.gone.iter().map(|node| node.0).collect(),
+        disks_through: facts.disks_through.0,
+        joined: facts.joined.map(|joined| [joined.term.0, joined.applied.0]),
+        starts: facts.starts,
+        refused: facts.refused.clone(),
+        shards: facts.shards.clone(),
+        alone_with: facts.alone_with,
+        witnessed: facts.is_witnessed,
+        inode: Some(birth.inode.clone()),
+        born: birth.born.clone(),
+        addresses: addresses.collect(),
+        peers: peers.collect(),
+        peer_starts: peer_starts.collect(),
+    };
+    let body = toml::to_string(&layout).expect("texts and numbers are always TOML");
+    let format = match facts {
+        Facts { joined: Some(_), .. } => FORMAT,
+        Facts { disks_through, addresses, .. } if disks_through.0 > 0 || !addresses.is_empty() => FORMAT,
+        Facts { feature_level: 0..=1, .. } => FORMAT_OF_LEVEL_1,
+        _ => FORMAT_OF_FOUNDERS,
+    };
+    format!("{MAGIC}{format}, crc {:08x}\n{body}", checksum(format, &body)).into_bytes()
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+fn checksum(format: u32, body: &str) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    if format > 2 {
+        // Otherwise one flipped bit could turn this format into the previous one.
+        hasher.update(&format.to_le_bytes());
+    }
+    hasher.update(body.as_bytes());
+    hasher.finalize()
+}
+
+/// Returns the contents and the id of the file that they were written to. Format 1 has no file id.
+fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
+    let text = std::str::from_utf8(bytes).map_err(|_| damaged("not text"))?;
+    let (head, body) = text.split_once('\n').ok_or_else(|| damaged("cut short"))?;
+    let rest = head.strip_prefix(MAGIC).ok_or_else(|| damaged("not an identity file"))?;
+    let (format, crc) = rest.split_once(", crc ").ok_or_else(|| damaged("no checksum"))?;
+    let format: u32 = format.parse().map_err(|_| damaged("no format number"))?;
+    if format > FORMAT {
+        return Err(Flaw::Newer(format));
+    }
+    let computed = format!("{:08x}", checksum(format, body));
+    if format == 0 || crc != computed {
+        return Err(Flaw::Damaged(format!("checksum {crc} stored, {computed} computed")));
+    }
+    let layout: Layout = toml::from_str(body).map_err(|error| Flaw::Damaged(error.to_string()))?;
+    let peers = layout.peers.iter().map(|(node, incarnation)| {
+        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
+        Ok((NodeId(node), hexadecimal(incarnation)?))
+    });
+    let addresses = layout.addresses.into_iter().map(|(node, address)| {
+        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
+        Ok((NodeId(node), address))
+    });
+    let peer_starts = layout.peer_starts.iter().map(|(node, last)| {
+        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
+        let mut parts = last.split(' ');
+        let number = parts.next().and_then(|part| part.parse().ok());
+        let number = number.ok_or_else(|| damaged("a peer's start count is not a number"))?;
+        let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
+        let boot = boot.map(BootId).ok_or_else(|| damaged("a peer's start has no boot id"))?;
+        let recorded = parts.next().map_or(Ok(0), str::parse);
+        let recorded = recorded.map_err(|_| damaged("a peer's record count is not a number"))?;
+        Ok((NodeId(node), Start { number, boot, recorded }))
+    });
+    let cluster_id = match layout.cluster_id {
+        Some(text) => Some(ClusterId(
+            u128::from_str_radix(&text, 16).map_err(|_| damaged("the cluster id is not hexadecimal"))?,
+        )),
+        None => None,
+    };
+    let birth = layout.inode.map(|inode| Birth { inode, born: layout.born });
+    let facts = Facts {
+        node: NodeId(layout.node),
+        incarnation: hexadecimal(&layout.incarnation)?,
+        cluster_name: layout.cluster_name,
+        cluster_id,
+        feature_level: layout.feature_level.unwrap_or(1),
+        members: layout.members.into_iter().map(NodeId).collect(),
+        gone: layout.gone.into_iter().map(NodeId).collect(),
+        addresses: addresses.collect::<Result<_, Flaw>>()?,
+        disks_through: Index(layout.disks_through),
+        joined: layout.joined.map(|[term, applied]| Joined { term: Term(term), applied: Index(applied) }),
+        starts: layout.starts,
+        refused: layout.refused,
+        shards: layout.shards,
+        alone_with: layout.alone_with,
+        is_witnessed: layout.witnessed,
+        peers: peers.collect::<Result<_, Flaw>>()?,
+        peer_starts: peer_starts.collect::<Result<_, Flaw>>()?,
+    };
+    Ok((facts, birth))
+}
+
+fn hexadecimal(text: &str) -> Result<Incarnation, Flaw> {
+    u64::from_str_radix(text, 16).map(Incarnation).map_err(|_| damaged("an incarnation is not hexadecimal"))
+}
+
+fn damaged(reason: &str) -> Flaw {
+    Flaw::Damaged(reason.to_owned())
+}
+
+/// The file's name in the data directory.
+pub const NAME: &str = "identity";
+
+const MAGIC: &str = "raftline identity, format ";
+
+/// The search for a flipped bit is quadratic, and takes seconds at this size. The file of the largest cluster is smaller.
+const CORRECTED_BYTES_MAX: usize = 128 << 10;
+
+/// The newest format. All earlier formats can be read.
+const FORMAT: u32 = 6;
+
+/// The format of an initial broker, as long as no broker has been added, replaced or removed.
+const FORMAT_OF_FOUNDERS: u32 = 5;
+
+/// The format that is written until the cluster's upgrade is finalized. The previous release can read it.
+const FORMAT_OF_LEVEL_1: u32 = 4;

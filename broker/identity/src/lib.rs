@@ -1,0 +1,585 @@
+//! The identity of a data directory: its process lock, its permanent node id and cluster, and the peers' known disks.
+//!
+//! Formatting gives the directory a random incarnation. It accompanies every vote and acknowledgement, so that an
+//! emptied or swapped disk can never act as the one it replaced. A peer's incarnation is trusted on first use, and is
+//! fsynced before any message from that peer counts.
+
+pub mod ballast;
+pub mod checked_line;
+mod conflict;
+mod copy_token;
+mod error;
+mod file;
+mod permissions;
+mod start;
+mod witness;
+
+pub use copy_token::copy_token;
+pub use file::first_release_peers;
+pub use permissions::keep_others_out;
+
+pub use error::IdentityError;
+use file::Facts;
+use parking_lot::Mutex;
+use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId};
+use raftline_shard::config::Joined;
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use rustix::fs::{FlockOperation, flock};
+pub use start::{Outdated, Recorded, Start};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
+
+pub use file::NAME as FILE_NAME;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use witness::Note;
+
+/// A data directory that this process has locked, with its stored facts about itself and its peers.
+#[derive(Debug)]
+pub struct Identity {
+    directory: PathBuf,
+    /// This lock is never held during disk I/O.
+    facts: Mutex<Facts>,
+    /// The highest count of recorded writes that each peer has reported for its directory.
+    heard: Mutex<BTreeMap<NodeId, u64>>,
+    recorded: Recorded,
+    /// The count of recorded writes that the previous process saved.
+    noted: u64,
+    /// The configured initial brokers. They become permanent once this node has joined the cluster.
+    members: OnceLock<BTreeSet<NodeId>>,
+    /// The lock file; `None` once released. The mutex serialises writes of the identity file. The kernel releases the
+    /// file lock with the descriptor, however the process ends.
+    lock: Mutex<Option<File>>,
+    formatted: bool,
+}
+
+/// The result of comparing a peer's disk with the one on record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Meeting {
+    /// The known disk.
+    Known,
+    /// The first disk seen under this node id. It is now recorded durably.
+    First,
+    /// A different disk than the known one.
+    Other { known: Incarnation },
+    /// The known disk, rolled back to an earlier state.
+    Older(Outdated),
+}
+
+/// The policy for a directory whose identity file is a copy of the one that the broker wrote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Copies {
+    /// Reject the copy: the node may have acknowledged more writes since it was copied.
+    Refused,
+    /// Accept the copy once: the operator asserts that no broker has run on the original since.
+    Taken,
+}
+
+impl Identity {
+    /// Locks the directory for this process, and formats it if it is empty or missing. `drawn` must be random, and
+    /// becomes the incarnation of a newly formatted directory.
+    ///
+    /// # Errors
+    /// See [`IdentityError`]. On failure, only the directory's lock file has changed.
+    pub fn claim(
+        directory: &Path,
+        node: NodeId,
+        cluster_name: &str,
+        drawn: Incarnation,
+    ) -> Result<Self, IdentityError> {
+        Self::claim_even(directory, node, cluster_name, drawn, Copies::Refused)
+    }
+
+    /// Like [`Identity::claim`], with a policy for copied directories.
+    ///
+    /// # Errors
+    /// See [`Identity::claim`].
+    pub fn claim_even(
+        directory: &Path,
+        node: NodeId,
+        cluster_name: &str,
+        drawn: Incarnation,
+        copies: Copies,
+    ) -> Result<Self, IdentityError> {
+        permissions::create(directory).map_err(|error| io_error("create", directory, error))?;
+        let lock = lock(directory)?;
+        conflict::check(directory)?;
+        ballast::drop_if_tight(directory)
+            .map_err(|error| io_error("free disk space in", directory, error))?;
+        let (mut facts, is_copy, formatted) = match file::read(directory)? {
+            Some(found) => (found.facts, found.is_copy, false),
+            None => {
+                refuse_foreign_data(directory)?;
+                (Facts::new(node, drawn, cluster_name.to_owned()), false, true)
+            }
+        };
+        if facts.node != node {
+            let directory = directory.to_owned();
+            return Err(IdentityError::OtherNode { directory, found: facts.node, configured: node });
+        }
+        if facts.cluster_name != cluster_name {
+            return Err(IdentityError::OtherClusterName {
+                directory: directory.to_owned(),
+                found: facts.cluster_name,
+                configured: cluster_name.to_owned(),
+            });
+        }
+        if facts.feature_level > FEATURE_LEVEL_MAX {
+            let (directory, found) = (directory.to_owned(), facts.feature_level);
+            return Err(IdentityError::NewerLevel { directory, found, known: FEATURE_LEVEL_MAX });
+        }
+        if is_copy && copies == Copies::Refused {
+            return Err(IdentityError::Copied { directory: directory.to_owned() });
+        }
+        if let Some(message) = facts.refused {
+            return Err(IdentityError::OldCopy { directory: directory.to_owned(), message });
+        }
+        let noted = match witness::read(directory, facts.is_witnessed)? {
+            Note::Missing if facts.is_witnessed && copies == Copies::Refused => Err("missing"),
+            Note::Copied(_) if facts.is_witnessed && copies == Copies::Refused => Err("a copy"),
+            Note::Missing | Note::Unreadable => Ok(0),
+            Note::Own(recorded) | Note::Copied(recorded) => Ok(recorded),
+        };
+        let noted =
+            noted.map_err(|what| IdentityError::WrittenOver { directory: directory.to_owned(), what })?;
+        // Save the new count before sending any message, so that no two processes share a start number.
+        facts.starts += 1;
+        file::write(directory, &facts)?;
+        let directory = directory.to_owned();
+        Ok(Self {
+            directory,
+            facts: Mutex::new(facts),
+            heard: Mutex::default(),
+            recorded: Recorded::default(),
+            noted,
+            members: OnceLock::new(),
+            lock: Mutex::new(Some(lock)),
+            formatted,
+        })
+    }
+
+    /// Unlocks the directory for another process. Later writes fail; a connection that outlives the shutdown can only
+    /// read.
+    pub fn release(&self) {
+        self.lock.lock().take();
+    }
+
+    /// Returns whether this process formatted the directory.
+    #[must_use]
+    pub const fn formatted(&self) -> bool {
+        self.formatted
+    }
+
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.facts.lock().node
+    }
+
+    /// Returns the random id of this directory.
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        self.facts.lock().incarnation
+    }
+
+    /// Returns the number of starts on this directory, including this one.
+    #[must_use]
+    pub fn starts(&self) -> u64 {
+        self.facts.lock().starts
+    }
+
+    /// Returns the counter of durable state file records, which the shards increase.
+    #[must_use]
+    pub const fn recorded(&self) -> &Recorded {
+        &self.recorded
+    }
+
+    /// Returns this start as it is reported to peers in the handshake.
+    ///
+    /// Records written since a peer last accepted this node are not counted. Otherwise a rolled-back disk could catch
+    /// up:
+    /// 1. Peers have seen a count of 812. The disk is rolled back to 810.
+    /// 2. The broker starts while no peer is reachable, and records the ends of its logs: 813.
+    /// 3. Its next start would be accepted.
+    #[must_use]
+    pub fn start(&self, boot: BootId) -> Start {
+        let facts = self.facts.lock();
+        let recorded = facts.alone_with.unwrap_or_else(|| self.recorded.sum());
+        Start { number: facts.starts, boot, recorded }
+    }
+
+    /// Durably notes that a peer has accepted this node, so that all records count from now on. Call it before sending
+    /// that peer anything else. Blocks on the disk the first time.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written.
+    pub fn let_in(&self) -> Result<(), IdentityError> {
+        let lock = self.lock.lock();
+        if self.facts.lock().alone_with.is_none() {
+            return Ok(());
+        }
+        self.replace(&lock, |facts| facts.alone_with = None)
+    }
+
+    /// Returns the generation of each shard's state file when it was last opened. Empty if none was opened yet, or only
+    /// by a version that did not save the generations.
+    #[must_use]
+    pub fn shards(&self) -> Vec<u64> {
+        self.facts.lock().shards.clone()
+    }
+
+    /// Reads [`Identity::shards`] from a directory without locking it. Empty if the directory has no identity file.
+    ///
+    /// # Errors
+    /// Fails if the file is corrupt, unreadable, or in a newer format.
+    pub fn promised(directory: &Path) -> Result<Vec<u64>, IdentityError> {
+        Ok(file::read(directory)?.map(|found| found.facts.shards).unwrap_or_default())
+    }
+
+    /// Reads a directory's incarnation without locking it. Returns `None` if there is no readable identity file.
+    #[must_use]
+    pub fn incarnation_of(directory: &Path) -> Option<Incarnation> {
+        Some(file::read(directory).ok()??.facts.incarnation)
+    }
+
+    /// Reads a directory's node id and cluster id without locking it.
+    pub fn owner(directory: &Path) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
+        let missing = || io_error("find a broker's identity in", directory, io::ErrorKind::NotFound.into());
+        file::read(directory)?.map(|found| (found.facts.node, found.facts.cluster_id)).ok_or_else(missing)
+    }
+
+    /// Durably saves the generations of the state files that were just opened, and their total record count.
+    ///
+    /// # Errors
+    /// [`IdentityError::SetBack`] if the count is lower than the previous process saved, or an I/O error.
+    pub fn note_shards(&self, generations: Vec<u64>, recorded: u64) -> Result<(), IdentityError> {
+        if recorded < self.noted {
+            let directory = self.directory.clone();
+            return Err(IdentityError::SetBack { directory, known: self.noted, found: recorded });
+        }
+        // A full disk must not prevent the start.
+        let is_witnessed = witness::write(&self.directory, recorded, true).is_ok();
+        self.replace(&self.lock.lock(), |facts| {
+            facts.shards = generations;
+            facts.alone_with.get_or_insert(recorded);
+            facts.is_witnessed = is_witnessed;
+        })
+    }
+
+    /// Durably marks the directory as an old copy that a peer rejected. No broker starts on it afterwards.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written.
+    pub fn note_refused(&self, message: &str) -> Result<(), IdentityError> {
+        self.replace(&self.lock.lock(), |facts| facts.refused = Some(message.to_owned()))
+    }
+
+    #[must_use]
+    pub fn cluster_name(&self) -> String {
+        self.facts.lock().cluster_name.clone()
+    }
+
+    /// Checks the cluster name in another broker's request.
+    ///
+    /// # Errors
+    /// Returns a message if the name is not this cluster's.
+    pub fn check_cluster(&self, theirs: &str) -> Result<(), String> {
+        let ours = self.cluster_name();
+        if theirs == ours {
+            return Ok(());
+        }
+        Err(format!(
+            "a broker of cluster `{}` sent a request to a broker of cluster `{ours}`",
+            theirs.escape_default()
+        ))
+    }
+
+    /// Returns the cluster's id, once it is known.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.facts.lock().cluster_id
+    }
+
+    /// Returns the incarnation on record for a peer.
+    #[must_use]
+    pub fn peer(&self, node: NodeId) -> Option<Incarnation> {
+        self.facts.lock().peers.get(&node).copied()
+    }
+
+    /// Durably saves the cluster's id. Blocks on the disk the first time.
+    ///
+    /// # Errors
+    /// [`IdentityError::OtherCluster`] if a different id is on record, or an I/O error.
+    pub fn learn_cluster(&self, id: ClusterId) -> Result<(), IdentityError> {
+        match self.cluster_id() {
+            Some(known) if known == id => Ok(()),
+            Some(known) => Err(IdentityError::OtherCluster { known, found: id }),
+            None => self.replace(&self.lock.lock(), |facts| facts.cluster_id = Some(id)),
+        }
+    }
+
+    /// Sets the configured initial brokers. Once the directory has joined the cluster, the list may add later brokers
+    /// but omit none, because a different majority could overrule earlier decisions. The list is stored from feature
+    /// level 2.
+    ///
+    /// # Errors
+    /// [`IdentityError::OtherMembers`] if an initial broker that was not removed is missing.
+    pub fn configure_members(&self, configured: BTreeSet<NodeId>) -> Result<(), IdentityError> {
+        let (known, gone) = {
+            let facts = self.facts.lock();
+            (facts.members.clone(), facts.gone.clone())
+        };
+        if known.difference(&configured).any(|node| !gone.contains(node)) {
+            let directory = self.directory.clone();
+            return Err(IdentityError::OtherMembers { directory, known, configured });
+        }
+        self.members.get_or_init(|| if known.is_empty() { configured } else { known });
+        Ok(())
+    }
+
+    /// Adopts the stored initial brokers, for a broker started with `--join`. Returns whether there are any.
+    pub fn recall_members(&self) -> bool {
+        let known = self.facts.lock().members.clone();
+        !known.is_empty() && *self.members.get_or_init(|| known.clone()) == known
+    }
+
+    /// Sets the initial brokers of the cluster that this broker joins. `joined` is set if its node id was in the
+    /// cluster before. That is saved durably, so that every later start knows it.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written.
+    pub fn join(&self, founders: BTreeSet<NodeId>, joined: Option<Joined>) -> Result<(), IdentityError> {
+        if joined.is_some() {
+            self.replace(&self.lock.lock(), |facts| facts.joined = joined)?;
+        }
+        self.members.get_or_init(|| founders);
+        Ok(())
+    }
+
+    /// Returns the position of the metadata log when this broker rejoined the cluster.
+    pub fn joined(&self) -> Option<Joined> {
+        self.facts.lock().joined
+    }
+
+    /// Records `disk` as the node's current disk, or with `None` its removal, as of the metadata entry `through`. Never
+    /// overrides later metadata. Returns whether an existing record changed, and blocks on the disk if so.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written.
+    pub fn replace_peer(
+        &self,
+        node: NodeId,
+        disk: Option<Incarnation>,
+        through: Index,
+    ) -> Result<bool, IdentityError> {
+        let lock = self.lock.lock();
+        let (known, is_gone, disks_through) = {
+            let facts = self.facts.lock();
+            (facts.peers.get(&node).copied(), facts.gone.contains(&node), facts.disks_through)
+        };
+        // An unknown peer needs no update: its first handshake records its disk.
+        let is_news = if disk.is_some() { is_gone || known.is_some() && known != disk } else { !is_gone };
+        if !is_news || through < disks_through {
+            return Ok(false);
+        }
+        self.heard.lock().remove(&node);
+        self.replace(&lock, |facts| {
+            facts.disks_through = through;
+            facts.peer_starts.remove(&node);
+            match disk {
+                Some(disk) => {
+                    facts.peers.insert(node, disk);
+                    facts.gone.remove(&node);
+                }
+                None => {
+                    facts.gone.insert(node);
+                }
+            }
+        })?;
+        Ok(true)
+    }
+
+    /// Returns the brokers' registered addresses that differ from the configured ones, for a start without metadata.
+    pub fn addresses(&self) -> BTreeMap<NodeId, String> {
+        self.facts.lock().addresses.clone()
+    }
+
+    /// Durably saves the registered addresses. Blocks on the disk if they changed.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written.
+    pub fn keep_addresses(&self, addresses: BTreeMap<NodeId, String>) -> Result<(), IdentityError> {
+        let lock = self.lock.lock();
+        if self.addresses() == addresses {
+            return Ok(());
+        }
+        self.replace(&lock, |facts| facts.addresses = addresses)
+    }
+
+    /// Returns whether the node was removed from the cluster.
+    pub fn is_gone(&self, node: NodeId) -> bool {
+        self.facts.lock().gone.contains(&node)
+    }
+
+    /// Returns the cluster's initial brokers, which were the first voters of the metadata group.
+    pub fn members(&self) -> Vec<NodeId> {
+        self.members.get().into_iter().flatten().copied().collect()
+    }
+
+    /// Returns the highest feature level that this node has seen the cluster reach.
+    #[must_use]
+    pub fn feature_level(&self) -> u32 {
+        self.facts.lock().feature_level
+    }
+
+    /// Durably saves a higher feature level, blocking on the disk. Versions that do not support the level then reject
+    /// this directory, and this node rejects peers that run them.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written.
+    pub fn learn_feature_level(&self, level: u32) -> Result<(), IdentityError> {
+        if level <= self.feature_level() {
+            return Ok(());
+        }
+        let members = self.members.get().cloned().unwrap_or_default();
+        self.replace(&self.lock.lock(), |facts| (facts.feature_level, facts.members) = (level, members))
+    }
+
+    /// Compares a peer's disk and start with those on record. Saves them durably, blocking on the disk, if they are the
+    /// first or newer.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written. The peer is then not recorded.
+    pub fn meet(
+        &self,
+        peer: NodeId,
+        incarnation: Incarnation,
+        start: Start,
+    ) -> Result<Meeting, IdentityError> {
+        // The lock serialises handshakes, so that the second of two processes with one start number is rejected.
+        let lock = self.lock.lock();
+        let (known, last) = {
+            let facts = self.facts.lock();
+            (facts.peers.get(&peer).copied(), facts.peer_starts.get(&peer).copied())
+        };
+        if let Some(known) = known.filter(|known| *known != incarnation) {
+            return Ok(Meeting::Other { known });
+        }
+        let heard = self.heard.lock().get(&peer).copied().unwrap_or(0);
+        let last = last.map(|last| Start { recorded: last.recorded.max(heard), ..last });
+        if let Some(last) = last
+            && let Err(outdated) = start.follows(&last)
+        {
+            return Ok(Meeting::Older(outdated));
+        }
+        if last.is_none_or(|last| (last.number, last.boot) != (start.number, start.boot)) {
+            self.replace(&lock, |facts| {
+                facts.peers.insert(peer, incarnation);
+                facts.peer_starts.insert(peer, start);
+            })?;
+        }
+        self.heard(peer, incarnation, start.recorded);
+        Ok(if known.is_none() { Meeting::First } else { Meeting::Known })
+    }
+
+    /// Notes the record count that an accepted peer reports. It stays in memory until [`Identity::keep_heard`].
+    pub fn heard(&self, peer: NodeId, incarnation: Incarnation, recorded: u64) {
+        if self.peer(peer) != Some(incarnation) {
+            // The peer's disk was replaced while this message was in flight.
+            return;
+        }
+        let mut heard = self.heard.lock();
+        let known = heard.entry(peer).or_default();
+        *known = recorded.max(*known);
+    }
+
+    /// Durably saves the record counts that peers have reported. Blocks on the disk if they changed.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written. After a restart, this node may then miss a peer's rollback.
+    pub fn keep_heard(&self) -> Result<(), IdentityError> {
+        let heard = self.heard.lock().clone();
+        let is_news =
+            |(peer, start): (&NodeId, &Start)| heard.get(peer).is_some_and(|heard| *heard > start.recorded);
+        if !self.facts.lock().peer_starts.iter().any(is_news) {
+            return Ok(());
+        }
+        self.replace(&self.lock.lock(), |facts| {
+            for (peer, start) in &mut facts.peer_starts {
+                start.recorded = heard.get(peer).copied().unwrap_or(0).max(start.recorded);
+            }
+        })
+    }
+
+    /// Applies `change` to the file first, and to memory only if the write succeeded. `lock` is the held directory
+    /// lock.
+    fn replace(&self, lock: &Option<File>, change: impl FnOnce(&mut Facts)) -> Result<(), IdentityError> {
+        if lock.is_none() {
+            return Err(IdentityError::Released);
+        }
+        let mut changed = self.facts.lock().clone();
+        change(&mut changed);
+        file::write(&self.directory, &changed)?;
+        *self.facts.lock() = changed;
+        Ok(())
+    }
+}
+
+/// Locks the directory, and writes this process's id to the lock file for the error message of a second process.
+fn lock(directory: &Path) -> Result<File, IdentityError> {
+    let path = directory.join(LOCK);
+    let mut file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(&path)
+        .map_err(|error| io_error("open", &path, error))?;
+    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => {}
+        Err(rustix::io::Errno::WOULDBLOCK) => {
+            let mut holder = String::new();
+            // The process id only improves the message.
+            drop(file.read_to_string(&mut holder));
+            let holder = match holder.trim() {
+                "" => "another process".to_owned(),
+                process => format!("process {process}"),
+            };
+            return Err(IdentityError::Locked { directory: directory.to_owned(), holder });
+        }
+        Err(error) => return Err(io_error("lock", &path, error.into())),
+    }
+    match file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
+        // The lock also holds on a full disk, without the process id.
+        Err(error) if error.kind() != std::io::ErrorKind::StorageFull => Err(io_error("write", &path, error)),
+        Ok(()) | Err(_) => Ok(file),
+    }
+}
+
+/// Rejects a directory that has broker data but no identity file. Formatting it would give its replicas a new
+/// incarnation.
+fn refuse_foreign_data(directory: &Path) -> Result<(), IdentityError> {
+    let entries = std::fs::read_dir(directory).map_err(|error| io_error("list", directory, error))?;
+    for entry in entries {
+        let entry = entry.map_err(|error| io_error("list", directory, error))?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name == "groups" || name.starts_with("shard-") {
+            return Err(IdentityError::Missing { directory: directory.to_owned(), entry: name });
+        }
+    }
+    Ok(())
+}
+
+fn io_error(action: &'static str, path: &Path, error: io::Error) -> IdentityError {
+    IdentityError::Io { action, path: path.to_owned(), error }
+}
+
+const LOCK: &str = "lock";
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,95 @@
+//! The stamp of one start of a data directory, with which peers detect a rolled-back disk.
+//!
+//! A start count alone cannot detect a rollback, for example to a block device snapshot. A snapshot taken during start
+//! 5 and restored later reports start 6, just as the current disk would. A directory therefore also reports how many
+//! state file records it has written, and peers remember the highest count.
+
+use raftline_proto::ids::BootId;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// One start of a data directory, as it is reported to peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Start {
+    /// The number of starts on the directory, including this one.
+    pub number: u64,
+    pub boot: BootId,
+    /// The number of records that the shards have durably written to their state files since the directory was
+    /// formatted.
+    pub recorded: u64,
+}
+
+/// The evidence that a peer's directory is older than it was at the last contact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outdated {
+    /// The start count is lower than before, or another process has reported the same start.
+    Started {
+        /// The last start number seen.
+        known: u64,
+        /// The start number reported now.
+        found: u64,
+    },
+    /// The record count is lower than before.
+    Recorded {
+        /// The highest count reported so far.
+        known: u64,
+        /// The count reported now.
+        found: u64,
+    },
+}
+
+impl Start {
+    /// Checks that this start can come from the same directory as the earlier start `last`.
+    ///
+    /// # Errors
+    /// Returns the evidence that the directory was rolled back.
+    pub fn follows(&self, last: &Self) -> Result<(), Outdated> {
+        if self.number == last.number && self.boot == last.boot {
+            // The same process: this report may have been delayed behind a later one.
+            return Ok(());
+        }
+        if self.number <= last.number {
+            return Err(Outdated::Started { known: last.number, found: self.number });
+        }
+        if self.recorded < last.recorded {
+            return Err(Outdated::Recorded { known: last.recorded, found: self.recorded });
+        }
+        Ok(())
+    }
+}
+
+/// The number of records that this directory's shards have fsynced to their state files. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Recorded(Arc<AtomicU64>);
+
+impl Recorded {
+    /// Adds records that a shard has fsynced.
+    pub fn raise(&self, by: u64) {
+        self.0.fetch_add(by, Ordering::Relaxed);
+    }
+
+    /// Returns the total of all shards.
+    #[must_use]
+    pub fn sum(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_is_accepted_unless_a_count_went_back() {
+        let start = |number, boot, recorded| Start { number, boot: BootId(boot), recorded };
+        let last = start(5, 0xb5, 800);
+        assert_eq!(start(6, 0xb6, 800).follows(&last), Ok(()));
+        assert_eq!(start(9, 0xb6, 900).follows(&last), Ok(()));
+        assert_eq!(start(5, 0xb5, 700).follows(&last), Ok(()), "the same process, heard late");
+        let started = |found| Err(Outdated::Started { known: 5, found });
+        assert_eq!(start(5, 0xb6, 900).follows(&last), started(5), "two processes, one start");
+        assert_eq!(start(4, 0xb4, 900).follows(&last), started(4));
+        let recorded = Err(Outdated::Recorded { known: 800, found: 799 });
+        assert_eq!(start(6, 0xb6, 799).follows(&last), recorded);
+    }
+}

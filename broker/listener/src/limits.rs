@@ -1,0 +1,25 @@
+//! The sizes, counts and timeouts that this crate enforces.
+
+pub(crate) use raftline_services::limits::READ_AHEAD_STEP_BYTES;
+use std::time::Duration;
+
+/// The longest timeout that a produce may request.
+pub const PRODUCE_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+/// The longest wait that a fetch may request.
+pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// How long a gRPC client that connected to a Kafka port gets to read the error.
+pub const WRONG_DOOR_WAIT: Duration = Duration::from_secs(1);
+
+/// The minimum time between log lines about clients with the wrong protocol, per port. Such clients retry constantly.
+pub const WRONG_DOOR_LINE_EVERY: Duration = Duration::from_secs(60);
+
+/// How long a listener pauses when `accept` fails, for example for lack of descriptors.
+pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// gRPC messages and HTTP bodies up to this size are not counted against a budget.
+pub const UNCOUNTED_BYTES_MAX: usize = 8 << 10;
+
+/// The maximum bytes read from a connection before it has authenticated.
+pub const UNPROVEN_BYTES_MAX: usize = 128 << 10;

@@ -1,0 +1,38 @@
+//! Tasks that keep the data directory's rollback marker current and notice when the directory disappears.
+
+use crate::limits;
+use raftline_identity::{FILE_NAME, Identity, IdentityError};
+use std::sync::Arc;
+
+/// Updates the marker whenever the record count has changed, for as long as the process runs.
+pub(super) async fn keep(identity: Arc<Identity>) {
+    let mut looks = tokio::time::interval(limits::RECORDED_NOTE_INTERVAL);
+    let mut noted = None;
+    loop {
+        looks.tick().await;
+        let recorded = identity.recorded().sum();
+        if noted == Some(recorded) {
+            continue;
+        }
+        let own = Arc::clone(&identity);
+        let written = tokio::task::spawn_blocking(move || own.witness()).await;
+        match written {
+            Ok(Ok(())) => noted = Some(recorded),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to write the rollback marker"),
+            Err(_) => return,
+        }
+    }
+}
+
+/// Returns when the identity file has disappeared. The directory was then emptied or moved, and further writes would be
+/// lost when the process exits.
+pub(super) async fn until_gone(identity: &Identity) -> IdentityError {
+    let mut looks = tokio::time::interval(limits::LISTING_INTERVAL);
+    loop {
+        looks.tick().await;
+        let file = identity.directory().join(FILE_NAME);
+        if let Ok(Ok(false)) = tokio::task::spawn_blocking(move || file.try_exists()).await {
+            return IdentityError::Gone { directory: identity.directory().to_owned() };
+        }
+    }
+}

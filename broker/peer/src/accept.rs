@@ -1,0 +1,390 @@
+//! Incoming peer connections: performs the handshake, then validates batches and delivers their messages to the shards.
+
+use super::SharedPeers;
+use super::convert::{self, Cost, Inbound};
+use super::coordinate;
+use super::handshake::Remote;
+use super::inflow_queue::InflowQueue;
+use super::outbox::ConnectionClass;
+use super::wire::{FrameReader, Outgoing};
+use crate::limits;
+use parking_lot::Mutex;
+use raftline_common::clock::Clock;
+use raftline_common::log_limit::OnceEach;
+use raftline_engine::threads::coordinator::{Coordinator, Reason, Refused};
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::threads::pulse::{PulseEvent, PulseLine};
+use raftline_engine::threads::seat::calling_once;
+use raftline_engine::view::NodeView;
+use raftline_executor::payload::Payload;
+use raftline_proto::ids::{Incarnation, NodeId};
+use raftline_proto::peer::peer_frame::Frame;
+use raftline_proto::peer::peer_server::Peer;
+use raftline_proto::peer::peer_verdict::Verdict;
+use raftline_proto::peer::{
+    Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason,
+};
+use raftline_proto::time::Monotonic;
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Event, FailureCause};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+/// The server side of peer connections, and of the `Peer` service in `peer.proto`.
+#[derive(Clone)]
+pub struct PeerService {
+    shared: Arc<SharedPeers>,
+    shards: Shards,
+    pulse: PulseLine,
+    view: Arc<NodeView>,
+    clock: Clock,
+    coordinator: Coordinator,
+    stop: CancellationToken,
+    /// The cancellation token of the current connection for each peer and class. A new connection ends the previous
+    /// one, which the peer has abandoned.
+    streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), CancellationToken>>>,
+    /// The rate limit for logging refusals.
+    refused: Arc<OnceEach>,
+}
+
+/// The evidence that a connection gives of the calling broker's identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerProof {
+    /// The caller presented this node's certificate.
+    Node(NodeId),
+    /// There is no certificate, and the configuration requires none.
+    NotNeeded,
+    Missing,
+}
+
+impl PeerProof {
+    pub const MISSING: &str =
+        "it presented no certificate of a node of this cluster: start both brokers with --peer-tls required";
+
+    /// Returns the reason why the caller cannot be the node `claimed`, if there is one.
+    fn against(self, claimed: NodeId) -> Option<String> {
+        match self {
+            Self::Node(certified) if certified != claimed => {
+                Some(format!("its certificate belongs to node {certified}"))
+            }
+            Self::Missing => Some(Self::MISSING.to_owned()),
+            Self::Node(_) | Self::NotNeeded => None,
+        }
+    }
+}
+
+impl PeerService {
+    pub(crate) fn new(
+        shared: Arc<SharedPeers>,
+        shards: Shards,
+        pulse: PulseLine,
+        view: Arc<NodeView>,
+        clock: Clock,
+        stop: CancellationToken,
+    ) -> Self {
+        let brokers_max = shared.known.members().len();
+        let coordinator = Coordinator::new(shards.clone(), Arc::clone(&view), clock, brokers_max);
+        let (streams, refused) = (<_>::default(), Arc::new(OnceEach::new(limits::PEER_LINE_EVERY)));
+        Self { shared, shards, pulse, view, clock, coordinator, stop, streams, refused }
+    }
+
+    /// Serves a frame connection until it ends. `is_allowed` authorises the connection, given the name of its class.
+    ///
+    /// # Errors
+    /// Returns the reason why the connection ended, unless this side closed it.
+    pub async fn serve_frames(
+        &self,
+        socket: impl AsyncRead + AsyncWrite + Send + 'static,
+        caller: (Option<SocketAddr>, PeerProof),
+        is_allowed: impl FnOnce(&'static str) -> bool,
+    ) -> io::Result<()> {
+        let (from, mut to) = tokio::io::split(socket);
+        let mut reader = FrameReader::new(from);
+        let class = timeout(limits::PEER_HANDSHAKE_TIMEOUT, reader.preface()).await??;
+        // A caller that receives no preface sends a gRPC request to learn the reason.
+        if !is_allowed(class.method()) {
+            return Ok(());
+        }
+        let (mut watch, mut outgoing) = (reader.watch(class), Outgoing::beginning(class));
+        let mut verdicts = self.serve(class, caller, reader).await?;
+        loop {
+            tokio::select! {
+                biased;
+                verdict = verdicts.recv() => match verdict {
+                    Some(verdict) => outgoing.push_verdict(&verdict),
+                    None => return Ok(()),
+                },
+                due = watch.tick() => due.map(|()| outgoing.push_keep_alive())?,
+            }
+            timeout(class.ping_timeout(), poll_fn(|context| outgoing.poll_write(&mut to, context))).await??;
+        }
+    }
+
+    /// Checks the hello. If it is accepted, spawns a task that reads the connection until the returned receiver is
+    /// dropped.
+    async fn serve(
+        &self,
+        class: ConnectionClass,
+        (address, proof): (Option<SocketAddr>, PeerProof),
+        mut frames: FrameReader,
+    ) -> io::Result<mpsc::Receiver<PeerVerdict>> {
+        let first = timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.frame()).await??;
+        let judged = match first.frame {
+            Some(Frame::Hello(hello)) => self.judge(hello, proof).await?,
+            Some(Frame::Batch(_)) | None => Err(Refusal {
+                reason: RefusalReason::Malformed.into(),
+                message: "the first frame on a peer connection must be a hello".to_owned(),
+            }),
+        };
+        let (sender, verdicts) = mpsc::channel(2);
+        match judged {
+            Ok(remote) => {
+                let welcome = Verdict::Welcome(self.shared.local.welcome(remote.protocol));
+                drop(sender.try_send(PeerVerdict { verdict: Some(welcome) }));
+                let ends = self.replace(remote.node, class);
+                self.shared.known.lend(remote.node, |peer| peer.bell.notify_one());
+                let stream = Inflow { service: self.clone(), remote, class, frames, verdicts: sender };
+                tokio::spawn(calling_once(stream.run(ends)));
+            }
+            Err(refusal) => {
+                if refusal.reason() == RefusalReason::UnknownNode {
+                    self.shared.stranger.notify_one();
+                }
+                self.log_refusal(address, &refusal);
+                drop(sender.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
+            }
+        }
+        Ok(verdicts)
+    }
+
+    /// Logs a refusal with a rate limit, because a refused peer reconnects twice a second indefinitely.
+    fn log_refusal(&self, address: Option<SocketAddr>, refusal: &Refusal) {
+        if !self.refused.admit(&refusal.message, self.clock.monotonic()) {
+            return;
+        }
+        let address = address.map(|address| address.to_string()).unwrap_or_default();
+        if refusal.reason() == RefusalReason::UnknownNode {
+            // Only a warning, since every joining broker is briefly unknown.
+            tracing::warn!(%address, reason = %refusal.message, "peer's connection refused");
+        } else {
+            tracing::error!(%address, reason = %refusal.message, "peer's connection refused");
+        }
+    }
+
+    async fn judge(&self, hello: Hello, proof: PeerProof) -> io::Result<Result<Remote, Refusal>> {
+        if let Some(why) = proof.against(NodeId(hello.from_node)) {
+            let message =
+                format!("node {} refuses node {}: {why}", self.shared.local.identity.node(), hello.from_node);
+            return Ok(Err(Refusal { reason: RefusalReason::Certificate.into(), message }));
+        }
+        let (shared, uptime) = (Arc::clone(&self.shared), self.clock.monotonic().since(Monotonic::ZERO));
+        let judge =
+            move || shared.local.judge(&hello).inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime));
+        // The first handshake with a disk writes the identity file.
+        Ok(tokio::task::spawn_blocking(judge).await?)
+    }
+
+    /// Cancels the previous connection of this peer and class, and returns the token for the new one.
+    fn replace(&self, node: NodeId, class: ConnectionClass) -> CancellationToken {
+        let token = self.stop.child_token();
+        if let Some(old) = self.streams.lock().insert((node, class), token.clone()) {
+            old.cancel();
+        }
+        token
+    }
+
+    async fn execute(&self, request: CoordinateRequest) -> Result<CoordinatorReply, Refused> {
+        let refused = |text| Refused { reason: Reason::InvalidRequest, text, leader: None };
+        self.shared.local.identity.check_cluster(&request.cluster_name).map_err(refused)?;
+        let command = coordinate::command(request)
+            .ok_or_else(|| refused("a broker of another version sent an unknown request".to_owned()))?;
+        // Use a known broker's new address immediately. Without that broker, there may be no majority to commit its
+        // registration.
+        if let CoordinatorCommand::RegisterBroker(broker) = &command
+            && self.shared.local.identity.peer(broker.node) == Some(broker.incarnation)
+            && self.shared.known.get(broker.node).is_some()
+        {
+            self.shared.known.add(broker.node, &broker.grpc_address);
+        }
+        self.coordinator.execute(command).await
+    }
+}
+
+#[tonic::async_trait]
+impl Peer for PeerService {
+    async fn coordinate(
+        &self,
+        request: Request<CoordinateRequest>,
+    ) -> Result<Response<CoordinateReply>, Status> {
+        Ok(Response::new(coordinate::reply(self.execute(request.into_inner()).await)))
+    }
+}
+
+/// Returns `None` when the connection has ended. Fails if the frame is too large or cannot be decoded.
+async fn next_frame(reader: &mut FrameReader) -> Result<Option<PeerFrame>, String> {
+    match reader.frame().await {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error.to_string()),
+        frame => Ok(frame.ok()),
+    }
+}
+
+/// An accepted incoming connection.
+struct Inflow {
+    service: PeerService,
+    remote: Remote,
+    class: ConnectionClass,
+    frames: FrameReader,
+    verdicts: mpsc::Sender<PeerVerdict>,
+}
+
+impl Inflow {
+    async fn run(mut self, ends: CancellationToken) {
+        let peer = self.remote.node;
+        // The peer may have been removed since the handshake.
+        let gone = self.service.shared.known.get(peer).map(|peer| peer.gone.clone());
+        let (queue, handing_over) = InflowQueue::new(&self.service.shards, self.class);
+        let receiving = receive(&self.service, self.remote, &mut self.frames, queue);
+        let outcome = tokio::select! {
+            () = ends.cancelled() => Ok(()),
+            () = ended(gone) => Ok(()),
+            () = self.verdicts.closed() => Ok(()),
+            (outcome, ()) = async { tokio::join!(receiving, handing_over) } => outcome,
+        };
+        if self.class == ConnectionClass::Control {
+            self.service.shared.keep_heard().await;
+        }
+        if let Err(why) = outcome {
+            let local = &self.service.shared.local;
+            let message = format!(
+                "node {} of cluster `{}` closes the connection from node {peer}: {why}",
+                local.identity.node(),
+                local.identity.cluster_name()
+            );
+            tracing::error!(%peer, class = ?self.class, reason = %why, "malformed message from peer");
+            let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
+            drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
+        }
+    }
+}
+
+/// Waits until the peer is removed.
+async fn ended(gone: Option<CancellationToken>) {
+    if let Some(gone) = gone {
+        gone.cancelled().await;
+    }
+}
+
+/// Reads batches until the connection ends. Fails if the peer violates the protocol.
+async fn receive(
+    service: &PeerService,
+    remote: Remote,
+    frames: &mut FrameReader,
+    queue: InflowQueue<'_>,
+) -> Result<(), String> {
+    let dropped = OnceEach::new(limits::PEER_LINE_EVERY);
+    loop {
+        let batch = match next_frame(frames).await? {
+            Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
+            Some(_) => return Err("expected a batch frame".to_owned()),
+            None => return Ok(()),
+        };
+        check_incarnations(service, remote, &batch)?;
+        let mut has_news = false;
+        for message in batch.messages {
+            let inbound = match convert::decode(message) {
+                Ok(inbound) => inbound,
+                Err(malformed) => match malformed.cost() {
+                    Cost::Connection => return Err(malformed.to_string()),
+                    Cost::Message => {
+                        service.view.drops.count_damaged();
+                        let reason = malformed.to_string();
+                        if dropped.admit(&reason, service.clock.monotonic()) {
+                            tracing::warn!(peer = %remote.node, %reason, "a message from a peer was dropped");
+                        }
+                        continue;
+                    }
+                    Cost::Replica(group) => {
+                        let reason = format!(
+                            "node {} sent data that this node cannot store: {malformed}",
+                            remote.node
+                        );
+                        if dropped.admit(&reason, service.clock.monotonic()) {
+                            tracing::error!(
+                                partition = service.view.place_of(group),
+                                %reason,
+                                "replica closed"
+                            );
+                        }
+                        service.view.set_failed(group, reason.clone());
+                        let failed = Event::Failed { group, cause: FailureCause::Other, reason };
+                        if queue.submit(failed).await.is_err() {
+                            return Ok(());
+                        }
+                        continue;
+                    }
+                },
+            };
+            let event = match inbound {
+                Inbound::Leads { group, news }
+                    if news.leader == Some(service.shared.local.identity.node()) =>
+                {
+                    service.view.heard_of_itself(group, news);
+                    continue;
+                }
+                Inbound::Leads { group, news } => {
+                    has_news |= service.view.heard_of_leader(group, news, remote.node);
+                    continue;
+                }
+                Inbound::Applied { index } => {
+                    service.view.heard_of_applied(remote.node, index);
+                    continue;
+                }
+                Inbound::Closed { groups } => {
+                    service.view.heard_of_closed(remote.node, groups);
+                    continue;
+                }
+                Inbound::Alive { boot, sign } => {
+                    let at = service.clock.now();
+                    service.shared.local.identity.heard(remote.node, remote.incarnation, sign.recorded);
+                    service.pulse.tell(PulseEvent::Sign { from: remote.node, boot, sign, at });
+                    continue;
+                }
+                Inbound::Side { group, message, payload } => {
+                    Event::Side { from: remote.node, group, message, payload: payload.map(Payload::Entries) }
+                }
+                Inbound::Raft { group, message, entries, payload } => Event::Peer {
+                    from: remote.node,
+                    group,
+                    message,
+                    entries,
+                    payload: payload.map(Payload::Entries),
+                },
+            };
+            if queue.submit(event).await.is_err() {
+                return Ok(());
+            }
+        }
+        if has_news {
+            service.view.changed();
+        }
+    }
+}
+
+/// Checks that a batch names the two disks of the handshake. Votes and acknowledgements are valid only between those.
+fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> Result<(), String> {
+    let ours = service.shared.local.identity.incarnation();
+    let pair = (Incarnation(batch.from_incarnation), Incarnation(batch.to_incarnation));
+    if pair == (remote.incarnation, ours) {
+        return Ok(());
+    }
+    let (from, to) = pair;
+    let met = remote.incarnation;
+    Err(format!("a batch from disk {from} to disk {to} on a connection from disk {met} to disk {ours}"))
+}

@@ -1,0 +1,441 @@
+//! Converts controller commands and their replies to and from protobuf.
+
+mod schemas;
+
+use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_proto::ids::{Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId};
+use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
+use raftline_proto::payload::{decode_metadata, encode_metadata};
+use raftline_proto::peer as pb;
+use raftline_proto::peer::coordinate_reply::Outcome;
+use raftline_proto::peer::coordinate_request::Command;
+use raftline_shard::config::Joined;
+use raftline_shard::types::{
+    CoordinatorCommand, CoordinatorReply, Pinning, RebuildStep, Removal, ReplicaFate,
+};
+use std::collections::BTreeMap;
+
+/// Converts a broker's registration to protobuf.
+pub fn registration(broker: BrokerRecord) -> pb::RegisterBroker {
+    pb::RegisterBroker {
+        node: broker.node.0,
+        incarnation: broker.incarnation.0,
+        grpc_address: broker.grpc_address,
+        kafka_listeners: broker.kafka,
+        rack: broker.rack,
+    }
+}
+
+pub(crate) fn registered(broker: pb::RegisterBroker) -> BrokerRecord {
+    BrokerRecord {
+        node: NodeId(broker.node),
+        incarnation: Incarnation(broker.incarnation),
+        grpc_address: broker.grpc_address,
+        kafka: broker.kafka_listeners,
+        rack: broker.rack,
+    }
+}
+
+pub(crate) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::CoordinateRequest {
+    let command = match command {
+        CoordinatorCommand::RegisterBroker(broker) => Command::RegisterBroker(registration(broker)),
+        CoordinatorCommand::AdmitBroker { node } => Command::AdmitBroker(pb::AdmitBroker { node: node.0 }),
+        CoordinatorCommand::RemoveBroker { node, incarnation, removal } => {
+            let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
+            Command::RemoveBroker(pb::RemoveBroker {
+                node: node.0,
+                incarnation: incarnation.0,
+                is_lost,
+                accepts_loss,
+            })
+        }
+        CoordinatorCommand::AlterBroker { node, configs } => {
+            let (set, reset) = set_and_reset(configs);
+            Command::AlterBroker(pb::AlterBroker { node: node.0, set, reset })
+        }
+        CoordinatorCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
+        CoordinatorCommand::ChangeAccess(changes) => {
+            let records: Vec<_> = changes.into_iter().map(MetadataRecord::Access).collect();
+            // A change that cannot be encoded is sent empty, and the controller rejects it.
+            Command::ChangeAccess(encode_metadata(&records).unwrap_or_default().into())
+        }
+        CoordinatorCommand::CountVoters { wanted } => Command::CountVoters(pb::CountVoters { wanted }),
+        CoordinatorCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
+            Command::CreateTopic(pb::CreateTopic {
+                id: id_bytes(id),
+                name,
+                partitions,
+                replication,
+                configs,
+                assignment: replicas(assignment),
+            })
+        }
+        CoordinatorCommand::DeleteTopic { name, id } => {
+            Command::DeleteTopic(pb::DeleteTopic { name, id: id.map(id_bytes).unwrap_or_default() })
+        }
+        CoordinatorCommand::AlterTopic { name, configs } => {
+            let (set, reset) = set_and_reset(configs);
+            Command::AlterTopic(pb::AlterTopic { name, set, reset })
+        }
+        CoordinatorCommand::AddPartitions { name, total, assignment } => {
+            Command::AddPartitions(pb::AddPartitions { name, total, assignment: replicas(assignment) })
+        }
+        CoordinatorCommand::PlacePartition { name, index, replicas, witness, pinning } => {
+            Command::PlacePartition(pb::PlacePartition {
+                name,
+                partition: index.0,
+                replicas: numbers(replicas),
+                witness: witness.map(NodeId::get),
+                is_pinned: (pinning != Pinning::Unchanged).then_some(pinning == Pinning::Pinned),
+            })
+        }
+        CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {
+            Command::SettlePartition(pb::SettlePartition {
+                id: id_bytes(id),
+                partition: index.0,
+                voters: numbers(voters),
+                term: term.0,
+                wish,
+            })
+        }
+        CoordinatorCommand::ReportReplica(report) => Command::ReportReplica(pb::ReportReplica {
+            id: id_bytes(report.id),
+            partition: report.index.0,
+            node: report.node.0,
+            wish: report.wish,
+            is_gone: report.fate == ReplicaFate::Gone,
+            is_outdated: report.fate == ReplicaFate::Outdated,
+        }),
+        CoordinatorCommand::RecoverPartition { name, index, survivor, term, wish } => {
+            Command::RecoverPartition(pb::RecoverPartition {
+                name,
+                partition: index.0,
+                survivor: survivor.0,
+                term: term.0,
+                wish,
+            })
+        }
+        CoordinatorCommand::RecoverCoordinator { lost } => {
+            Command::RecoverCoordinator(pb::RecoverCoordinator {
+                lost: lost.into_iter().map(|(node, disk)| (node.0, disk.0)).collect(),
+            })
+        }
+        CoordinatorCommand::AllocateProducerIds => Command::AllocateProducerIds(pb::AllocateProducerIds {}),
+        CoordinatorCommand::RaiseFeatureLevel { level } => {
+            Command::RaiseFeatureLevel(pb::RaiseFeatureLevel { level })
+        }
+        CoordinatorCommand::ChangeSchemas { judged, change } => {
+            Command::ChangeSchemas(schemas::request(judged, change))
+        }
+        CoordinatorCommand::ConfirmMetadata => Command::ConfirmMetadata(pb::ConfirmMetadata {}),
+    };
+    pb::CoordinateRequest { cluster_name, command: Some(command) }
+}
+
+/// Decodes a command. Returns `None` if it is invalid or unknown to this version.
+pub(crate) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand> {
+    Some(match asked.command? {
+        Command::RegisterBroker(broker) => CoordinatorCommand::RegisterBroker(registered(broker)),
+        Command::AdmitBroker(admit) => CoordinatorCommand::AdmitBroker { node: NodeId(admit.node) },
+        Command::RemoveBroker(pb::RemoveBroker { node, incarnation, is_lost, accepts_loss }) => {
+            let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
+            CoordinatorCommand::RemoveBroker {
+                node,
+                incarnation,
+                removal: Removal::from_flags(is_lost, accepts_loss),
+            }
+        }
+        Command::AlterBroker(pb::AlterBroker { node, set, reset }) => {
+            CoordinatorCommand::AlterBroker { node: NodeId(node), configs: changes(set, reset) }
+        }
+        Command::SnapshotMetadata(_) => CoordinatorCommand::SnapshotMetadata,
+        Command::ChangeAccess(encoded) => {
+            let changes = decode_metadata(&encoded).ok()?.into_iter().map(|record| match record {
+                MetadataRecord::Access(change) => Some(change),
+                _ => None,
+            });
+            CoordinatorCommand::ChangeAccess(changes.collect::<Option<_>>()?)
+        }
+        Command::CountVoters(pb::CountVoters { wanted }) => CoordinatorCommand::CountVoters { wanted },
+        Command::CreateTopic(topic) => CoordinatorCommand::CreateTopic {
+            id: topic_id(&topic.id)?,
+            name: topic.name,
+            partitions: topic.partitions,
+            replication: topic.replication,
+            configs: topic.configs,
+            assignment: nodes(topic.assignment),
+        },
+        Command::DeleteTopic(topic) => {
+            let id = if topic.id.is_empty() { None } else { Some(topic_id(&topic.id)?) };
+            CoordinatorCommand::DeleteTopic { name: topic.name, id }
+        }
+        Command::AlterTopic(topic) => {
+            CoordinatorCommand::AlterTopic { name: topic.name, configs: changes(topic.set, topic.reset) }
+        }
+        Command::AddPartitions(topic) => CoordinatorCommand::AddPartitions {
+            name: topic.name,
+            total: topic.total,
+            assignment: nodes(topic.assignment),
+        },
+        Command::PlacePartition(placed) => CoordinatorCommand::PlacePartition {
+            name: placed.name,
+            witness: placed.witness.map(NodeId),
+            pinning: match placed.is_pinned {
+                Some(true) => Pinning::Pinned,
+                Some(false) => Pinning::Unpinned,
+                None => Pinning::Unchanged,
+            },
+            index: PartitionIndex(placed.partition),
+            replicas: placed.replicas.into_iter().map(NodeId).collect(),
+        },
+        Command::SettlePartition(settled) => CoordinatorCommand::SettlePartition {
+            id: topic_id(&settled.id)?,
+            index: PartitionIndex(settled.partition),
+            voters: settled.voters.into_iter().map(NodeId).collect(),
+            term: Term(settled.term),
+            wish: settled.wish,
+        },
+        Command::ReportReplica(report) => CoordinatorCommand::ReportReplica(RebuildStep {
+            id: topic_id(&report.id)?,
+            index: PartitionIndex(report.partition),
+            node: NodeId(report.node),
+            wish: report.wish,
+            fate: match (report.is_gone, report.is_outdated) {
+                (true, _) => ReplicaFate::Gone,
+                (false, true) => ReplicaFate::Outdated,
+                (false, false) => ReplicaFate::Damaged,
+            },
+        }),
+        Command::RecoverPartition(asked) => CoordinatorCommand::RecoverPartition {
+            name: asked.name,
+            index: PartitionIndex(asked.partition),
+            survivor: NodeId(asked.survivor),
+            term: Term(asked.term),
+            wish: asked.wish,
+        },
+        Command::RecoverCoordinator(asked) => CoordinatorCommand::RecoverCoordinator {
+            lost: asked.lost.into_iter().map(|(node, disk)| (NodeId(node), Incarnation(disk))).collect(),
+        },
+        Command::AllocateProducerIds(_) => CoordinatorCommand::AllocateProducerIds,
+        Command::RaiseFeatureLevel(raise) => CoordinatorCommand::RaiseFeatureLevel { level: raise.level },
+        Command::ChangeSchemas(asked) => schemas::command(asked)?,
+        Command::ConfirmMetadata(_) => CoordinatorCommand::ConfirmMetadata,
+    })
+}
+
+pub(crate) fn reply(decided: Result<CoordinatorReply, Refused>) -> pb::CoordinateReply {
+    let outcome = match decided {
+        Ok(CoordinatorReply::Done) => Outcome::Done(pb::Done {}),
+        Ok(CoordinatorReply::Admitted(joined)) => {
+            Outcome::Admitted(pb::Admitted { joined: joined.map(put_joined) })
+        }
+        Ok(CoordinatorReply::TopicCreated { id, partitions }) => {
+            Outcome::TopicCreated(pb::TopicCreated { id: id_bytes(id), partitions })
+        }
+        Ok(CoordinatorReply::ProducerId(first)) => Outcome::ProducerId(first.0),
+        Ok(CoordinatorReply::FeatureLevel(level)) => Outcome::FeatureLevel(level),
+        Ok(CoordinatorReply::SchemaRegistered(id)) => Outcome::SchemaId(id.0),
+        Ok(CoordinatorReply::Through(index)) => Outcome::Through(index.0),
+        Err(Refused { reason, text, leader }) => {
+            let told = REASONS.iter().find(|(known, _)| *known == reason).map(|(_, told)| *told);
+            Outcome::Refused(pb::Refused {
+                reason: told.unwrap_or_default().into(),
+                text,
+                leader: leader.map(|node| node.0),
+            })
+        }
+    };
+    pb::CoordinateReply { outcome: Some(outcome) }
+}
+
+/// Decodes a reply. Returns `None` if it is invalid or unknown to this version.
+pub(crate) fn decided(reply: pb::CoordinateReply) -> Option<Result<CoordinatorReply, Refused>> {
+    Some(Ok(match reply.outcome? {
+        Outcome::Done(_) => CoordinatorReply::Done,
+        Outcome::Admitted(admitted) => CoordinatorReply::Admitted(admitted.joined.map(get_joined)),
+        Outcome::TopicCreated(topic) => {
+            CoordinatorReply::TopicCreated { id: topic_id(&topic.id)?, partitions: topic.partitions }
+        }
+        Outcome::ProducerId(first) => CoordinatorReply::ProducerId(ProducerId(first)),
+        Outcome::FeatureLevel(level) => CoordinatorReply::FeatureLevel(level),
+        Outcome::SchemaId(id) => CoordinatorReply::SchemaRegistered(SchemaId(id)),
+        Outcome::Through(index) => CoordinatorReply::Through(Index(index)),
+        Outcome::Refused(refused) => {
+            let (reason, _) = *REASONS.iter().find(|(_, told)| *told == refused.reason())?;
+            let leader = refused.leader.map(NodeId);
+            return Some(Err(Refused { reason, text: refused.text, leader }));
+        }
+    }))
+}
+
+fn set_and_reset(configs: BTreeMap<String, Option<String>>) -> (BTreeMap<String, String>, Vec<String>) {
+    let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
+    for (name, value) in configs {
+        match value {
+            Some(value) => drop(set.insert(name, value)),
+            None => reset.push(name),
+        }
+    }
+    (set, reset)
+}
+
+fn changes(set: BTreeMap<String, String>, reset: Vec<String>) -> BTreeMap<String, Option<String>> {
+    let set = set.into_iter().map(|(name, value)| (name, Some(value)));
+    set.chain(reset.into_iter().map(|name| (name, None))).collect()
+}
+
+pub fn put_joined(joined: Joined) -> pb::Joined {
+    pb::Joined { term: joined.term.0, applied: joined.applied.0 }
+}
+
+pub(crate) fn get_joined(joined: pb::Joined) -> Joined {
+    Joined { term: Term(joined.term), applied: Index(joined.applied) }
+}
+
+const REASONS: [(Reason, pb::RefusedReason); 17] = [
+    (Reason::NotLeader, pb::RefusedReason::NotLeader),
+    (Reason::OutcomeUnknown, pb::RefusedReason::OutcomeUnknown),
+    (Reason::Busy, pb::RefusedReason::Busy),
+    (Reason::TopicExists, pb::RefusedReason::TopicExists),
+    (Reason::UnknownTopic, pb::RefusedReason::UnknownTopic),
+    (Reason::InvalidTopicName, pb::RefusedReason::InvalidTopicName),
+    (Reason::InternalTopic, pb::RefusedReason::InternalTopic),
+    (Reason::InvalidPartitions, pb::RefusedReason::InvalidPartitions),
+    (Reason::InvalidReplication, pb::RefusedReason::InvalidReplication),
+    (Reason::InvalidConfig, pb::RefusedReason::InvalidConfig),
+    (Reason::InvalidRequest, pb::RefusedReason::InvalidRequest),
+    (Reason::LimitExceeded, pb::RefusedReason::LimitExceeded),
+    (Reason::SchemasChanged, pb::RefusedReason::SchemasChanged),
+    (Reason::SchemaReferenced, pb::RefusedReason::SchemaReferenced),
+    (Reason::UnknownReference, pb::RefusedReason::UnknownReference),
+    (Reason::SchemaIdTaken, pb::RefusedReason::SchemaIdTaken),
+    (Reason::NothingMoves, pb::RefusedReason::NothingMoves),
+];
+
+fn id_bytes(id: TopicId) -> bytes::Bytes {
+    bytes::Bytes::copy_from_slice(&id.0.to_be_bytes())
+}
+
+fn topic_id(bytes: &[u8]) -> Option<TopicId> {
+    bytes.try_into().ok().map(|bytes| TopicId(u128::from_be_bytes(bytes)))
+}
+
+fn replicas(assignment: Vec<Vec<NodeId>>) -> Vec<pb::Replicas> {
+    assignment.into_iter().map(|nodes| pb::Replicas { nodes: numbers(nodes) }).collect()
+}
+
+fn numbers(nodes: Vec<NodeId>) -> Vec<u32> {
+    nodes.into_iter().map(|node| node.0).collect()
+}
+
+fn nodes(assignment: Vec<pb::Replicas>) -> Vec<Vec<NodeId>> {
+    assignment.into_iter().map(|replicas| replicas.nodes.into_iter().map(NodeId).collect()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_shard::types::CoordinatorError;
+
+    #[test]
+    fn controller_commands_round_trip() {
+        let configs = BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]);
+        let assignment = vec![vec![NodeId(1), NodeId(3)], vec![NodeId(2), NodeId(1)]];
+        let name = || "orders".to_owned();
+        let commands = [
+            CoordinatorCommand::RegisterBroker(BrokerRecord {
+                node: NodeId(2),
+                incarnation: Incarnation(7),
+                grpc_address: "a:1".into(),
+                rack: Some(name()),
+                kafka: BTreeMap::from([("PLAINTEXT".to_owned(), "a:2".to_owned())]),
+            }),
+            CoordinatorCommand::CreateTopic {
+                id: TopicId(u128::MAX - 1),
+                name: name(),
+                partitions: None,
+                replication: Some(3),
+                configs,
+                assignment: assignment.clone(),
+            },
+            CoordinatorCommand::AdmitBroker { node: NodeId(4) },
+            CoordinatorCommand::RemoveBroker {
+                node: NodeId(4),
+                incarnation: Incarnation(7),
+                removal: Removal::LostWithRecords,
+            },
+            CoordinatorCommand::ReportReplica(RebuildStep {
+                id: TopicId(5),
+                index: PartitionIndex(1),
+                node: NodeId(2),
+                wish: 3,
+                fate: ReplicaFate::Gone,
+            }),
+            CoordinatorCommand::AlterBroker { node: NodeId(4), configs: [(name(), None)].into() },
+            CoordinatorCommand::CountVoters { wanted: 5 },
+            CoordinatorCommand::SnapshotMetadata,
+            CoordinatorCommand::DeleteTopic { name: name(), id: None },
+            CoordinatorCommand::DeleteTopic { name: name(), id: Some(TopicId(0)) },
+            CoordinatorCommand::AlterTopic {
+                name: name(),
+                configs: BTreeMap::from([("a".to_owned(), None), ("b".to_owned(), Some(String::new()))]),
+            },
+            CoordinatorCommand::AddPartitions { name: name(), total: 9, assignment },
+            CoordinatorCommand::PlacePartition {
+                pinning: Pinning::Unpinned,
+                name: name(),
+                index: PartitionIndex(4),
+                replicas: vec![NodeId(2), NodeId(1)],
+                witness: None,
+            },
+            CoordinatorCommand::SettlePartition {
+                id: TopicId(u128::MAX - 1),
+                index: PartitionIndex(4),
+                voters: vec![NodeId(1), NodeId(2)],
+                term: Term(9),
+                wish: 3,
+            },
+            CoordinatorCommand::AllocateProducerIds,
+            CoordinatorCommand::RaiseFeatureLevel { level: 2 },
+            CoordinatorCommand::ConfirmMetadata,
+        ];
+        for sent in commands.into_iter().chain(schemas::tests::commands()) {
+            let asked = request("test".into(), sent.clone());
+            assert_eq!((asked.cluster_name.as_str(), command(asked.clone())), ("test", Some(sent)));
+        }
+    }
+
+    #[test]
+    fn controller_replies_round_trip() {
+        let refusals = [
+            CoordinatorError::NotLeader { leader: Some(NodeId(3)) },
+            CoordinatorError::OutcomeUnknown,
+            CoordinatorError::UnknownTopic { name: "orders".into() },
+            CoordinatorError::InvalidPartitions { asked: 0, min: 1, max: 9 },
+        ];
+        let answers = [
+            CoordinatorReply::Done,
+            CoordinatorReply::Admitted(None),
+            CoordinatorReply::Admitted(Some(Joined { term: Term(3), applied: Index(77) })),
+            CoordinatorReply::TopicCreated { id: TopicId(5), partitions: 6 },
+            CoordinatorReply::ProducerId(ProducerId(4000)),
+            CoordinatorReply::FeatureLevel(2),
+            CoordinatorReply::SchemaRegistered(SchemaId(7)),
+            CoordinatorReply::Through(Index(9)),
+        ];
+        let all = answers.into_iter().map(Ok).chain(refusals.map(|refusal| Err(refusal.into())));
+        for given in all {
+            assert_eq!(decided(reply(given.clone())), Some(given));
+        }
+    }
+
+    #[test]
+    fn unknown_or_invalid_messages_decode_to_none() {
+        assert_eq!(command(pb::CoordinateRequest::default()), None);
+        let short = pb::DeleteTopic { name: "t".into(), id: bytes::Bytes::from_static(&[1, 2]) };
+        let asked =
+            pb::CoordinateRequest { command: Some(Command::DeleteTopic(short)), ..Default::default() };
+        assert_eq!(command(asked), None);
+        assert_eq!(decided(pb::CoordinateReply::default()), None);
+    }
+}

@@ -1,0 +1,401 @@
+//! The outgoing connections to one peer: opens them, reconnects when they break, and reports their state to the
+//! heartbeat thread.
+
+mod line;
+
+pub use line::chain;
+
+use super::handshake::Remote;
+use super::known::KnownPeer;
+use super::outbox::{ConnectionClass, PeerQueue};
+use super::{SharedPeers, Unwanted, convert};
+use crate::limits;
+use line::Line;
+use raftline_common::clock::Clock;
+use raftline_common::log_limit::OnceEach;
+use raftline_engine::threads::pulse::{PulseEvent, PulseLine};
+use raftline_proto::ids::NodeId;
+use raftline_proto::peer::peer_frame::Frame;
+use raftline_proto::peer::peer_verdict::Verdict;
+use raftline_proto::peer::{Batch, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason};
+use raftline_proto::time::Monotonic;
+use raftline_security::tls::Duplex;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::timeout;
+use tokio_stream::Stream;
+
+/// The task that maintains the connections to one peer.
+pub(crate) struct Dialler {
+    shared: Arc<SharedPeers>,
+    peer: NodeId,
+    /// The address of the latest attempt.
+    address: String,
+    pulse: PulseLine,
+    clock: Clock,
+    /// The state that was last reported to the heartbeat thread.
+    told: ReportedLink,
+    /// The errors logged since the last successful connection.
+    logged: OnceEach,
+    reach: Reach,
+    began: Monotonic,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReportedLink {
+    Nothing,
+    Connected,
+    Broken,
+    ProcessGone,
+}
+
+/// Whether the peer has ever been reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reach {
+    /// Not reached so far, and not yet logged as unreachable.
+    Never,
+    /// Never reached, and logged as unreachable.
+    Missed,
+    /// Reached at least once.
+    Was,
+}
+
+/// The reason why a connection attempt failed or a connection ended.
+#[derive(Debug)]
+enum Ended {
+    /// No peer answered.
+    NotReached { error: String, found: Found },
+    /// The peer rejected this node.
+    Refused(Refusal),
+    /// This node rejected the peer.
+    Unfit(String),
+    /// An established connection broke.
+    Broke(String),
+}
+
+/// The finding at an address where no peer answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    /// No host answers.
+    Nothing,
+    /// The host refused the connection.
+    ClosedPort,
+    /// A process accepts connections, but sends no valid reply.
+    Listener,
+    /// A process closed the frame connection or replied with other bytes. It may be an older broker.
+    NoFrames,
+}
+
+impl Ended {
+    /// Returns whether the peer is not at this address, so that its other address should be tried.
+    fn is_vacant(&self) -> bool {
+        match self {
+            Self::NotReached { found, .. } => matches!(found, Found::Nothing | Found::ClosedPort),
+            Self::Refused(refusal) => refusal.reason() == RefusalReason::NotTheReceiver,
+            Self::Unfit(_) | Self::Broke(_) => false,
+        }
+    }
+}
+
+impl Dialler {
+    pub(crate) fn new(shared: Arc<SharedPeers>, peer: NodeId, pulse: PulseLine, clock: Clock) -> Self {
+        let (logged, began) = (OnceEach::new(limits::PEER_LINE_EVERY), clock.monotonic());
+        Self {
+            shared,
+            peer,
+            address: String::new(),
+            pulse,
+            clock,
+            told: ReportedLink::Nothing,
+            logged,
+            reach: Reach::Never,
+            began,
+        }
+    }
+
+    /// Maintains the connections until the peer is removed.
+    pub(crate) async fn run(mut self, known: Arc<KnownPeer>) {
+        if known.gone.run_until_cancelled(Box::pin(self.keep_connected(&known))).await.is_none() {
+            self.tell(ReportedLink::ProcessGone);
+        }
+    }
+
+    async fn keep_connected(&mut self, known: &KnownPeer) {
+        let mut backoff = Duration::ZERO;
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(backoff) => {}
+                () = known.bell.notified() => {}
+            }
+            let began = self.clock.monotonic();
+            let ended = self.session_where_it_is(known).await;
+            let lived = self.clock.monotonic().since(began);
+            self.report(&ended);
+            // Retry immediately after a long-lived connection breaks. The result shows whether the peer's process has
+            // exited.
+            backoff = match ended {
+                Ended::Broke(_) if lived > limits::PEER_BACKOFF_MAX => Duration::ZERO,
+                _ => (backoff * 2).clamp(limits::PEER_BACKOFF_MIN, limits::PEER_BACKOFF_MAX),
+            };
+        }
+    }
+
+    /// Runs a session at the address that last worked, and falls back to the peer's other address.
+    async fn session_where_it_is(&mut self, known: &KnownPeer) -> Ended {
+        self.address = known.address();
+        let first = self.session().await;
+        if !first.is_vacant() || !known.turn_to_other_address() {
+            return first;
+        }
+        if self.reach == Reach::Was {
+            // Report the loss now. An attempt at the other address may take until its timeout.
+            self.report(&first);
+        }
+        let before = std::mem::replace(&mut self.address, known.address());
+        let second = self.session().await;
+        if !second.is_vacant() {
+            return second;
+        }
+        known.turn_to_other_address();
+        self.address = before;
+        first
+    }
+
+    /// Opens both connections, performs the handshakes, and returns when either connection ends.
+    async fn session(&mut self) -> Ended {
+        let (mut control, mut bulk) = match self.links().await {
+            Ok(links) => links,
+            Err(ended @ Ended::NotReached { found: Found::NoFrames, .. }) => {
+                let diagnosis = line::diagnose(&self.shared.connector, self.peer, &self.address);
+                return Box::pin(diagnosis).await.unwrap_or(ended);
+            }
+            Err(ended) => return ended,
+        };
+        if control.remote != bulk.remote {
+            return Ended::Broke("the peer restarted between two handshakes".to_owned());
+        }
+        control.open(control.remote);
+        bulk.open(bulk.remote);
+        self.shared.let_in.store(true, Ordering::Release);
+        self.shared.update(self.peer, |state| {
+            state.connected = true;
+            state.process_gone = false;
+        });
+        self.tell(ReportedLink::Connected);
+        self.logged = OnceEach::new(limits::PEER_LINE_EVERY);
+        self.reach = Reach::Was;
+        tracing::info!(
+            peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation,
+            boot = %control.remote.boot, protocol = control.remote.protocol, "connected to peer"
+        );
+        tokio::select! {
+            ended = control.over() => ended,
+            ended = bulk.over() => ended,
+        }
+    }
+
+    /// Opens the control and bulk connections and completes both handshakes.
+    async fn links(&self) -> Result<(Link, Link), Ended> {
+        let connect = || line::connect(&self.shared.connector, self.peer, &self.address);
+        let (bulk, control) = tokio::try_join!(connect(), connect())?;
+        tokio::try_join!(
+            self.introduce(ConnectionClass::Control, control),
+            self.introduce(ConnectionClass::Bulk, bulk)
+        )
+    }
+
+    /// Sends the hello on a new connection, and checks the peer's verdict.
+    async fn introduce(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, Ended> {
+        let queue = self.shared.known.lend(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
+        let queue = queue.ok_or_else(|| Ended::Unfit("it is not a peer of this node".to_owned()))?;
+        let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
+        let remote = Arc::new(std::sync::OnceLock::new());
+        let frames = Frames {
+            hello: Some(self.shared.local.hello(self.peer)),
+            shared: Arc::clone(&self.shared),
+            queue,
+            connection: guard.connection,
+            remote: Arc::clone(&remote),
+        };
+        let Ok(called) = timeout(limits::PEER_HANDSHAKE_TIMEOUT, Line::call(socket, class, frames)).await
+        else {
+            let error = "the handshake timed out".to_owned();
+            return Err(Ended::NotReached { error, found: Found::Listener });
+        };
+        let (line, verdict) = called?;
+        let welcome = match verdict.verdict {
+            Some(Verdict::Welcome(welcome)) => welcome,
+            Some(Verdict::Refusal(refusal)) => return Err(Ended::Refused(refusal)),
+            None => {
+                let error = "the handshake ended without a verdict".to_owned();
+                return Err(Ended::NotReached { error, found: Found::Listener });
+            }
+        };
+        let shared = Arc::clone(&self.shared);
+        let peer = self.peer;
+        // The first handshake with a disk writes the identity file.
+        let judged = tokio::task::spawn_blocking(move || shared.local.judge_welcome(peer, &welcome)).await;
+        let judged = judged.unwrap_or_else(|error| Err(error.to_string()));
+        let met = judged.map_err(Ended::Unfit)?;
+        Ok(Link { guard, line, remote: met, frames_remote: remote })
+    }
+
+    /// Reports a failure to the heartbeat thread, the log and the peer's status. Also handles a rejection of this node.
+    fn report(&mut self, ended: &Ended) {
+        let (text, told) = match ended {
+            Ended::NotReached { error, found: Found::ClosedPort } => {
+                (error.clone(), ReportedLink::ProcessGone)
+            }
+            Ended::NotReached { error, .. } => (error.clone(), ReportedLink::Broken),
+            Ended::Refused(refusal) => (refusal.message.clone(), ReportedLink::Broken),
+            Ended::Unfit(message) => (message.clone(), ReportedLink::Broken),
+            Ended::Broke(error) => (error.clone(), ReportedLink::Broken),
+        };
+        self.shared.update(self.peer, |state| {
+            state.connected = false;
+            state.last_error.clone_from(&text);
+            // A timeout says nothing about the process, so it does not clear the flag.
+            state.process_gone |= told == ReportedLink::ProcessGone;
+        });
+        self.tell(told);
+        self.log(ended, text);
+        if let Ended::Refused(refusal) = ended {
+            let identity = &self.shared.local.identity;
+            let own_fault = match refusal.reason() {
+                RefusalReason::OtherCluster | RefusalReason::SenderIncarnation => true,
+                // A peer may not know a broker that joined later, either not yet or not since its own restart.
+                RefusalReason::UnknownNode => identity.members().contains(&identity.node()),
+                _ => false,
+            };
+            if refusal.reason() == RefusalReason::OldCopy {
+                self.shared.refuse_directory(refusal.message.clone());
+            } else if own_fault && !self.shared.let_in.load(Ordering::Acquire) {
+                let message = refusal.message.clone();
+                self.shared.refused.send_replace(Some(Unwanted { message, is_old_copy: false }));
+            }
+        }
+    }
+
+    /// Logs a failure, with a rate limit for identical messages.
+    fn log(&mut self, ended: &Ended, text: String) {
+        let (peer, address) = (self.peer, &self.address);
+        let now = self.clock.monotonic();
+        let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
+        if matches!(ended, Ended::NotReached { .. }) && self.reach == Reach::Never && is_starting {
+            tracing::debug!(%peer, %address, error = %text, "peer is not reachable yet");
+            return;
+        }
+        if !self.logged.admit(&text, now) {
+            return;
+        }
+        match ended {
+            // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
+            Ended::NotReached { .. } if self.reach == Reach::Never => {
+                tracing::warn!(%peer, %address, error = %text, "peer cannot be reached: retrying");
+                self.reach = Reach::Missed;
+            }
+            Ended::NotReached { .. } => {
+                tracing::debug!(%peer, %address, error = %text, "peer cannot be reached");
+            }
+            // If the rejection persists, this broker stops and logs the reason.
+            Ended::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
+                tracing::warn!(%peer, %address, reason = %text, "refused by peer")
+            }
+            Ended::Refused(_) => tracing::error!(%peer, %address, reason = %text, "refused by peer"),
+            Ended::Unfit(_) => tracing::error!(%peer, %address, reason = %text, "peer refused"),
+            Ended::Broke(_) => tracing::info!(%peer, %address, error = %text, "connection to peer lost"),
+        }
+    }
+
+    fn tell(&mut self, told: ReportedLink) {
+        // A peer whose process has exited keeps that state until it reconnects. Later timeouts are not reported.
+        let news = match (self.told, told) {
+            (_, ReportedLink::Connected) => true,
+            (ReportedLink::Connected, _) | (_, ReportedLink::ProcessGone) => self.told != told,
+            (_, ReportedLink::Nothing | ReportedLink::Broken) => false,
+        };
+        if !news {
+            return;
+        }
+        self.told = told;
+        let peer = self.peer;
+        let at = self.clock.monotonic();
+        self.pulse.tell(match told {
+            ReportedLink::Connected => PulseEvent::Connected { peer, at },
+            ReportedLink::Nothing | ReportedLink::Broken => PulseEvent::Disconnected { peer, at },
+            ReportedLink::ProcessGone => PulseEvent::Refused { peer },
+        });
+    }
+}
+
+/// A connection whose handshake succeeded.
+struct Link {
+    guard: QueueGuard,
+    line: Line,
+    remote: Remote,
+    frames_remote: Arc<std::sync::OnceLock<Remote>>,
+}
+
+impl Link {
+    /// Opens the send queue, now that the peer's disk is known.
+    fn open(&self, remote: Remote) {
+        let _ = self.frames_remote.set(remote);
+        self.guard.queue.open(self.guard.connection);
+    }
+
+    /// Drives the connection until it ends.
+    async fn over(&mut self) -> Ended {
+        match self.line.verdict().await {
+            Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => Ended::Refused(refusal),
+            Ok(_) => Ended::Broke("a second verdict on one connection".to_owned()),
+            Err(why) => Ended::Broke(why),
+        }
+    }
+}
+
+/// A guard that closes the queue however the session ends.
+struct QueueGuard {
+    queue: Arc<PeerQueue>,
+    connection: u64,
+}
+
+impl Drop for QueueGuard {
+    fn drop(&mut self) {
+        self.queue.close(self.connection);
+    }
+}
+
+/// The stream of frames that a connection sends: the hello, then batches from its queue.
+struct Frames {
+    hello: Option<Hello>,
+    shared: Arc<SharedPeers>,
+    queue: Arc<PeerQueue>,
+    connection: u64,
+    /// The peer's identity, which is set before the queue opens.
+    remote: Arc<std::sync::OnceLock<Remote>>,
+}
+
+impl Stream for Frames {
+    type Item = PeerFrame;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<PeerFrame>> {
+        if let Some(hello) = self.hello.take() {
+            return Poll::Ready(Some(PeerFrame { frame: Some(Frame::Hello(hello)) }));
+        }
+        let Some(messages) = ready!(self.queue.poll_batch(self.connection, context)) else {
+            return Poll::Ready(None);
+        };
+        let Some(remote) = self.remote.get() else { return Poll::Ready(None) };
+        let local = &self.shared.local;
+        let messages = messages.into_iter().map(|message| convert::encode(message, local.boot));
+        let batch = Batch {
+            from_incarnation: local.identity.incarnation().0,
+            to_incarnation: remote.incarnation.0,
+            messages: messages.collect(),
+        };
+        Poll::Ready(Some(PeerFrame { frame: Some(Frame::Batch(batch)) }))
+    }
+}

@@ -1,0 +1,328 @@
+//! The gRPC client with which a broker sends requests to another broker: the `Forwarding` service and
+//! `Peer.Coordinate`.
+
+use super::{coordinate, group_requests};
+use crate::limits;
+use raftline_config::security::PeerConnector;
+use raftline_engine::threads::coordinator::Refused;
+use raftline_executor::readmission::ReplicaTerms;
+use raftline_machines::consumer_groups::types::{
+    Answer, GroupError, GroupListing, GroupRequest, GroupType, ListGroups,
+};
+use raftline_proto::api::ListConsumerGroupsRequest;
+use raftline_proto::api::broker_client::BrokerClient;
+use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
+use raftline_proto::limits::MESSAGE_BYTES_MAX;
+use raftline_proto::metadata::BrokerRecord;
+use raftline_proto::peer as pb;
+use raftline_proto::peer::forwarding_client::ForwardingClient;
+use raftline_proto::peer::peer_client::PeerClient;
+use raftline_proto::peer::transfer_leadership_reply::Outcome;
+use raftline_proto::snapshot::SnapshotPart;
+use raftline_shard::config::Joined;
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tonic::metadata::MetadataValue;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Request, Status};
+
+/// A broker's response to a consumer group request.
+pub struct GroupAnswer {
+    pub answer: Answer,
+    /// The group's coordinator as far as that broker knows, if it is another broker.
+    pub coordinator: Option<NodeId>,
+}
+
+/// The reason why a group's presumed coordinator gave no response.
+#[derive(Debug)]
+pub enum NoAnswer {
+    /// The broker's version does not support the request.
+    Unsupported,
+    /// The broker rejected the request, with this reason, and did nothing.
+    Refused(String),
+    /// The call failed. The request may have been executed.
+    Silent(Status),
+}
+
+impl From<Status> for NoAnswer {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            Code::Unimplemented | Code::InvalidArgument => Self::Unsupported,
+            Code::FailedPrecondition | Code::PermissionDenied => Self::Refused(status.message().to_owned()),
+            _ => Self::Silent(status),
+        }
+    }
+}
+
+/// The consumer groups that a broker coordinates.
+#[derive(Debug, Default)]
+pub struct CoordinatedGroups {
+    pub groups: Vec<GroupListing>,
+    /// The partitions of the internal topic that hold those groups.
+    pub partitions: Vec<u32>,
+}
+
+/// The facts about a cluster that a joining broker needs.
+#[derive(Debug)]
+pub struct Members {
+    /// The cluster's initial brokers.
+    pub founders: BTreeSet<NodeId>,
+    /// The current brokers.
+    pub brokers: Vec<BrokerRecord>,
+    /// The cluster's feature level.
+    pub feature_level: u32,
+    /// Set if the joining node id was in the cluster before.
+    pub joined: Option<Joined>,
+}
+
+/// The outcome of a request to start a leadership transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandOver {
+    Begun,
+    /// No other eligible replica is up.
+    Nobody,
+    /// This broker does not lead the partition.
+    NotLeader,
+    /// The broker is overloaded, and did nothing.
+    Busy,
+}
+
+/// A gRPC connection to another broker.
+#[derive(Clone)]
+pub struct OtherBroker {
+    channel: Channel,
+    /// This broker's cluster name. A broker of another cluster rejects every request.
+    cluster_name: String,
+}
+
+impl OtherBroker {
+    /// Connects eagerly. A failure here means that no request was sent, whereas a call that fails later may have been
+    /// executed.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid or unreachable.
+    pub(crate) async fn connect(
+        connector: &PeerConnector,
+        address: &str,
+        cluster_name: String,
+    ) -> Result<Self, tonic::transport::Error> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+        let channel = connector.channel(endpoint.connect_timeout(CONNECT_TIMEOUT), None).await?;
+        Ok(Self { channel, cluster_name })
+    }
+
+    /// Sends a command to the broker, which executes it if it is the controller.
+    ///
+    /// # Errors
+    /// Fails if there is no response. The outcome is then unknown.
+    pub async fn coordinate(
+        self,
+        command: CoordinatorCommand,
+    ) -> Result<Result<CoordinatorReply, Refused>, Status> {
+        let request = coordinate::request(self.cluster_name, command);
+        let mut client = PeerClient::new(self.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let reply = client.coordinate(timed(request)).await?.into_inner();
+        coordinate::decided(reply).ok_or_else(unknown)
+    }
+
+    /// Sends a consumer group request to the group's presumed coordinator.
+    ///
+    /// # Errors
+    /// [`NoAnswer`] says whether the request may have been executed.
+    pub async fn ask_group(self, request: GroupRequest) -> Result<GroupAnswer, NoAnswer> {
+        let Some(request) = group_requests::request(self.cluster_name, request) else {
+            return Ok(GroupAnswer { answer: Err(GroupError::NotCoordinator), coordinator: None });
+        };
+        let reply = client(self.channel).ask_consumer_group(timed(request)).await?.into_inner();
+        let coordinator = reply.coordinator.map(NodeId);
+        let answer = group_requests::answer(reply).ok_or_else(unknown)?;
+        Ok(GroupAnswer { answer, coordinator })
+    }
+
+    /// Appends a batch to the audit topic on its presumed leader.
+    pub async fn append_audit(self, batch: bytes::Bytes) -> Result<(), Status> {
+        let request = pb::AppendAuditRequest { cluster_name: self.cluster_name, batch };
+        client(self.channel).append_audit(timed(request)).await.map(drop)
+    }
+
+    /// Requests data for the console. The inquiry and the answer are JSON.
+    pub async fn inspect(self, inquiry: String) -> Result<(String, Vec<bytes::Bytes>), Status> {
+        let request = pb::InspectRequest { cluster_name: self.cluster_name, inquiry };
+        let reply = client(self.channel).inspect(timed(request)).await?.into_inner();
+        Ok((reply.answer, reply.batches))
+    }
+
+    /// Lists the consumer groups that the broker coordinates.
+    ///
+    /// # Errors
+    /// Fails if there is no response.
+    pub async fn list_groups(self, list: ListGroups) -> Result<CoordinatedGroups, Status> {
+        let Self { channel, cluster_name } = self;
+        let ListGroups { states, types } = list;
+        let request =
+            pb::ListConsumerGroupsRequest { cluster_name, states: states.clone(), types: types.clone() };
+        let reply = match client(channel.clone()).list_consumer_groups(timed(request)).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                return list_groups_of_older(channel, ListGroups { states, types }).await;
+            }
+            reply => reply?.into_inner(),
+        };
+        let groups = reply.groups.into_iter().map(group_requests::listed).collect();
+        Ok(CoordinatedGroups { groups, partitions: reply.partitions })
+    }
+
+    /// Asks the broker to transfer its leadership of a group.
+    ///
+    /// # Errors
+    /// Fails if there is no response. The transfer may have started.
+    pub async fn transfer_leadership(self, group: GroupId, to: Option<NodeId>) -> Result<HandOver, Status> {
+        let (cluster_name, to) = (self.cluster_name, to.map(|node| node.0));
+        let request = pb::TransferLeadershipRequest { cluster_name, group: group.0, to };
+        let reply = client(self.channel).transfer_leadership(timed(request)).await?.into_inner();
+        Ok(match reply.outcome.ok_or_else(unknown)? {
+            Outcome::Begun(_) => HandOver::Begun,
+            Outcome::Nobody(_) => HandOver::Nobody,
+            Outcome::NotLeader(_) => HandOver::NotLeader,
+            Outcome::Busy(_) => HandOver::Busy,
+        })
+    }
+
+    /// Returns the high watermarks of partitions, omitting those without an open replica on that broker.
+    ///
+    /// # Errors
+    /// Fails if there is no response.
+    pub async fn read_ends(self, partitions: &[GroupId]) -> Result<Vec<(GroupId, Offset)>, Status> {
+        let groups = partitions.iter().map(|group| group.0).collect();
+        let request = pb::ReadEndsRequest { cluster_name: self.cluster_name, groups };
+        let reply = client(self.channel).read_ends(timed(request)).await?.into_inner();
+        Ok(reply.ends.into_iter().map(|end| (GroupId(end.group), Offset(end.high_watermark))).collect())
+    }
+
+    /// Returns the terms of the broker's replicas, once it has applied the metadata through `applied`.
+    pub async fn read_terms(self, applied: Index) -> Result<ReplicaTerms, Status> {
+        let request = pb::ReadTermsRequest { cluster_name: self.cluster_name, applied: applied.0 };
+        let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
+        let nodes = |ids: Vec<u32>| ids.into_iter().map(NodeId).collect();
+        let voting = |told: pb::Electorate| Membership {
+            outgoing: nodes(told.outgoing),
+            ..Membership::of_voters(nodes(told.voters))
+        };
+        Ok(ReplicaTerms {
+            led: reply.led.into_iter().map(|(group, told)| (GroupId(group), voting(told))).collect(),
+            terms: reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect(),
+            ends: reply
+                .ends
+                .into_iter()
+                .map(|(group, end)| (GroupId(group), EntryId::new(Term(end.term), Index(end.index))))
+                .collect(),
+            voteless: reply.voteless.into_iter().map(GroupId).collect(),
+            abstaining: reply.abstaining.into_iter().map(GroupId).collect(),
+            partners: reply
+                .partners
+                .into_iter()
+                .map(|(group, node)| (GroupId(group), NodeId(node)))
+                .collect(),
+        })
+    }
+
+    /// Returns the facts that `node` needs to join the cluster.
+    ///
+    /// # Errors
+    /// Fails if there is no response, or with `FAILED_PRECONDITION` if the cluster does not accept new brokers yet.
+    pub async fn describe_members(self, node: NodeId) -> Result<Members, Status> {
+        let request = pb::DescribeMembersRequest { cluster_name: self.cluster_name, node: node.0 };
+        let reply = client(self.channel).describe_members(timed(request)).await?.into_inner();
+        Ok(Members {
+            founders: reply.founders.into_iter().map(NodeId).collect(),
+            brokers: reply.brokers.into_iter().map(coordinate::registered).collect(),
+            feature_level: reply.feature_level,
+            joined: reply.joined.map(coordinate::get_joined),
+        })
+    }
+
+    /// Returns the broker's metadata as the parts of a snapshot, with the index of the last entry that it includes.
+    ///
+    /// # Errors
+    /// Fails if there is no response, or the snapshot is invalid or incomplete.
+    pub async fn read_metadata(self) -> Result<(Index, Vec<SnapshotPart>), Status> {
+        let request = pb::ReadMetadataRequest { cluster_name: self.cluster_name };
+        let mut told = client(self.channel).read_metadata(timed(request)).await?.into_inner();
+        let (mut applied, mut parts) = (Index::ZERO, Vec::new());
+        while let Some(part) = told.message().await? {
+            applied = Index(part.applied);
+            parts.push(SnapshotPart::decode(&part.part).map_err(|error| Status::unknown(error.to_string()))?);
+        }
+        if parts.last().is_none_or(|last| !last.is_last) {
+            return Err(Status::data_loss("the metadata snapshot is incomplete"));
+        }
+        Ok((applied, parts))
+    }
+}
+
+/// Returns true if a broker of the first release answers at `address`. That release has neither TLS nor the `Forwarding` service.
+pub async fn runs_first_release(address: &str, cluster_name: String) -> bool {
+    let ask = async {
+        let broker = OtherBroker::connect(&PeerConnector::default(), address, cluster_name).await.ok()?;
+        broker.read_ends(&[]).await.err()
+    };
+    let refusal = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
+    refusal.is_ok_and(|status| status.is_some_and(|status| status.code() == Code::Unimplemented))
+}
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Lists the groups of an older broker that lacks the forwarding call, during an upgrade. Uses the public API, with a
+/// header that stops the broker from querying other brokers.
+async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<CoordinatedGroups, Status> {
+    let ListGroups { states, types } = list;
+    let mut request = timed(ListConsumerGroupsRequest { states, types });
+    request.metadata_mut().insert(PASSED_ON, MetadataValue::from_static("1"));
+    let mut client = BrokerClient::new(broker).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let reply = client.list_consumer_groups(request).await?.into_inner();
+    let groups = reply.groups.into_iter().map(|group| GroupListing {
+        group: group.group,
+        protocol_type: group.protocol_type,
+        state: group.state,
+        members: 0,
+        group_type: if group.r#type == GroupType::Consumer.name() {
+            GroupType::Consumer
+        } else {
+            GroupType::Classic
+        },
+    });
+    Ok(CoordinatedGroups { groups: groups.collect(), partitions: reply.partitions })
+}
+
+/// The header of a public API request that another broker forwarded. The receiver answers it from its own state.
+pub const PASSED_ON: &str = "raftline-passed-on";
+
+/// The header that accompanies [`PASSED_ON`] with the original client's host.
+pub const CLIENT_HOST: &str = "raftline-client-host";
+
+/// Converts the outcome of a leadership transfer request to its reply.
+pub fn hand_over(done: HandOver) -> pb::TransferLeadershipReply {
+    let outcome = match done {
+        HandOver::Begun => Outcome::Begun(pb::Done {}),
+        HandOver::Nobody => Outcome::Nobody(pb::Done {}),
+        HandOver::NotLeader => Outcome::NotLeader(pb::Done {}),
+        HandOver::Busy => Outcome::Busy(pb::Done {}),
+    };
+    pb::TransferLeadershipReply { outcome: Some(outcome) }
+}
+
+fn client(broker: Channel) -> ForwardingClient<Channel> {
+    ForwardingClient::new(broker)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+fn timed<T>(request: T) -> Request<T> {
+    let mut request = Request::new(request);
+    request.set_timeout(limits::FORWARD_TIMEOUT);
+    request
+}
+
+fn unknown() -> Status {
+    Status::unknown("the other broker sent a response that this version cannot decode")
+}

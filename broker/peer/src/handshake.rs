@@ -1,0 +1,512 @@
+//! The handshake that opens every connection between brokers (docs/decisions/0013).
+//!
+//! The caller's hello identifies the caller and the node that it expects. The reply is either a welcome, which
+//! identifies the receiver, or a refusal, which names both sides and the remedy. A node's disk is trusted on first use,
+//! and must be the same in every later handshake.
+
+use super::known::KnownPeers;
+use raftline_identity::{Identity, Meeting, Outdated, Start};
+use raftline_proto::ids::{BootId, ClusterId, Incarnation, NodeId};
+use raftline_proto::peer::{Hello, Refusal, RefusalReason, Welcome};
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The versions of the protocol in `peer.proto` that this broker supports. Two brokers use the newest common version.
+const PROTOCOL_VERSIONS: RangeInclusive<u32> = 6..=6;
+
+/// This node's side of a handshake.
+#[derive(Clone, Debug)]
+pub(crate) struct Local {
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) boot: BootId,
+    /// The peers that may connect.
+    pub(crate) members: Arc<KnownPeers>,
+}
+
+/// The identity of the other side of an accepted connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Remote {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) boot: BootId,
+    /// The negotiated protocol version.
+    pub(crate) protocol: u32,
+}
+
+impl Local {
+    /// Builds the first frame of a connection to `to`.
+    pub(crate) fn hello(&self, to: NodeId) -> Hello {
+        let start = self.identity.start(self.boot);
+        Hello {
+            protocol_version: *PROTOCOL_VERSIONS.start(),
+            protocol_version_max: *PROTOCOL_VERSIONS.end(),
+            feature_level_max: FEATURE_LEVEL_MAX,
+            cluster_name: self.identity.cluster_name(),
+            cluster_id: cluster_bytes(self.identity.cluster_id()),
+            from_node: self.identity.node().0,
+            from_incarnation: self.identity.incarnation().0,
+            from_boot: self.boot.0,
+            to_node: to.0,
+            to_incarnation: self.identity.peer(to).map_or(0, |known| known.0),
+            from_starts: start.number,
+            from_recorded: start.recorded,
+        }
+    }
+
+    /// Builds the reply to an accepted caller, with the negotiated protocol version.
+    pub(crate) fn welcome(&self, protocol_version: u32) -> Welcome {
+        let start = self.identity.start(self.boot);
+        Welcome {
+            node: self.identity.node().0,
+            incarnation: self.identity.incarnation().0,
+            boot: self.boot.0,
+            cluster_id: cluster_bytes(self.identity.cluster_id()),
+            starts: start.number,
+            recorded: start.recorded,
+            protocol_version,
+            feature_level_max: FEATURE_LEVEL_MAX,
+        }
+    }
+
+    /// Checks a caller's hello. Blocks on the disk to record a new disk or start of the caller durably.
+    pub(crate) fn judge(&self, hello: &Hello) -> Result<Remote, Refusal> {
+        let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
+        let Some(protocol) = spoken_by_both(&theirs) else {
+            let text = format!(
+                "it speaks protocol version {}, this node speaks {}: the versions are incompatible; run the \
+                 same version of Raftline on both",
+                shown(&theirs),
+                shown(&PROTOCOL_VERSIONS)
+            );
+            return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
+        };
+        self.judge_cluster(hello)?;
+        if let Some(text) = self.outdated(NodeId(hello.from_node), hello.feature_level_max) {
+            return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
+        }
+        self.judge_receiver(hello)?;
+        self.judge_sender(hello, protocol)
+    }
+
+    /// Returns an error message if the node does not support the cluster's feature level.
+    fn outdated(&self, node: NodeId, feature_level_max: u32) -> Option<String> {
+        // Versions that report no level support level 1.
+        let (known, level) = (feature_level_max.max(1), self.identity.feature_level());
+        (known < level).then(|| {
+            format!(
+                "node {node} supports feature levels up to {known}, but this cluster is at {level} since its \
+                 upgrade was finalized: run a newer raftlined as node {node}"
+            )
+        })
+    }
+
+    fn judge_cluster(&self, hello: &Hello) -> Result<(), Refusal> {
+        let ours = self.identity.cluster_name();
+        if hello.cluster_name != ours {
+            let text = format!(
+                "it belongs to cluster `{}`, but this node belongs to cluster `{ours}`: correct --cluster or \
+                 --peer on the misconfigured broker",
+                printable(&hello.cluster_name)
+            );
+            return Err(self.refusal(RefusalReason::OtherCluster, hello, text));
+        }
+        let theirs = match cluster_id(&hello.cluster_id) {
+            Ok(theirs) => theirs,
+            Err(length) => {
+                let text = format!("its cluster id has {length} bytes instead of 16");
+                return Err(self.refusal(RefusalReason::Malformed, hello, text));
+            }
+        };
+        match (self.identity.cluster_id(), theirs) {
+            (Some(ours), Some(theirs)) if ours != theirs => {
+                let text = format!(
+                    "its data belongs to cluster {theirs}, but this node's data belongs to cluster {ours}. Both \
+                     clusters are named `{}`: correct --peer or --data-dir on the misconfigured broker",
+                    hello.cluster_name
+                );
+                Err(self.refusal(RefusalReason::OtherCluster, hello, text))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn judge_receiver(&self, hello: &Hello) -> Result<(), Refusal> {
+        let node = self.identity.node();
+        if hello.to_node != node.0 {
+            let text = format!(
+                "it expected to reach node {}, but this is node {node}: correct the addresses in --peer",
+                hello.to_node
+            );
+            return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
+        }
+        let ours = self.identity.incarnation();
+        if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
+            let text = format!(
+                "it expects node {node} to have disk {}, but this node has disk {ours}: node {node}'s data \
+                 directory was emptied or swapped; restore the original directory",
+                Incarnation(hello.to_incarnation)
+            );
+            return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
+        }
+        Ok(())
+    }
+
+    fn judge_sender(&self, hello: &Hello, protocol: u32) -> Result<Remote, Refusal> {
+        let from = NodeId(hello.from_node);
+        let found = Incarnation(hello.from_incarnation);
+        if from == self.identity.node() {
+            let text = format!(
+                "both brokers are configured as node {from}: give each broker a unique --node-id, and correct --peer"
+            );
+            return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
+        }
+        if self.members.was_removed(from, found) {
+            let text = removed_disk(from, found);
+            return Err(self.refusal(RefusalReason::OldCopy, hello, text));
+        }
+        if self.members.get(from).is_none() {
+            let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
+            let text = format!(
+                "node {from} is not among this cluster's brokers ({}): correct --node-id, or have it join \
+                 with --join instead of --peer. If it has only just joined, this error clears by itself. \
+                 If the metadata was recovered without it, it must join again with an empty data directory",
+                members.join(", ")
+            );
+            return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
+        }
+        let boot = BootId(hello.from_boot);
+        let start = Start { number: hello.from_starts, boot, recorded: hello.from_recorded };
+        match self.identity.meet(from, found, start) {
+            Ok(Meeting::Known) => {}
+            Ok(Meeting::First) => {
+                tracing::info!(peer = %from, incarnation = %found, "recorded a new peer's disk id")
+            }
+            Ok(Meeting::Other { known }) => {
+                let text = other_disk(from, known, found);
+                return Err(self.refusal(RefusalReason::SenderIncarnation, hello, text));
+            }
+            Ok(Meeting::Older(outdated)) => {
+                let text = old_copy(from, outdated);
+                return Err(self.refusal(RefusalReason::OldCopy, hello, text));
+            }
+            Err(error) => {
+                let text = format!("this node could not record the caller's disk id: {error}");
+                return Err(self.refusal(RefusalReason::Unspecified, hello, text));
+            }
+        }
+        Ok(Remote { node: from, incarnation: found, boot, protocol })
+    }
+
+    fn refusal(&self, reason: RefusalReason, hello: &Hello, why: String) -> Refusal {
+        let message = format!(
+            "node {} of cluster `{}` refuses a connection that claims to come from node {}: {why}",
+            self.identity.node(),
+            self.identity.cluster_name(),
+            hello.from_node,
+        );
+        Refusal { reason: reason.into(), message }
+    }
+
+    /// Checks the welcome of the node that was dialled, and records its disk like a caller's.
+    pub(crate) fn judge_welcome(&self, dialled: NodeId, welcome: &Welcome) -> Result<Remote, String> {
+        let node = NodeId(welcome.node);
+        let found = Incarnation(welcome.incarnation);
+        if node != dialled {
+            return Err(format!(
+                "node {node} answers where node {dialled} was expected: correct the addresses in --peer"
+            ));
+        }
+        let theirs = cluster_id(&welcome.cluster_id)
+            .map_err(|length| format!("node {node} answers with a cluster id of {length} bytes"))?;
+        match (self.identity.cluster_id(), theirs) {
+            (Some(ours), Some(theirs)) if ours != theirs => {
+                return Err(format!("node {node} belongs to cluster {theirs}, this node to cluster {ours}"));
+            }
+            _ => {}
+        }
+        if let Some(text) = self.outdated(node, welcome.feature_level_max) {
+            return Err(text);
+        }
+        let protocol = match welcome.protocol_version {
+            // An older broker reports no version, and supports only the oldest one.
+            0 => *PROTOCOL_VERSIONS.start(),
+            told => told,
+        };
+        if !PROTOCOL_VERSIONS.contains(&protocol) {
+            let ours = shown(&PROTOCOL_VERSIONS);
+            return Err(format!(
+                "node {node} chose protocol version {protocol}, but this node supports {ours}"
+            ));
+        }
+        let boot = BootId(welcome.boot);
+        let start = Start { number: welcome.starts, boot, recorded: welcome.recorded };
+        match self.identity.meet(node, found, start) {
+            Ok(Meeting::Known) => {}
+            Ok(Meeting::First) => {
+                tracing::info!(peer = %node, incarnation = %found, "recorded a new peer's disk id")
+            }
+            Ok(Meeting::Other { known }) => return Err(other_disk(node, known, found)),
+            Ok(Meeting::Older(outdated)) => return Err(old_copy(node, outdated)),
+            Err(error) => return Err(format!("could not record the disk id of node {node}: {error}")),
+        }
+        self.identity
+            .let_in()
+            .map_err(|error| format!("could not record that node {node} accepted this node: {error}"))?;
+        Ok(Remote { node, incarnation: found, boot, protocol })
+    }
+}
+
+/// Returns the newest protocol version that both brokers support.
+fn spoken_by_both(theirs: &RangeInclusive<u32>) -> Option<u32> {
+    let newest = *theirs.end().min(PROTOCOL_VERSIONS.end());
+    (theirs.contains(&newest) && PROTOCOL_VERSIONS.contains(&newest)).then_some(newest)
+}
+
+fn shown(versions: &RangeInclusive<u32>) -> String {
+    let (oldest, newest) = (versions.start(), versions.end());
+    if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
+}
+
+/// Returns the message for a broker whose disk was removed from the cluster.
+pub(crate) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
+    format!(
+        "node {node} was removed from the cluster with its disk {disk}, and the cluster no longer uses its \
+         data. If it has the last copy of any records, `raftline cluster restore` recovers them into \
+         another cluster. To have the node join again, start it with an empty data directory and --join"
+    )
+}
+
+fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
+    format!(
+        "node {node} is registered with disk {known}, but connected with disk {found}: its data directory was \
+         emptied or swapped, and an empty disk cannot reuse the node's identity. Restore the original directory. \
+         If it is lost, run `raftline cluster replace {node}` against any other broker, and start node {node} \
+         again"
+    )
+}
+
+fn old_copy(node: NodeId, outdated: Outdated) -> String {
+    match outdated {
+        Outdated::Started { known, found } => format!(
+            "node {node} previously reported start count {known} for its data directory, but now reports {found}: \
+             that directory is an old copy, or a second process runs on a copy of it. A copy lacks the writes that \
+             the node has acknowledged since: restore the original directory"
+        ),
+        Outdated::Recorded { known, found } => format!(
+            "node {node} previously reported {known} changes of its state in its data directory, but reconnected \
+             with {found} now: that directory is an old copy, or its disk was rolled back to a snapshot. It lacks \
+             the writes that the node has acknowledged since: restore the original directory"
+        ),
+    }
+}
+
+fn cluster_bytes(id: Option<ClusterId>) -> bytes::Bytes {
+    id.map_or_else(bytes::Bytes::new, |id| bytes::Bytes::copy_from_slice(&id.0.to_be_bytes()))
+}
+
+/// Decodes a cluster id; `None` if it is empty. The error is the invalid length.
+fn cluster_id(bytes: &[u8]) -> Result<Option<ClusterId>, usize> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let bytes: [u8; 16] = bytes.try_into().map_err(|_| bytes.len())?;
+    Ok(Some(ClusterId(u128::from_be_bytes(bytes))))
+}
+
+/// Truncates and escapes untrusted text for a log line.
+fn printable(text: &str) -> String {
+    text.chars().take(64).flat_map(char::escape_default).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    fn local(node: u32, cluster: &str, incarnation: u64) -> (tempfile::TempDir, Local) {
+        let directory = tempfile::tempdir().unwrap();
+        let identity =
+            Identity::claim(directory.path(), NodeId(node), cluster, Incarnation(incarnation)).unwrap();
+        let members =
+            KnownPeers::new(NodeId(node), &[1, 2, 3].map(|node| (NodeId(node), String::new())).into());
+        (directory, Local { identity: Arc::new(identity), boot: BootId(u64::from(node)), members })
+    }
+
+    /// Returns the refusal that node 1 (disk 0xa1, cluster `c`) gives to a modified hello of node 2 (disk 0xa2).
+    fn refusal(change: impl FnOnce(&mut Hello)) -> (RefusalReason, String) {
+        let (_one, one) = local(1, "c", 0xa1);
+        let (_two, two) = local(2, "c", 0xa2);
+        let mut hello = two.hello(NodeId(1));
+        change(&mut hello);
+        let refusal = one.judge(&hello).unwrap_err();
+        (refusal.reason(), refusal.message)
+    }
+
+    #[test]
+    fn first_handshake_records_both_disks() {
+        let (_one, one) = local(1, "c", 0xa1);
+        let (_two, two) = local(2, "c", 0xa2);
+        let hello = two.hello(NodeId(1));
+        assert_eq!(hello.to_incarnation, 0);
+        let met = one.judge(&hello).unwrap();
+        let protocol = *PROTOCOL_VERSIONS.end();
+        assert_eq!(
+            met,
+            Remote { node: NodeId(2), incarnation: Incarnation(0xa2), boot: BootId(2), protocol }
+        );
+        let met = two.judge_welcome(NodeId(1), &one.welcome(met.protocol)).unwrap();
+        assert_eq!(met.incarnation, Incarnation(0xa1));
+        assert_eq!(two.hello(NodeId(1)).to_incarnation, 0xa1);
+        assert_eq!(one.identity.peer(NodeId(2)), Some(Incarnation(0xa2)));
+    }
+
+    #[test]
+    fn refusals_name_both_sides_and_the_remedy() {
+        let newest = *PROTOCOL_VERSIONS.end();
+        let (reason, text) = refusal(|hello| hello.protocol_version = newest + 1);
+        assert_eq!(reason, RefusalReason::ProtocolVersion);
+        let versions = [format!("speaks protocol version {},", newest + 1), format!("speaks {newest}")];
+        assert!(versions.iter().all(|version| text.contains(version)), "{text}");
+
+        let (reason, text) = refusal(|hello| hello.cluster_name = "other".to_owned());
+        assert_eq!(reason, RefusalReason::OtherCluster);
+        assert!(text.contains("`other`") && text.contains("`c`") && text.contains("--cluster"), "{text}");
+
+        let (reason, text) = refusal(|hello| hello.to_node = 3);
+        assert_eq!(reason, RefusalReason::NotTheReceiver);
+        assert!(text.contains("reach node 3") && text.contains("this is node 1"), "{text}");
+
+        let (reason, text) = refusal(|hello| hello.to_incarnation = 0xb1);
+        assert_eq!(reason, RefusalReason::NotTheReceiver);
+        assert!(text.contains("00000000000000b1") && text.contains("00000000000000a1"), "{text}");
+
+        let (reason, text) = refusal(|hello| hello.from_node = 9);
+        assert_eq!(reason, RefusalReason::UnknownNode);
+        assert!(text.contains("node 9") && text.contains("1, 2, 3"), "{text}");
+
+        let (reason, text) = refusal(|hello| hello.from_node = 1);
+        assert_eq!(reason, RefusalReason::UnknownNode);
+        assert!(text.contains("both brokers are configured as node 1"), "{text}");
+
+        let (reason, _) = refusal(|hello| hello.cluster_id = Bytes::from_static(b"short"));
+        assert_eq!(reason, RefusalReason::Malformed);
+    }
+
+    #[test]
+    fn brokers_negotiate_the_newest_common_version() {
+        let (oldest, newest) = (*PROTOCOL_VERSIONS.start(), *PROTOCOL_VERSIONS.end());
+        assert_eq!(spoken_by_both(&(oldest..=newest + 3)), Some(newest));
+        assert_eq!(spoken_by_both(&(oldest - 1..=oldest)), Some(oldest));
+        assert_eq!(spoken_by_both(&(oldest - 2..=oldest - 1)), None);
+        assert_eq!(spoken_by_both(&(newest + 1..=newest + 2)), None);
+
+        let (_one, one) = local(1, "c", 0xa1);
+        let (_two, two) = local(2, "c", 0xa2);
+        // Simulate a version that predates these fields.
+        let hello = Hello { protocol_version_max: 0, feature_level_max: 0, ..two.hello(NodeId(1)) };
+        assert_eq!(one.judge(&hello).unwrap().protocol, oldest);
+        let welcome = Welcome { protocol_version: 0, feature_level_max: 0, ..one.welcome(newest) };
+        assert_eq!(two.judge_welcome(NodeId(1), &welcome).unwrap().protocol, oldest);
+        let welcome = one.welcome(newest + 1);
+        assert!(two.judge_welcome(NodeId(1), &welcome).unwrap_err().contains("chose protocol version"));
+    }
+
+    #[test]
+    fn a_peer_below_the_clusters_feature_level_is_rejected() {
+        let (_one, one) = local(1, "c", 0xa1);
+        let (_two, two) = local(2, "c", 0xa2);
+        let hello = Hello { feature_level_max: 0, ..two.hello(NodeId(1)) };
+        one.judge(&hello).unwrap();
+        one.identity.learn_feature_level(2).unwrap();
+        let refusal = one.judge(&hello).unwrap_err();
+        assert_eq!(refusal.reason(), RefusalReason::ProtocolVersion);
+        let told = "node 2 supports feature levels up to 1, but this cluster is at 2";
+        assert!(refusal.message.contains(told), "{}", refusal.message);
+        let welcome = Welcome { feature_level_max: 1, ..two.welcome(6) };
+        assert!(one.judge_welcome(NodeId(2), &welcome).unwrap_err().contains(told));
+        one.judge(&two.hello(NodeId(1))).unwrap();
+    }
+
+    #[test]
+    fn an_emptied_disk_cannot_reuse_its_node_id() {
+        let (_one, one) = local(1, "c", 0xa1);
+        let (_two, two) = local(2, "c", 0xa2);
+        one.judge(&two.hello(NodeId(1))).unwrap();
+        let (_empty, emptied) = local(2, "c", 0xff);
+        let refusal = one.judge(&emptied.hello(NodeId(1))).unwrap_err();
+        assert_eq!(refusal.reason(), RefusalReason::SenderIncarnation);
+        let text = refusal.message;
+        assert!(text.contains("00000000000000a2") && text.contains("00000000000000ff"), "{text}");
+        let text = one.judge_welcome(NodeId(2), &emptied.welcome(6)).unwrap_err();
+        assert!(text.contains("emptied or swapped"), "{text}");
+    }
+
+    #[test]
+    fn an_old_copy_of_a_directory_is_rejected() {
+        let (_one, one) = local(1, "c", 0xa1);
+        let (directory, two) = local(2, "c", 0xa2);
+        one.judge(&two.hello(NodeId(1))).unwrap();
+        let old = two.hello(NodeId(1));
+        drop(two);
+        let next = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
+        let next = Local { identity: Arc::new(next), boot: BootId(0x22), members: Arc::clone(&one.members) };
+        one.judge(&next.hello(NodeId(1))).unwrap();
+        // The directory's state before that start is rejected, whichever process runs on it.
+        for boot in [2, 0x33] {
+            let refusal = one.judge(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
+            assert_eq!(refusal.reason(), RefusalReason::OldCopy);
+            let text = refusal.message;
+            assert!(text.contains("start count 2 for its") && text.contains("now reports 1"), "{text}");
+        }
+        let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
+        assert_eq!(one.judge(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
+        let welcome = Welcome { starts: 1, ..next.welcome(6) };
+        assert!(one.judge_welcome(NodeId(2), &welcome).unwrap_err().contains("an old copy"));
+        one.judge(&next.hello(NodeId(1))).unwrap();
+    }
+
+    #[test]
+    fn a_disk_rolled_back_within_one_start_is_rejected() {
+        let (_one, one) = local(1, "c", 0xa1);
+        let (directory, two) = local(2, "c", 0xa2);
+        two.identity.recorded().raise(377);
+        one.judge(&two.hello(NodeId(1))).unwrap();
+        // Start 1 reports a higher count. Its disk is then rolled back to the time of the handshake, and restarted.
+        one.identity.heard(NodeId(2), Incarnation(0xa2), 812);
+        drop(two);
+        let claim = || Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
+        // No peer is reachable at first, and the node writes more records.
+        claim().note_shards(vec![2], 377).unwrap();
+        let back = claim();
+        back.recorded().raise(900);
+        back.note_shards(vec![3], 900).unwrap();
+        let back = Local { identity: Arc::new(back), boot: BootId(0x22), members: Arc::clone(&one.members) };
+        let refusal = one.judge(&back.hello(NodeId(1))).unwrap_err();
+        assert_eq!(refusal.reason(), RefusalReason::OldCopy);
+        let text = refusal.message;
+        assert!(
+            text.contains("812 changes") && text.contains("377 now") && text.contains("restore the original"),
+            "{text}"
+        );
+        assert!(one.judge_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 changes"));
+        back.identity.let_in().unwrap();
+        one.judge(&back.hello(NodeId(1))).unwrap();
+    }
+
+    #[test]
+    fn clusters_with_the_same_name_are_distinguished_by_id() {
+        let (_one, one) = local(1, "c", 0xa1);
+        let (_two, two) = local(2, "c", 0xa2);
+        one.identity.learn_cluster(ClusterId(0x11)).unwrap();
+        one.judge(&two.hello(NodeId(1))).unwrap();
+        two.identity.learn_cluster(ClusterId(0x22)).unwrap();
+        let refusal = one.judge(&two.hello(NodeId(1))).unwrap_err();
+        assert_eq!(refusal.reason(), RefusalReason::OtherCluster);
+        assert!(refusal.message.contains("00000022") && refusal.message.contains("00000011"));
+        let text = two.judge_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
+        assert!(text.contains("00000022") && text.contains("00000011"), "{text}");
+        let text = two.judge_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
+        assert!(text.contains("node 1 answers where node 3"), "{text}");
+    }
+}

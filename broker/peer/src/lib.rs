@@ -1,0 +1,384 @@
+//! The transport between brokers: frames over TCP or TLS.
+//!
+//! Every node opens two connections to every other node, bulk and control, and sends messages only on the connections
+//! that it opened. The reverse direction carries only the handshake's verdict and keep-alives. Both ends verify each
+//! other's cluster, node id and disk before the first message, and every batch names both disks again.
+//!
+//! In reading order: this file, `known` (the set of peers), `handshake` (identity checks), `outbox` (send queues),
+//! `wire` (framing), `outflow` (writing frames), `dial` (outgoing connections), `accept` (incoming connections),
+//! `convert` and `coordinate` (protobuf conversion of messages and controller commands), `forwarding` and
+//! `group_requests` (other requests between brokers).
+
+mod accept;
+mod convert;
+pub mod coordinate;
+mod dial;
+pub mod forwarding;
+pub mod group_requests;
+mod handshake;
+mod inflow_queue;
+mod known;
+pub mod limits;
+mod outbox;
+mod outflow;
+mod second_cluster;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use dial::Dialler;
+use forwarding::OtherBroker;
+use handshake::{Local, removed_disk};
+use known::KnownPeers;
+use raftline_common::clock::Clock;
+use raftline_config::security::PeerConnector;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::threads::pulse::{PulseEvent, PulseLine};
+use raftline_engine::view::NodeView;
+use raftline_identity::{Identity, IdentityError};
+use raftline_proto::ids::{BootId, NodeId};
+use raftline_shard::coordinator::snapshots;
+use raftline_shard::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+pub use accept::PeerProof;
+pub use accept::PeerService;
+pub use dial::chain;
+pub use outbox::Outbox;
+pub use wire::FIRST_BYTE;
+
+/// The connections to all peers of this node. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Peers {
+    shared: Arc<SharedPeers>,
+}
+
+#[derive(Debug)]
+struct SharedPeers {
+    local: Local,
+    connector: PeerConnector,
+    known: Arc<KnownPeers>,
+    /// Whether any peer has accepted this node since it started.
+    let_in: AtomicBool,
+    /// The latest rejection of this node's identity by a peer.
+    refused: watch::Sender<Option<Unwanted>>,
+    /// Notified when an unknown node connects. It may have joined after this node last read the metadata.
+    stranger: Notify,
+    /// Notified when a peer is added from another source than the metadata.
+    met: Notify,
+}
+
+/// A peer's rejection of this node's identity.
+#[derive(Clone, Debug)]
+struct Unwanted {
+    message: String,
+    /// Whether the directory is an old copy. The rejection is then final, even if a peer with older knowledge accepts
+    /// it.
+    is_old_copy: bool,
+}
+
+/// The state of the connection to a peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerState {
+    /// Whether the handshake succeeded and the connection is still open.
+    pub connected: bool,
+    /// The last connection error; empty if there has been none.
+    pub last_error: String,
+    /// Whether the peer's host refused the connection, so that no broker runs there. Stays set until the next
+    /// connection.
+    pub process_gone: bool,
+}
+
+impl Peers {
+    /// Creates the transport for the peers at `addresses`, skipping this node. Brokers that join are added later. Does
+    /// not connect yet.
+    #[must_use]
+    pub fn new(identity: Arc<Identity>, boot: BootId, addresses: &BTreeMap<NodeId, String>) -> Self {
+        Self::with_connector(identity, boot, addresses, PeerConnector::default())
+    }
+
+    /// Like `new`, with a connector that may use TLS.
+    pub fn with_connector(
+        identity: Arc<Identity>,
+        boot: BootId,
+        addresses: &BTreeMap<NodeId, String>,
+        connector: PeerConnector,
+    ) -> Self {
+        let known = KnownPeers::new(identity.node(), addresses);
+        for (node, address) in identity.addresses() {
+            known.add(node, &address);
+        }
+        for node in known.all().keys().filter(|node| identity.is_gone(**node)) {
+            known.remove(*node);
+        }
+        let local = Local { identity, boot, members: Arc::clone(&known) };
+        let shared = SharedPeers {
+            local,
+            known,
+            connector,
+            let_in: AtomicBool::new(false),
+            refused: watch::Sender::new(None),
+            stranger: Notify::new(),
+            met: Notify::new(),
+        };
+        Self { shared: Arc::new(shared) }
+    }
+
+    /// Opens a gRPC connection for requests to the broker at `address`.
+    pub async fn connect(&self, address: &str) -> Result<OtherBroker, tonic::transport::Error> {
+        self.shared.connect(address).await
+    }
+
+    /// Adds a broker that is not in this node's configuration, unless it was removed from the cluster.
+    pub fn meet(&self, node: NodeId, address: &str) {
+        if !self.shared.local.identity.is_gone(node) && self.shared.known.add(node, address) {
+            self.shared.met.notify_one();
+        }
+    }
+
+    /// Creates the handle through which one shard thread sends to peers.
+    #[must_use]
+    pub fn outbox(&self) -> Outbox {
+        Outbox::new(Arc::clone(&self.shared.known))
+    }
+
+    /// Spawns tasks on `tasks` that keep connections to all peers until `stop`, including brokers that later appear in
+    /// `view`.
+    pub fn dial(
+        &self,
+        pulse: &PulseLine,
+        view: &Arc<NodeView>,
+        clock: Clock,
+        stop: &CancellationToken,
+        tasks: &mut JoinSet<()>,
+    ) {
+        let following = Box::pin(Arc::clone(&self.shared).follow(pulse.clone(), Arc::clone(view), clock));
+        let until = stop.clone();
+        tasks.spawn(async move {
+            until.run_until_cancelled_owned(following).await;
+        });
+        let (shared, stop) = (Arc::clone(&self.shared), stop.clone());
+        tasks.spawn(async move {
+            let mut due = tokio::time::interval(limits::PEER_KEEP_HEARD);
+            while stop.run_until_cancelled(due.tick()).await.is_some() {
+                shared.keep_heard().await;
+            }
+        });
+    }
+
+    /// Creates the service that handles peers' incoming connections.
+    #[must_use]
+    pub fn service(
+        &self,
+        shards: Shards,
+        pulse: PulseLine,
+        view: Arc<NodeView>,
+        clock: Clock,
+        stop: CancellationToken,
+    ) -> PeerService {
+        PeerService::new(Arc::clone(&self.shared), shards, pulse, view, clock, stop)
+    }
+
+    /// Returns every peer's address and connection state.
+    #[must_use]
+    pub fn states(&self) -> BTreeMap<NodeId, (String, PeerState)> {
+        let known = self.shared.known.all();
+        known.iter().map(|(node, peer)| (*node, (peer.address(), peer.state.lock().clone()))).collect()
+    }
+
+    /// Returns the bytes queued for each peer.
+    pub fn queued_bytes(&self) -> Vec<(NodeId, u64)> {
+        self.shared.known.all().iter().map(|(node, peer)| (*node, peer.queues.bytes())).collect()
+    }
+
+    /// Returns the id that identifies this process to its peers.
+    #[must_use]
+    pub fn boot(&self) -> BootId {
+        self.shared.local.boot
+    }
+
+    /// Returns the number of messages that were dropped because a peer's queue was full.
+    #[must_use]
+    pub fn dropped(&self) -> u64 {
+        self.shared.known.all().values().map(|peer| peer.queues.dropped()).sum()
+    }
+
+    /// Returns the peers whose hosts refuse connections. Unlike a merely unreachable peer, such a peer certainly leads
+    /// nothing.
+    #[must_use]
+    pub fn gone(&self) -> BTreeSet<NodeId> {
+        let known = self.shared.known.all();
+        known.iter().filter(|(_, peer)| peer.state.lock().process_gone).map(|(node, _)| *node).collect()
+    }
+
+    /// Waits until the cluster has rejected this node, and returns the peer's message.
+    ///
+    /// That is the case if a peer identifies the directory as an old copy. It is also the case if a peer rejects the
+    /// node's identity and no peer has accepted it by the end of a grace period.
+    pub async fn unwanted(&self) -> String {
+        let mut refused = self.shared.refused.subscribe();
+        let is_old_copy = |refused: &Option<Unwanted>| refused.as_ref().is_some_and(|one| one.is_old_copy);
+        loop {
+            let unwanted = refused.wait_for(Option::is_some).await.map(|unwanted| unwanted.clone());
+            // The channel cannot close, because `self` owns the sender.
+            let Ok(Some(unwanted)) = unwanted else { continue };
+            let knows_better =
+                tokio::time::timeout(limits::PEER_REFUSED_GRACE, refused.wait_for(is_old_copy));
+            if let Ok(Ok(known)) = knows_better.await
+                && let Some(Unwanted { message, .. }) = &*known
+            {
+                return message.clone();
+            }
+            if !self.shared.let_in.load(Ordering::Acquire) {
+                return unwanted.message;
+            }
+            self.shared.refused.send_if_modified(|refused| {
+                let passes = !is_old_copy(refused);
+                if passes {
+                    *refused = None;
+                }
+                passes
+            });
+        }
+    }
+}
+
+impl SharedPeers {
+    async fn connect(&self, address: &str) -> Result<OtherBroker, tonic::transport::Error> {
+        OtherBroker::connect(&self.connector, address, self.local.identity.cluster_name()).await
+    }
+
+    /// Keeps a connection to each peer, following changes of the metadata. Returns only when the engine has stopped.
+    async fn follow(self: Arc<Self>, pulse: PulseLine, view: Arc<NodeView>, clock: Clock) {
+        let mut dialling = JoinSet::new();
+        let mut dialled = Arc::new(BTreeMap::new());
+        let mut dial_new = |dialling: &mut JoinSet<()>| {
+            let before = std::mem::replace(&mut dialled, self.known.all());
+            for (&peer, known) in dialled.iter() {
+                if before.get(&peer).is_none_or(|before| !Arc::ptr_eq(before, known)) {
+                    pulse.tell(PulseEvent::Joined { peer });
+                    dialling.spawn(
+                        Dialler::new(Arc::clone(&self), peer, pulse.clone(), clock).run(Arc::clone(known)),
+                    );
+                }
+            }
+        };
+        dial_new(&mut dialling);
+        let mut changes = view.changes();
+        let (mut followed, mut told) = (None::<Arc<MetadataImage>>, None);
+        let mut asked = clock.monotonic();
+        loop {
+            changes.borrow_and_update();
+            let image = told.take().unwrap_or_else(|| view.image());
+            let is_news = |known: &Arc<MetadataImage>| {
+                !Arc::ptr_eq(&known.brokers, &image.brokers) || !Arc::ptr_eq(&known.removed, &image.removed)
+            };
+            let is_older = followed.as_ref().is_some_and(|known| image.applied < known.applied);
+            if !is_older && followed.as_ref().is_none_or(is_news) && self.follow_disks(&image).await {
+                // Skip removed brokers: after a restart, the metadata may be older than the identity file.
+                for broker in image.brokers.values().filter(|it| !self.local.identity.is_gone(it.node)) {
+                    if self.known.add(broker.node, &broker.grpc_address) {
+                        tracing::info!(peer = %broker.node, address = broker.grpc_address, "discovered a broker of the cluster");
+                    }
+                }
+                followed = Some(image);
+            }
+            dial_new(&mut dialling);
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = self.met.notified() => {}
+                Some(Err(ended)) = dialling.join_next() => std::panic::resume_unwind(ended.into_panic()),
+                () = self.stranger.notified() => if clock.monotonic() >= asked + limits::PEER_ASK_INTERVAL {
+                    told = self.ask_who_there_is(&view.image()).await;
+                    asked = clock.monotonic();
+                },
+            }
+        }
+    }
+
+    /// Fetches the metadata from the first peer that has a newer version. If the controller is unknown here, its
+    /// connection is rejected, so this node's own replica would never learn of it.
+    async fn ask_who_there_is(&self, known: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
+        for peer in self.known.all().values() {
+            let asked = async {
+                let broker = self.connect(&peer.address()).await.ok()?;
+                let (applied, parts) = broker.read_metadata().await.ok()?;
+                let told = snapshots::restored(known, &parts).ok()?;
+                (applied > known.applied).then(|| Arc::new(MetadataImage { applied, ..told }))
+            };
+            if let Ok(Some(told)) = tokio::time::timeout(limits::PEER_ASK_INTERVAL, asked).await {
+                return Some(told);
+            }
+        }
+        None
+    }
+
+    /// Durably records each broker's current disk and address, before any message from that disk counts. Returns
+    /// whether that succeeded.
+    async fn follow_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
+        let own = (self.local.identity.node(), self.local.identity.incarnation());
+        self.known.set_removed(&image.removed);
+        if image.removed.contains(&own) {
+            self.refuse_directory(removed_disk(own.0, own.1));
+        }
+        let disks = image.brokers.values().map(|broker| (broker.node, Some(broker.incarnation)));
+        let gone =
+            image.removed.iter().map(|(node, _)| *node).filter(|node| !image.brokers.contains_key(node));
+        for (node, disk) in disks.chain(gone.map(|node| (node, None))).filter(|(node, _)| *node != own.0) {
+            let shared = Arc::clone(self);
+            let through = image.applied;
+            let noted =
+                tokio::task::spawn_blocking(move || shared.local.identity.replace_peer(node, disk, through));
+            match noted.await {
+                Ok(Ok(true)) => self.known.remove(node),
+                Ok(Ok(false)) => {}
+                // The process is stopping.
+                Ok(Err(IdentityError::Released)) | Err(_) => return false,
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, peer = %node, "failed to record the node's new disk: retrying");
+                    return false;
+                }
+            }
+        }
+        let others = image.brokers.values().filter(|broker| broker.node != own.0);
+        let addresses =
+            others.filter(|broker| !self.known.is_configured_at(broker.node, &broker.grpc_address));
+        let addresses = addresses.map(|broker| (broker.node, broker.grpc_address.clone())).collect();
+        let shared = Arc::clone(self);
+        let kept = tokio::task::spawn_blocking(move || shared.local.identity.keep_addresses(addresses)).await;
+        matches!(kept, Ok(Ok(())))
+    }
+
+    /// Marks this node's directory as permanently rejected, and stops the process.
+    fn refuse_directory(self: &Arc<Self>, message: String) {
+        let shared = Arc::clone(self);
+        // The write blocks, so it runs on another thread. The process stops only after the mark is written.
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = shared.local.identity.note_refused(&message) {
+                tracing::error!(%error, "failed to mark the data directory as rejected");
+            }
+            shared.refused.send_replace(Some(Unwanted { message, is_old_copy: true }));
+        });
+    }
+
+    /// Saves the record counts that peers have reported.
+    async fn keep_heard(self: &Arc<Self>) {
+        let shared = Arc::clone(self);
+        match tokio::task::spawn_blocking(move || shared.local.identity.keep_heard()).await {
+            // Shutdown saves the counts itself, as its last step.
+            Ok(Ok(()) | Err(IdentityError::Released)) | Err(_) => {}
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "failed to save the record counts that peers reported")
+            }
+        }
+    }
+
+    fn update(&self, peer: NodeId, change: impl FnOnce(&mut PeerState)) {
+        self.known.lend(peer, |peer| change(&mut peer.state.lock()));
+    }
+}

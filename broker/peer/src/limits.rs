@@ -1,0 +1,61 @@
+//! The sizes, counts and timeouts that this crate enforces.
+
+use std::time::Duration;
+
+/// The size up to which messages to one peer are combined into a batch. A larger message is sent alone.
+pub const PEER_BATCH_BYTES: u64 = 1 << 20;
+
+/// The maximum bytes of appends queued for one peer. Beyond it, replication to a slow peer pauses.
+pub const PEER_BULK_BYTES_MAX: u64 = 32 << 20;
+
+/// The maximum bytes of votes, replies and heartbeats queued for one peer.
+pub const PEER_CONTROL_BYTES_MAX: u64 = 4 << 20;
+
+/// The maximum votes and replies from one peer that wait for a full inbox, while its heartbeats are still read. This
+/// allows several for each of 10,000 groups.
+pub const PEER_CONTROL_WAITING_MAX: usize = 65_536;
+
+/// The bytes charged for a peer message in addition to its entries.
+pub const PEER_MESSAGE_OVERHEAD_BYTES: u64 = 128;
+
+/// A shard thread writes up to this many queued bytes to a peer itself. More is left to the connection's task.
+pub const PEER_AT_ONCE_BYTES_MAX: u64 = 64 << 10;
+
+/// The maximum size of a hello or a verdict, which has a few fields and one message.
+pub const PEER_HANDSHAKE_BYTES_MAX: usize = 64 << 10;
+
+/// The timeout for connecting to a peer, and for its reply to a hello.
+pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long after startup an unreachable peer causes no warning, since a cluster's brokers start one after another.
+pub const PEER_START_GRACE: Duration = Duration::from_secs(5);
+
+/// The minimum time between identical log lines about a peer's connection, whose error recurs at every attempt.
+pub const PEER_LINE_EVERY: Duration = Duration::from_secs(30);
+
+/// The first delay before reconnecting to a peer. It doubles up to `PEER_BACKOFF_MAX`.
+pub const PEER_BACKOFF_MIN: Duration = Duration::from_millis(50);
+
+/// The longest delay before reconnecting to a peer.
+pub const PEER_BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// A peer connection that is silent for this long is closed, because the network may have dropped it.
+pub const PEER_PING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The same timeout for the bulk connection. A slow link must deliver all data in flight, about 10 MiB, within it.
+pub const PEER_BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often an idle peer connection is pinged.
+pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The minimum time between metadata requests caused by an unknown node's connection. Also the timeout of each request.
+pub const PEER_ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node stops if a peer rejects its identity and no other peer accepts it within this time.
+pub const PEER_REFUSED_GRACE: Duration = Duration::from_secs(2);
+
+/// How often the record counts that peers report are saved to disk, if they have changed.
+pub const PEER_KEEP_HEARD: Duration = Duration::from_secs(60);
+
+/// The total timeout of a forwarded request.
+pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);

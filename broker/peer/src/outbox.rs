@@ -1,0 +1,408 @@
+//! The send queues. Each peer has two bounded queues, which shard threads fill without blocking. A connection takes
+//! messages out in batches, a whole turn's worth at a time.
+
+use super::known::KnownPeers;
+use crate::limits::{
+    PEER_BATCH_BYTES, PEER_BULK_BYTES_MAX, PEER_BULK_PING_TIMEOUT, PEER_CONTROL_BYTES_MAX,
+    PEER_MESSAGE_OVERHEAD_BYTES, PEER_PING_TIMEOUT,
+};
+use parking_lot::Mutex;
+use raftline_executor::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Monotonic;
+use raftline_raft::types::Message;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// The two kinds of peer connection. They are separate so that a vote never waits behind megabytes of entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ConnectionClass {
+    /// Appends and log resets, in order. A commit notice that overtook its entries would be rejected.
+    Bulk,
+    /// Votes, replies and heartbeats.
+    Control,
+}
+
+impl ConnectionClass {
+    /// Returns the ping timeout. On the bulk connection a ping waits behind all data in flight. A silent host also
+    /// times out the control connection, which closes both.
+    pub(crate) const fn ping_timeout(self) -> Duration {
+        match self {
+            Self::Bulk => PEER_BULK_PING_TIMEOUT,
+            Self::Control => PEER_PING_TIMEOUT,
+        }
+    }
+
+    /// Returns the API name under which a connection of this class is authorised and audited.
+    pub(crate) const fn method(self) -> &'static str {
+        match self {
+            Self::Bulk => "Bulk",
+            Self::Control => "Control",
+        }
+    }
+
+    const fn of(body: &PeerBody) -> Self {
+        match body {
+            PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => Self::Bulk,
+            PeerBody::Side { entries, .. } if !entries.is_empty() => Self::Bulk,
+            PeerBody::Raft { .. }
+            | PeerBody::Side { .. }
+            | PeerBody::Alive(_)
+            | PeerBody::Leads(_)
+            | PeerBody::Closed { .. }
+            | PeerBody::Applied(_) => Self::Control,
+        }
+    }
+}
+
+/// A peer's bulk and control queues.
+#[derive(Debug)]
+pub(crate) struct PeerQueues {
+    bulk: Arc<PeerQueue>,
+    control: Arc<PeerQueue>,
+}
+
+impl PeerQueues {
+    pub(crate) fn new() -> Self {
+        let queue = |bytes_max| Arc::new(PeerQueue { bytes_max, state: Mutex::default() });
+        Self { bulk: queue(PEER_BULK_BYTES_MAX), control: queue(PEER_CONTROL_BYTES_MAX) }
+    }
+
+    /// Returns the number of messages dropped because a queue was full.
+    pub(crate) fn dropped(&self) -> u64 {
+        [&self.bulk, &self.control].iter().map(|queue| queue.state.lock().dropped).sum()
+    }
+
+    /// Returns the bytes in both queues.
+    pub(crate) fn bytes(&self) -> u64 {
+        [&self.bulk, &self.control].iter().map(|queue| queue.bytes()).sum()
+    }
+
+    pub(crate) const fn queue(&self, class: ConnectionClass) -> &Arc<PeerQueue> {
+        match class {
+            ConnectionClass::Bulk => &self.bulk,
+            ConnectionClass::Control => &self.control,
+        }
+    }
+}
+
+/// A bounded queue between shard threads and one connection.
+#[derive(Debug)]
+pub(crate) struct PeerQueue {
+    bytes_max: u64,
+    state: Mutex<QueueState>,
+}
+
+#[derive(Debug, Default)]
+struct QueueState {
+    /// The number of the connection that may take messages. A lingering older connection gets none.
+    connection: u64,
+    /// Whether that connection's handshake succeeded. A closed queue accepts nothing, because messages for a
+    /// disconnected peer would be stale when it reconnects.
+    open: bool,
+    queue: VecDeque<PeerMessage>,
+    /// Invariant: the total weight of the queued messages.
+    bytes: u64,
+    waker: Option<Waker>,
+    /// The number of messages dropped because the queue was full.
+    dropped: u64,
+}
+
+impl QueueState {
+    fn clear(&mut self) -> Option<Waker> {
+        self.queue = VecDeque::new();
+        self.bytes = 0;
+        self.open = false;
+        self.waker.take()
+    }
+}
+
+impl PeerQueue {
+    /// Assigns the queue to a new connection, and returns its number. The queue stays closed until [`PeerQueue::open`].
+    pub(crate) fn attach(&self) -> u64 {
+        let mut state = self.state.lock();
+        let waker = state.clear();
+        state.connection += 1;
+        let connection = state.connection;
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+        connection
+    }
+
+    /// Starts accepting messages, after the connection's handshake has succeeded.
+    pub(crate) fn open(&self, connection: u64) {
+        let mut state = self.state.lock();
+        if state.connection == connection {
+            state.open = true;
+        }
+    }
+
+    /// Closes the queue and discards its messages, unless a newer connection has taken over.
+    pub(crate) fn close(&self, connection: u64) {
+        let mut state = self.state.lock();
+        if state.connection == connection {
+            let waker = state.clear();
+            state.connection += 1;
+            drop(state);
+            waker.into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Returns the queued bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.state.lock().bytes
+    }
+
+    fn push(&self, message: PeerMessage) -> SendOutcome {
+        let weight = weight(&message);
+        let mut state = self.state.lock();
+        if !state.open {
+            return SendOutcome::Busy;
+        }
+        if state.bytes > 0 && state.bytes + weight > self.bytes_max {
+            state.dropped += 1;
+            return SendOutcome::Busy;
+        }
+        state.bytes += weight;
+        state.queue.push_back(message);
+        SendOutcome::Sent
+    }
+
+    fn wake(&self) {
+        let waker = self.state.lock().waker.take();
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    /// Takes the messages for one batch, at least one. Returns `None` once another connection has taken over.
+    pub(crate) fn poll_batch(
+        &self,
+        connection: u64,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Vec<PeerMessage>>> {
+        let mut state = self.state.lock();
+        if state.connection != connection {
+            return Poll::Ready(None);
+        }
+        if state.queue.is_empty() {
+            state.waker = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
+        while let Some(next) = state.queue.front().map(weight) {
+            if !batch.is_empty() && batch_bytes + next > PEER_BATCH_BYTES {
+                break;
+            }
+            batch_bytes += next;
+            batch.extend(state.queue.pop_front());
+        }
+        state.bytes -= batch_bytes;
+        if state.queue.is_empty() && state.queue.capacity() > QUEUE_KEPT {
+            state.queue = VecDeque::new();
+        }
+        Poll::Ready(Some(batch))
+    }
+}
+
+fn weight(message: &PeerMessage) -> u64 {
+    message.entry_bytes() + PEER_MESSAGE_OVERHEAD_BYTES
+}
+
+/// A queue whose capacity grew beyond this in a burst is deallocated when it becomes empty.
+const QUEUE_KEPT: usize = 1024;
+
+/// One shard thread's handle to the send queues of all peers.
+#[derive(Debug)]
+pub struct Outbox {
+    peers: Arc<KnownPeers>,
+    /// The queues that received a message in this turn.
+    touched: Vec<Lane>,
+    /// The queues that hold only delayable messages, each with the deadline of its first message.
+    waiting: BTreeMap<Lane, Monotonic>,
+}
+
+type Lane = (NodeId, ConnectionClass);
+
+impl Outbox {
+    pub(crate) const fn new(peers: Arc<KnownPeers>) -> Self {
+        Self { peers, touched: Vec::new(), waiting: BTreeMap::new() }
+    }
+
+    /// Queues a message. Returns the queue's key if the message was accepted.
+    fn push(&self, to: NodeId, message: PeerMessage) -> Option<Lane> {
+        let class = ConnectionClass::of(&message.body);
+        let outcome = self.peers.lend(to, |peer| peer.queues.queue(class).push(message));
+        (outcome == Some(SendOutcome::Sent)).then_some((to, class))
+    }
+}
+
+impl PeerSender for Outbox {
+    fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
+        let Some(lane) = self.push(to, message) else { return SendOutcome::Busy };
+        if !self.touched.contains(&lane) {
+            self.touched.push(lane);
+        }
+        SendOutcome::Sent
+    }
+
+    fn send_by(&mut self, due: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome {
+        let Some(lane) = self.push(to, message) else { return SendOutcome::Busy };
+        self.waiting.entry(lane).or_insert(due);
+        SendOutcome::Sent
+    }
+
+    fn flush_unhurried(&mut self, now: Monotonic) {
+        self.touched.extend(self.waiting.iter().filter(|(_, due)| **due <= now).map(|(lane, _)| *lane));
+    }
+
+    fn deadline(&self) -> Option<Monotonic> {
+        self.waiting.values().min().copied()
+    }
+
+    fn flush(&mut self) {
+        for (peer, class) in self.touched.drain(..) {
+            self.waiting.remove(&(peer, class));
+            self.peers.lend(peer, |peer| peer.queues.queue(class).wake());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::known::KnownPeer;
+    use super::*;
+    use bytes::Bytes;
+    use raftline_proto::ids::{EntryId, GroupId, Index, Term};
+    use raftline_raft::types::AckWanted;
+    use raftline_shard::pulse::Sign;
+
+    const PEER: NodeId = NodeId(2);
+
+    fn append(entry_bytes: usize) -> PeerMessage {
+        let message = Message::Append {
+            term: Term(1),
+            previous: EntryId::ZERO,
+            commit: Index::ZERO,
+            ack: AckWanted::Durable,
+            round: raftline_raft::types::Round(0),
+        };
+        let entries = vec![Bytes::from(vec![0; entry_bytes])];
+        PeerMessage { group: GroupId(1), body: PeerBody::Raft { message, entries } }
+    }
+
+    fn alive() -> PeerMessage {
+        PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(Sign::default()) }
+    }
+
+    fn outbox() -> (Outbox, Arc<KnownPeer>) {
+        let peers = KnownPeers::new(NodeId(1), &[(PEER, String::new())].into());
+        let peer = peers.get(PEER).unwrap();
+        (Outbox::new(peers), peer)
+    }
+
+    fn taken(queue: &PeerQueue, connection: u64) -> Option<usize> {
+        match queue.poll_batch(connection, &mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Some(batch)) => Some(batch.len()),
+            Poll::Ready(None) => None,
+            Poll::Pending => Some(0),
+        }
+    }
+
+    #[test]
+    fn nothing_is_queued_for_a_disconnected_peer() {
+        let (mut outbox, peer) = outbox();
+        assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy);
+        assert_eq!(outbox.send(NodeId(9), alive()), SendOutcome::Busy);
+        let queue = peer.queues.queue(ConnectionClass::Control);
+        let first = queue.attach();
+        assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy, "not welcomed yet");
+        queue.open(first);
+        assert_eq!(outbox.send(PEER, alive()), SendOutcome::Sent);
+        let second = queue.attach();
+        queue.open(second);
+        assert_eq!(taken(queue, first), None, "the old connection ends");
+        assert_eq!(taken(queue, second), Some(0), "its messages were discarded");
+        queue.close(first);
+        assert_eq!(outbox.send(PEER, alive()), SendOutcome::Sent, "a late close changes nothing");
+        queue.close(second);
+        assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy);
+        assert_eq!(taken(queue, second), None);
+    }
+
+    #[test]
+    fn a_delayable_message_is_sent_with_the_next_one_or_at_its_deadline() {
+        struct Woken(std::sync::mpsc::Sender<()>);
+        impl std::task::Wake for Woken {
+            fn wake(self: Arc<Self>) {
+                self.0.send(()).unwrap();
+            }
+        }
+        let ((mut outbox, peer), (woken, wakes)) = (outbox(), std::sync::mpsc::channel());
+        let waker = Waker::from(Arc::new(Woken(woken)));
+        let [control, bulk] =
+            [ConnectionClass::Control, ConnectionClass::Bulk].map(|it| peer.queues.queue(it));
+        let connection = bulk.attach();
+        bulk.open(connection);
+        control.open(control.attach());
+        let turn_ends = |outbox: &mut Outbox, now| {
+            outbox.flush_unhurried(Monotonic(now));
+            outbox.flush();
+            let left = wakes.try_recv().ok().and_then(|()| taken(bulk, connection));
+            if left.is_some() {
+                assert!(bulk.poll_batch(connection, &mut Context::from_waker(&waker)).is_pending());
+            }
+            (left, outbox.deadline())
+        };
+        assert!(bulk.poll_batch(connection, &mut Context::from_waker(&waker)).is_pending());
+        outbox.send_by(Monotonic(5), PEER, append(0));
+        outbox.send_by(Monotonic(6), PEER, append(0));
+        outbox.send(PEER, alive());
+        assert_eq!(turn_ends(&mut outbox, 4), (None, Some(Monotonic(5))));
+        assert_eq!(turn_ends(&mut outbox, 5), (Some(2), None));
+        outbox.send_by(Monotonic(11), PEER, append(0));
+        outbox.send(PEER, append(9));
+        assert_eq!(turn_ends(&mut outbox, 6), (Some(2), None));
+    }
+
+    #[test]
+    fn messages_leave_in_batches_and_the_queue_is_bounded() {
+        let (mut outbox, peer) = outbox();
+        let queue = peer.queues.queue(ConnectionClass::Bulk);
+        let connection = queue.attach();
+        queue.open(connection);
+        let quarter = usize::try_from(PEER_BATCH_BYTES / 4).unwrap();
+        let mut sent = 0;
+        while outbox.send(PEER, append(quarter)) == SendOutcome::Sent {
+            sent += 1;
+        }
+        assert!(sent >= 8 && sent as u64 * (quarter as u64) <= PEER_BULK_BYTES_MAX, "{sent}");
+        outbox.flush();
+        let mut left = sent;
+        while left > 0 {
+            let batch = taken(queue, connection).unwrap();
+            assert!((1..=3).contains(&batch), "three quarters and their overhead fit: {batch}");
+            left -= batch;
+        }
+        assert_eq!(taken(queue, connection), Some(0));
+        let huge = usize::try_from(PEER_BULK_BYTES_MAX * 2).unwrap();
+        assert_eq!(outbox.send(PEER, append(huge)), SendOutcome::Sent, "an empty queue takes anything");
+        assert_eq!(outbox.send(PEER, append(0)), SendOutcome::Busy);
+        assert_eq!(peer.queues.dropped(), 2);
+    }
+
+    #[test]
+    fn votes_do_not_wait_behind_appends() {
+        let (mut outbox, peer) = outbox();
+        for class in [ConnectionClass::Bulk, ConnectionClass::Control] {
+            let queue = peer.queues.queue(class);
+            queue.open(queue.attach());
+        }
+        outbox.send(PEER, append(0));
+        outbox.send(PEER, alive());
+        for class in [ConnectionClass::Bulk, ConnectionClass::Control] {
+            assert_eq!(taken(peer.queues.queue(class), 1), Some(1));
+        }
+    }
+}

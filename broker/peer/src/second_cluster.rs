@@ -1,0 +1,42 @@
+//! Detects a broker that was started with an empty disk and founded a new cluster, while its old cluster is still
+//! running.
+//!
+//! Such a broker dials no peer that could reject it. But the members of the old cluster dial it, and their hello names
+//! the lost disk.
+
+use super::{SharedPeers, Unwanted};
+use raftline_proto::ids::Incarnation;
+use raftline_proto::peer::Hello;
+use std::time::Duration;
+
+impl SharedPeers {
+    /// Stops this broker if a refused `hello` shows that it has taken the place of a member of another cluster. Blocks on the disk then.
+    pub(crate) fn stop_if_second_cluster(&self, hello: &Hello, uptime: Duration) {
+        let identity = &self.local.identity;
+        let (node, expected) = (identity.node(), Incarnation(hello.to_incarnation));
+        let is_for_lost_disk = hello.cluster_name == identity.cluster_name()
+            && hello.to_node == node.0
+            && expected.0 != 0
+            && expected != identity.incarnation();
+        let is_other_cluster = !hello.cluster_id.is_empty()
+            && identity.cluster_id().is_some_and(|own| hello.cluster_id != own.0.to_be_bytes()[..]);
+        // A leftover broker of an earlier cluster must not stop an established cluster of several brokers.
+        let is_new = self.known.all().is_empty() || (identity.formatted() && uptime < NEW_CLUSTER_AGE_MAX);
+        if !(is_for_lost_disk && is_other_cluster && is_new) {
+            return;
+        }
+        let reason = format!(
+            "This broker started a second cluster named `{name}`: node {other} of the existing one expects node \
+             {node} to have disk {expected}, but this data directory is a different one. Restore the original \
+             directory. If it is lost, run `raftline cluster replace {node}` against node {other}, empty this \
+             directory, and start with --join and the address of node {other}.",
+            name = hello.cluster_name,
+            other = hello.from_node,
+        );
+        let message = identity.mark_as_second_cluster(reason).to_string();
+        self.refused.send_replace(Some(Unwanted { message, is_old_copy: true }));
+    }
+}
+
+/// How long after formatting its directory a broker with peers still gives way to an existing cluster.
+const NEW_CLUSTER_AGE_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,518 @@
+//! Tests of the peer transport over loopback sockets, between brokers and against callers that violate the protocol.
+
+use super::*;
+use bytes::Bytes;
+use raftline_engine::threads::handle::Submission;
+use raftline_engine::threads::inbox::{InboxBounds, inbox};
+use raftline_engine::threads::pulse::{self, PulseEvent, PulseLine};
+use raftline_engine::view::NodeView;
+use raftline_executor::payload::{Payload, PeerBody, PeerMessage, PeerSender, SendOutcome};
+use raftline_proto::entry::{EntryBody, EntryInfo};
+use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, Offset, Term};
+use raftline_proto::peer::peer_frame::Frame;
+use raftline_proto::peer::peer_server::PeerServer;
+use raftline_proto::peer::peer_verdict::Verdict;
+use raftline_proto::peer::{self as pb, PeerFrame, RefusalReason};
+use raftline_raft::types::{AckWanted, Message, Round};
+use raftline_shard::pulse::Sign;
+use raftline_shard::types::Event;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
+use tonic::transport::Server;
+
+/// The timeout after which a waiting test fails.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// An event delivered to a node's shard or heartbeat thread.
+#[derive(Debug)]
+enum Heard {
+    Shard(Event<Payload>),
+    Pulse(PulseEvent),
+}
+
+/// One node's transport, with a channel in place of its shard and heartbeat thread.
+struct Node {
+    peers: Peers,
+    /// While it is set, the shard takes nothing from its inbox.
+    is_behind: Arc<AtomicBool>,
+    events: mpsc::UnboundedReceiver<Heard>,
+    stop: CancellationToken,
+    tasks: JoinSet<()>,
+    view: Arc<NodeView>,
+    directory: Option<tempfile::TempDir>,
+}
+
+type Addresses = BTreeMap<NodeId, String>;
+
+/// Binds listeners on free ports for nodes 1 and 2.
+async fn listeners() -> (Addresses, TcpListener, TcpListener) {
+    let one = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let two = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
+    let addresses = BTreeMap::from([(NodeId(1), address(&one)), (NodeId(2), address(&two))]);
+    (addresses, one, two)
+}
+
+/// Returns shard and heartbeat handles that forward all their events to a channel.
+fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedReceiver<Heard>) {
+    let (sender, mut receiver) = inbox(InboxBounds::default());
+    let (events, events_here) = mpsc::unbounded_channel();
+    let (pulse, news) = pulse::line();
+    let heard = events.clone();
+    let hear = move || {
+        while let Ok(news) = news.0.recv() {
+            drop(heard.send(Heard::Pulse(news)));
+        }
+    };
+    std::thread::Builder::new().name("test-pulse".to_owned()).spawn(hear).unwrap();
+    let forward = move || {
+        let (mut submissions, mut completions): (
+            Vec<Submission>,
+            Vec<raftline_engine::threads::completion::Completion>,
+        ) = (Vec::new(), Vec::new());
+        while !events.is_closed() {
+            let count = if is_behind.load(Ordering::SeqCst) { 0 } else { 64 };
+            receiver.take(count, &mut submissions, &mut completions);
+            for completion in completions.drain(..) {
+                if let raftline_engine::threads::completion::Completion::Event(event) = completion {
+                    drop(events.send(Heard::Shard(*event)));
+                }
+            }
+            for submission in submissions.drain(..) {
+                drop(events.send(Heard::Shard(submission.event)));
+            }
+            receiver.park(Duration::from_millis(50));
+        }
+    };
+    std::thread::Builder::new().name("test-shard".to_owned()).spawn(forward).unwrap();
+    (Shards::new(vec![sender]), pulse, events_here)
+}
+
+/// Routes each connection to the frame service or to gRPC by its first byte, as a broker's listener does.
+async fn sort(
+    listener: TcpListener,
+    service: PeerService,
+    for_grpc: mpsc::Sender<std::io::Result<TcpStream>>,
+) {
+    let mut connections = JoinSet::new();
+    while let Ok((stream, address)) = listener.accept().await {
+        let (service, for_grpc, mut first) = (service.clone(), for_grpc.clone(), [0]);
+        connections.spawn(async move {
+            if stream.peek(&mut first).await.is_ok() && first == [FIRST_BYTE] {
+                drop(
+                    service
+                        .serve_frames(stream, (Some(address), super::PeerProof::NotNeeded), |_| true)
+                        .await,
+                );
+            } else {
+                drop(for_grpc.send(Ok(stream)).await);
+            }
+        });
+    }
+}
+
+impl Node {
+    fn start(node: u32, cluster: &str, addresses: &Addresses, listener: TcpListener) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        Self::start_in(directory, node, cluster, addresses, listener)
+    }
+
+    fn start_in(
+        directory: tempfile::TempDir,
+        node: u32,
+        cluster: &str,
+        addresses: &Addresses,
+        listener: TcpListener,
+    ) -> Self {
+        let drawn = Incarnation(rand::random());
+        let identity = Identity::claim(directory.path(), NodeId(node), cluster, drawn).unwrap();
+        let peers = Peers::new(Arc::new(identity), BootId(rand::random()), addresses);
+        let is_behind = Arc::default();
+        let (shards, pulse, events) = shards(Arc::clone(&is_behind));
+        let stop = CancellationToken::new();
+        let clock = Clock::start();
+        let view: Arc<NodeView> = Arc::default();
+        let mut tasks = JoinSet::new();
+        let service = peers.service(shards.clone(), pulse.clone(), Arc::clone(&view), clock, stop.clone());
+        let (for_grpc, incoming) = mpsc::channel(8);
+        let server = Server::builder()
+            .add_service(PeerServer::new(service.clone()))
+            .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.clone().cancelled_owned());
+        tasks.spawn(async move { server.await.unwrap() });
+        tasks.spawn(sort(listener, service, for_grpc));
+        peers.dial(&pulse, &view, clock, &stop, &mut tasks);
+        Self { peers, is_behind, events, stop, tasks, view, directory: Some(directory) }
+    }
+
+    /// Returns the next event that satisfies `wanted`.
+    async fn event(&mut self, wanted: impl Fn(&Heard) -> bool) -> Heard {
+        let next = async {
+            loop {
+                let event = self.events.recv().await.expect("the test's shard lives");
+                if wanted(&event) {
+                    return event;
+                }
+            }
+        };
+        tokio::time::timeout(PATIENCE, next).await.expect("the event comes")
+    }
+
+    async fn connected(&mut self) {
+        self.event(|told| matches!(told, Heard::Pulse(PulseEvent::Connected { .. }))).await;
+    }
+
+    /// Stops the node like a crashed process: its sockets close, and its directory remains.
+    async fn die(mut self) -> tempfile::TempDir {
+        self.stop.cancel();
+        self.tasks.shutdown().await;
+        self.peers.shared.local.identity.release();
+        self.directory.take().unwrap()
+    }
+
+    async fn refusal_text(&self, peer: NodeId) -> String {
+        let seen = async {
+            loop {
+                let (_, state) = self.peers.states().remove(&peer).unwrap();
+                if state.last_error.contains("refuses") {
+                    assert!(!state.connected);
+                    return state.last_error;
+                }
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, seen).await.expect("the refusal comes")
+    }
+}
+
+/// Returns a heartbeat message.
+fn alive() -> PeerMessage {
+    PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(Sign::default()) }
+}
+
+fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
+    let previous = EntryId::new(Term(1), Index(4));
+    let message = Message::Append {
+        term: Term(2),
+        previous,
+        commit: Index(3),
+        ack: AckWanted::Durable,
+        round: Round(0),
+    };
+    PeerMessage { group: GroupId(group), body: PeerBody::Raft { message, entries } }
+}
+
+fn entry(group: u64, index: u64) -> Bytes {
+    let id = EntryId::new(Term(2), Index(index));
+    let info = EntryInfo::new(GroupId(group), id, Offset(0), EntryBody::NoOp);
+    Bytes::copy_from_slice(&info.header.encode(&[]))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_connect_and_messages_arrive_intact() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let mut two = Node::start(2, "c", &addresses, two);
+    one.connected().await;
+    two.connected().await;
+
+    let mut outbox = one.peers.outbox();
+    let vote = Message::VoteReply { term: Term(2), granted: true };
+    let alive = alive();
+    assert_eq!(outbox.send(NodeId(2), alive), SendOutcome::Sent);
+    assert_eq!(outbox.send(NodeId(2), append(7, vec![entry(7, 5), entry(7, 6)])), SendOutcome::Sent);
+    let body = PeerBody::Raft { message: vote.clone(), entries: Vec::new() };
+    assert_eq!(outbox.send(NodeId(2), PeerMessage { group: GroupId(8), body }), SendOutcome::Sent);
+    outbox.flush();
+
+    let (mut seen_alive, mut seen_append, mut seen_vote) = (false, false, false);
+    while !(seen_alive && seen_append && seen_vote) {
+        match two.event(|_| true).await {
+            Heard::Pulse(PulseEvent::Sign { from, boot, .. }) => {
+                assert_eq!((from, boot), (NodeId(1), one.peers.shared.local.boot));
+                seen_alive = true;
+            }
+            Heard::Shard(Event::Peer { from, group, message: Message::Append { .. }, entries, payload }) => {
+                assert_eq!((from, group, entries.len()), (NodeId(1), GroupId(7), 2));
+                assert_eq!(payload.unwrap().bytes(), &[entry(7, 5), entry(7, 6)].concat());
+                seen_append = true;
+            }
+            Heard::Shard(Event::Peer { group, message, .. }) => {
+                assert_eq!((group, &message), (GroupId(8), &vote));
+                seen_vote = true;
+            }
+            _ => {}
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let mut two = Node::start(2, "c", &addresses, two);
+    two.is_behind.store(true, Ordering::SeqCst);
+    one.connected().await;
+    let (mut outbox, groups) = (one.peers.outbox(), (1..=10_000).map(GroupId));
+    for group in groups.clone() {
+        let message = Message::VoteReply { term: Term(2), granted: true };
+        let body = PeerBody::Raft { message, entries: Vec::new() };
+        assert_eq!(outbox.send(NodeId(2), PeerMessage { group, body }), SendOutcome::Sent);
+    }
+    assert_eq!(outbox.send(NodeId(2), alive()), SendOutcome::Sent);
+    outbox.flush();
+    two.event(|told| matches!(told, Heard::Pulse(PulseEvent::Sign { .. }))).await;
+
+    two.is_behind.store(false, Ordering::SeqCst);
+    for sent in groups {
+        let heard = two.event(|told| matches!(told, Heard::Shard(_))).await;
+        assert!(matches!(heard, Heard::Shard(Event::Peer { group, .. }) if group == sent), "{heard:?}");
+    }
+}
+
+/// The sending thread writes small turns and the task writes large ones. The socket is sometimes full.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_of_all_sizes_arrive_in_order() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let mut two = Node::start(2, "c", &addresses, two);
+    one.connected().await;
+    let counts: Vec<u64> = [1, 1, 20, 1, 5000, 2, 1000].repeat(30);
+    let mut outbox = one.peers.outbox();
+    for (group, count) in (1..).zip(&counts) {
+        let entries: Bytes = (5..5 + count).flat_map(|index| entry(group, index)).collect();
+        assert_eq!(outbox.send(NodeId(2), append(group, vec![entries])), SendOutcome::Sent);
+        outbox.flush();
+    }
+    for sent in (1..).zip(counts) {
+        let heard = two.event(|told| matches!(told, Heard::Shard(Event::Peer { .. }))).await;
+        let Heard::Shard(Event::Peer { group, entries, .. }) = heard else { unreachable!("filtered") };
+        assert_eq!((group.0, entries.len() as u64), sent);
+    }
+}
+
+/// Starts node 1, whose peer closes frame connections and answers each gRPC request with `status`. Waits until node 1 reports `reason`.
+async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reason: &str) {
+    let (addresses, one, two) = listeners().await;
+    let one = Node::start(1, "c", &addresses, one);
+    let refuse = tower::service_fn(move |_| {
+        std::future::ready(Ok::<_, std::convert::Infallible>(status.clone().into_http::<tonic::body::Body>()))
+    });
+    let peer = Server::builder().serve_with_incoming(refuse, TcpListenerStream::new(two));
+    let reported = async {
+        while !one.peers.states()[&NodeId(2)].1.last_error.contains(reason) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        ended = peer => panic!("the peer's server ended: {ended:?}"),
+        reported = tokio::time::timeout(PATIENCE, reported) => assert!(reported.is_ok(), "{:?}", one.peers.states()),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_of_the_first_release_is_recognised() {
+    reports_the_reason_of_a_peer_without_frames(tonic::Status::unimplemented(""), "the first release").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_denied_broker_reports_the_peers_reason() {
+    reports_the_reason_of_a_peer_without_frames(tonic::Status::permission_denied("not you"), "not you").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oversized_frame_is_refused_with_a_message() {
+    let (addresses, one, _two) = listeners().await;
+    let _one = Node::start(1, "c", &addresses, one);
+    let directory = tempfile::tempdir().unwrap();
+    let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
+    let hello = Peers::new(Arc::new(identity), BootId(5), &addresses).shared.local.hello(NodeId(1));
+    let mut caller = Caller::call(&addresses, Frame::Hello(hello)).await;
+    assert!(matches!(caller.verdict().await, Verdict::Welcome(_)));
+    tokio::io::AsyncWriteExt::write_all(&mut caller.writer, &[0xff; 4]).await.unwrap();
+    let verdict = caller.verdict().await;
+    assert!(matches!(&verdict, Verdict::Refusal(it) if it.message.contains("a frame of")), "{verdict:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_process_is_detected_and_can_reconnect() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let mut two = Node::start(2, "c", &addresses, two);
+    one.connected().await;
+    two.connected().await;
+    let old_boot = two.peers.shared.local.boot;
+    let directory = two.die().await;
+    one.event(|told| matches!(told, Heard::Pulse(PulseEvent::Refused { .. }))).await;
+
+    let listener = TcpListener::bind(&addresses[&NodeId(2)]).await.unwrap();
+    let mut two = Node::start_in(directory, 2, "c", &addresses, listener);
+    one.connected().await;
+    two.connected().await;
+    let mut outbox = two.peers.outbox();
+    outbox.send(NodeId(1), alive());
+    outbox.flush();
+    let told = one.event(|told| matches!(told, Heard::Pulse(PulseEvent::Sign { .. }))).await;
+    let Heard::Pulse(PulseEvent::Sign { boot, .. }) = told else { unreachable!("filtered") };
+    assert_ne!(boot, old_boot, "the restart shows");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_another_cluster_is_rejected_and_stops() {
+    let (addresses, one, two) = listeners().await;
+    let _one = Node::start(1, "payments", &addresses, one);
+    let two = Node::start(2, "orders", &addresses, two);
+    let text = tokio::time::timeout(PATIENCE, two.peers.unwanted()).await.unwrap();
+    assert!(text.contains("`payments`") && text.contains("`orders`"), "{text}");
+    assert!(two.refusal_text(NodeId(1)).await.contains("--cluster"));
+    let mut outbox = two.peers.outbox();
+    assert_eq!(outbox.send(NodeId(1), append(1, Vec::new())), SendOutcome::Busy, "nothing gets through");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let mut two = Node::start(2, "c", &addresses, two);
+    one.connected().await;
+    two.connected().await;
+    let known = two.peers.shared.local.identity.incarnation();
+    drop(two.die().await);
+    one.event(|told| {
+        matches!(told, Heard::Pulse(PulseEvent::Disconnected { .. } | PulseEvent::Refused { .. }))
+    })
+    .await;
+
+    let listener = TcpListener::bind(&addresses[&NodeId(2)]).await.unwrap();
+    let emptied = Node::start(2, "c", &addresses, listener);
+    let found = emptied.peers.shared.local.identity.incarnation();
+    let text = emptied.refusal_text(NodeId(1)).await;
+    assert!(text.contains(&known.to_string()) && text.contains(&found.to_string()), "{text}");
+    let text = one.refusal_text(NodeId(2)).await;
+    assert!(text.contains(&known.to_string()) && text.contains(&found.to_string()), "{text}");
+}
+
+/// A bad entry must not affect the other groups that share the connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejected_entry_affects_only_its_group() {
+    let (addresses, one, _two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let directory = tempfile::tempdir().unwrap();
+    let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
+    let caller = Peers::new(Arc::new(identity), BootId(5), &addresses);
+    let disk = one.peers.shared.local.identity.incarnation();
+    let hello = Frame::Hello(caller.shared.local.hello(NodeId(1)));
+    let mut stream = Caller::call(&addresses, hello).await;
+    assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+    let message = |group, entry| pb::GroupMessage {
+        group,
+        message: convert::encode(append(group, vec![entry]), BootId(5)).message,
+    };
+    let mut damaged = entry(7, 5).to_vec();
+    damaged[9] ^= 0x10;
+    let mut newer = entry(8, 5).to_vec();
+    newer[6] = 99;
+    let crc = crc32fast::hash(&newer[4..]);
+    newer[..4].copy_from_slice(&crc.to_le_bytes());
+    let batch = pb::Batch {
+        from_incarnation: 0xa2,
+        to_incarnation: disk.0,
+        messages: vec![message(7, damaged.into()), message(8, newer.into()), message(9, entry(9, 5))],
+    };
+    stream.send(Frame::Batch(batch)).await;
+    let failed =
+        one.event(|event| matches!(event, Heard::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
+    assert!(
+        matches!(&failed, Heard::Shard(Event::Failed { group: GroupId(8), reason, .. }) if reason.contains("version 99")),
+        "{failed:?}"
+    );
+    let next =
+        one.event(|event| matches!(event, Heard::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
+    assert!(matches!(next, Heard::Shard(Event::Peer { group: GroupId(9), .. })), "{next:?}");
+    assert_eq!(one.view.drops.damaged(), 1);
+}
+
+/// A client that sends arbitrary frames to node 1 while posing as node 2.
+struct Caller {
+    reader: wire::FrameReader,
+    writer: tokio::net::tcp::OwnedWriteHalf,
+    outgoing: wire::Outgoing,
+}
+
+impl Caller {
+    async fn call(addresses: &Addresses, first: Frame) -> Self {
+        let (from, writer) = TcpStream::connect(&addresses[&NodeId(1)]).await.unwrap().into_split();
+        let outgoing = wire::Outgoing::beginning(outbox::ConnectionClass::Bulk);
+        let mut caller = Self { reader: wire::FrameReader::new(from), writer, outgoing };
+        caller.send(first).await;
+        caller.reader.preface().await.unwrap();
+        caller
+    }
+
+    async fn send(&mut self, frame: Frame) {
+        self.outgoing.push_frame(PeerFrame { frame: Some(frame) });
+        std::future::poll_fn(|context| self.outgoing.poll_write(&mut self.writer, context)).await.unwrap();
+    }
+
+    async fn verdict(&mut self) -> Verdict {
+        tokio::time::timeout(PATIENCE, self.reader.verdict()).await.unwrap().unwrap().verdict.unwrap()
+    }
+
+    async fn malformed(&mut self, batch: pb::Batch) -> String {
+        self.send(Frame::Batch(batch)).await;
+        match self.verdict().await {
+            Verdict::Refusal(refusal) => {
+                assert_eq!(refusal.reason(), RefusalReason::Malformed);
+                refusal.message
+            }
+            Verdict::Welcome(welcome) => panic!("welcomed twice: {welcome:?}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn protocol_violations_close_only_the_offending_connection() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    // The test builds node 2's frames itself from this identity.
+    let directory = tempfile::tempdir().unwrap();
+    let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
+    let caller = Peers::new(Arc::new(identity), BootId(5), &addresses);
+    let hello = || Frame::Hello(caller.shared.local.hello(NodeId(1)));
+    let disk = one.peers.shared.local.identity.incarnation();
+    let batch = |message| pb::Batch {
+        from_incarnation: 0xa2,
+        to_incarnation: disk.0,
+        messages: vec![pb::GroupMessage { group: 7, message }],
+    };
+
+    let verdict = Caller::call(&addresses, Frame::Batch(batch(None))).await.verdict().await;
+    assert!(
+        matches!(&verdict, Verdict::Refusal(refusal) if refusal.message.contains("hello")),
+        "{verdict:?}"
+    );
+
+    let mut stream = Caller::call(&addresses, hello()).await;
+    assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+    let text = stream.malformed(batch(None)).await;
+    assert!(text.contains("without a body"), "{text}");
+
+    let mut stream = Caller::call(&addresses, hello()).await;
+    assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+    let stale = pb::Batch { from_incarnation: 0xbb, ..batch(None) };
+    let text = stream.malformed(stale).await;
+    assert!(text.contains("00000000000000bb") && text.contains("00000000000000a2"), "{text}");
+
+    let mut stream = Caller::call(&addresses, hello()).await;
+    assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+    let body = convert::encode(append(7, vec![entry(7, 5)]), BootId(5)).message;
+    stream.send(Frame::Batch(batch(body))).await;
+    one.event(|told| matches!(told, Heard::Shard(Event::Peer { from: NodeId(2), .. }))).await;
+
+    let again = Caller::call(&addresses, hello()).await;
+    let ended = tokio::time::timeout(PATIENCE, stream.reader.verdict()).await.unwrap();
+    assert!(ended.is_err(), "a new stream of the same peer ends the old one");
+    drop((again, two));
+}

@@ -1,0 +1,294 @@
+//! The framing of peer connections (docs/decisions/0029). A frame is a message of `peer.proto` followed by its entries,
+//! so that entries are sent as slices of the log and received into one buffer. Works on any byte stream.
+
+use super::outbox::ConnectionClass;
+use crate::limits;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message;
+use raftline_proto::limits::MESSAGE_BYTES_MAX;
+use raftline_proto::peer::group_message::Message as Body;
+use raftline_proto::peer::peer_frame::Frame;
+use raftline_proto::peer::{GroupMessage, PeerFrame, PeerVerdict};
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+/// The first byte of a frame connection. No gRPC, HTTP, TLS or Kafka client starts with it.
+pub const FIRST_BYTE: u8 = 0xb7;
+
+/// Returns the bytes that both sides send first.
+const fn preface(class: ConnectionClass) -> &'static [u8; 8] {
+    match class {
+        ConnectionClass::Bulk => b"\xb7RAFTL1B",
+        ConnectionClass::Control => b"\xb7RAFTL1C",
+    }
+}
+
+/// The encoded bytes that wait to be written.
+#[derive(Debug, Default)]
+pub(crate) struct Outgoing {
+    parts: VecDeque<Bytes>,
+}
+
+impl Outgoing {
+    /// Creates a buffer that holds the connection's preface.
+    pub(crate) fn beginning(class: ConnectionClass) -> Self {
+        Self { parts: [Bytes::from_static(preface(class))].into() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// Queues an empty frame, which shows that the sender is alive.
+    pub(crate) fn push_keep_alive(&mut self) {
+        self.parts.push_back(Bytes::from_static(&[0; SIZE_BYTES]));
+    }
+
+    pub(crate) fn push_verdict(&mut self, verdict: &PeerVerdict) {
+        self.push(verdict, Vec::new());
+    }
+
+    pub(crate) fn push_frame(&mut self, mut frame: PeerFrame) {
+        let all = (0..).zip(messages_of(&mut frame));
+        let taken = all.filter_map(|(number, message)| Some((number, std::mem::take(entries_of(message)?))));
+        let entries = taken.filter(|(_, entries)| !entries.is_empty()).collect();
+        self.push(&frame, entries);
+    }
+
+    fn push(&mut self, head: &impl Message, entries: Vec<(u32, Bytes)>) {
+        let head_bytes = head.encoded_len();
+        let sizes = || entries.iter().map(|(_, entries)| entries.len());
+        let listed = SIZE_BYTES + head_bytes + 2 * SIZE_BYTES * entries.len();
+        let copied: usize = sizes().filter(|bytes| *bytes <= COPIED_BYTES_MAX).sum();
+        let mut small = BytesMut::with_capacity(SIZE_BYTES + listed + copied);
+        put_size(&mut small, listed + sizes().sum::<usize>());
+        put_size(&mut small, head_bytes);
+        // Encode into a slice: prost writes one byte at a time, and `BytesMut` would call `memcpy` for each.
+        small.put_bytes(0, head_bytes);
+        head.encode(&mut &mut small[2 * SIZE_BYTES..]).expect("it is as long as it says");
+        for (number, entries) in entries {
+            small.put_u32_le(number);
+            put_size(&mut small, entries.len());
+            if entries.len() <= COPIED_BYTES_MAX {
+                small.extend_from_slice(&entries);
+            } else {
+                self.parts.extend([small.split().freeze(), entries]);
+            }
+        }
+        self.parts.extend(Some(small.freeze()).filter(|rest| !rest.is_empty()));
+    }
+
+    /// Writes and flushes all buffered bytes, in as few calls as the stream allows.
+    pub(crate) fn poll_write(
+        &mut self,
+        to: &mut (impl AsyncWrite + Unpin),
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        while !self.parts.is_empty() {
+            let slices: Vec<IoSlice<'_>> =
+                self.parts.iter().take(SLICES_MAX).map(|it| IoSlice::new(it)).collect();
+            let mut written = ready!(Pin::new(&mut *to).poll_write_vectored(context, &slices))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            while let Some(first) = self.parts.pop_front_if(|first| first.len() <= written) {
+                written -= first.len();
+            }
+            self.parts.front_mut().into_iter().for_each(|first| first.advance(written));
+        }
+        Pin::new(to).poll_flush(context)
+    }
+}
+
+/// The reading side of a connection. An invalid frame is an `InvalidData` error, and the end of the stream is an
+/// `UnexpectedEof` error.
+pub(crate) struct FrameReader {
+    from: Box<dyn AsyncRead + Send + Unpin>,
+    buffer: BytesMut,
+    /// The maximum frame size. It is small until the first frame has arrived, so that an unidentified caller cannot
+    /// claim memory.
+    bytes_max: usize,
+    silence: Arc<Silence>,
+}
+
+impl FrameReader {
+    pub(crate) fn new(from: impl AsyncRead + Send + Unpin + 'static) -> Self {
+        let (buffer, silence) = (BytesMut::new(), Arc::default());
+        Self { from: Box::new(from), buffer, bytes_max: limits::PEER_HANDSHAKE_BYTES_MAX, silence }
+    }
+
+    /// Creates the keep-alive timer for this reader, with the timeout of `class`.
+    pub(crate) fn watch(&self, class: ConnectionClass) -> Watch {
+        let every = limits::PEER_PING_INTERVAL;
+        let mut ticks = tokio::time::interval_at(Instant::now() + every, every);
+        // A pause of this process counts as one tick, so that it is not mistaken for the peer's silence.
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Watch { ticks, class, silence: Arc::clone(&self.silence) }
+    }
+
+    pub(crate) async fn preface(&mut self) -> io::Result<ConnectionClass> {
+        let bytes = preface(ConnectionClass::Bulk).len();
+        self.fill(bytes).await?;
+        let found = self.buffer.split_to(bytes);
+        let mut classes = [ConnectionClass::Bulk, ConnectionClass::Control].into_iter();
+        classes
+            .find(|class| found == preface(*class)[..])
+            .ok_or_else(|| invalid("the connection does not start with a broker's preface"))
+    }
+
+    pub(crate) async fn verdict(&mut self) -> io::Result<PeerVerdict> {
+        take_head(&mut self.next().await?)
+    }
+
+    pub(crate) async fn frame(&mut self) -> io::Result<PeerFrame> {
+        let mut bytes = self.next().await?;
+        self.bytes_max = MESSAGE_BYTES_MAX;
+        let mut frame: PeerFrame = take_head(&mut bytes)?;
+        while !bytes.is_empty() {
+            let (number, entries) = (take_size(&mut bytes)?, take_sized(&mut bytes)?);
+            let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
+            *place.ok_or_else(|| invalid("a frame has entries for a message that cannot carry any"))? =
+                entries;
+        }
+        Ok(frame)
+    }
+
+    /// Returns the next non-empty frame, without its size prefix.
+    async fn next(&mut self) -> io::Result<Bytes> {
+        let mut size = 0;
+        while size == 0 {
+            self.fill(SIZE_BYTES).await?;
+            size = self.buffer.get_u32_le() as usize;
+        }
+        if size > self.bytes_max {
+            return Err(invalid(format!("a frame of {size} bytes exceeds the limit of {}", self.bytes_max)));
+        }
+        if size <= BUFFER_BYTES.max(self.buffer.len()) {
+            self.fill(size).await?;
+            return Ok(self.buffer.split_to(size).freeze());
+        }
+        // A large frame gets its own buffer, which is freed with it.
+        let mut own = BytesMut::with_capacity(size);
+        own.extend_from_slice(&self.buffer);
+        self.buffer.clear();
+        while let lacks @ 1.. = size - own.len() {
+            read_some(&mut self.from, &mut (&mut own).limit(lacks), &self.silence).await?;
+        }
+        Ok(own.freeze())
+    }
+
+    async fn fill(&mut self, bytes: usize) -> io::Result<()> {
+        while let lacks @ 1.. = bytes.saturating_sub(self.buffer.len()) {
+            if self.buffer.capacity() - self.buffer.len() < lacks.max(BUFFER_BYTES / 8) {
+                self.buffer.reserve(BUFFER_BYTES);
+            }
+            read_some(&mut self.from, &mut self.buffer, &self.silence).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn read_some(
+    from: &mut (impl AsyncRead + Unpin),
+    into: &mut impl BufMut,
+    silence: &Silence,
+) -> io::Result<()> {
+    silence.0.store(1, Ordering::Relaxed);
+    let read = from.read_buf(into).await;
+    silence.0.store(0, Ordering::Relaxed);
+    // TLS reports a close without `close_notify` as an error. Treat it like a normal close.
+    match read
+        .or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(0) } else { Err(error) })?
+    {
+        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
+        _ => Ok(()),
+    }
+}
+
+/// Zero unless the reader is waiting for bytes, and then one more than the ticks of that wait. Time in which a full
+/// inbox blocks the reader does not count against the peer.
+#[derive(Debug, Default)]
+struct Silence(AtomicU32);
+
+/// A timer that signals when a keep-alive is due, and fails when the peer has been silent for too long. The network may
+/// have dropped such a connection.
+pub(crate) struct Watch {
+    ticks: Interval,
+    class: ConnectionClass,
+    silence: Arc<Silence>,
+}
+
+impl Watch {
+    /// Waits until the next keep-alive is due. Fails if the peer has timed out.
+    pub(crate) async fn tick(&mut self) -> io::Result<()> {
+        self.ticks.tick().await;
+        self.count_tick()
+    }
+
+    fn count_tick(&self) -> io::Result<()> {
+        let more = |ticks| (ticks > 0).then(|| ticks + 1);
+        let ticks = self.silence.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).unwrap_or(0);
+        match limits::PEER_PING_INTERVAL * ticks.saturating_sub(1) > self.class.ping_timeout() {
+            true => Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for data from the peer")),
+            false => Ok(()),
+        }
+    }
+}
+
+fn messages_of(frame: &mut PeerFrame) -> &mut [GroupMessage] {
+    match &mut frame.frame {
+        Some(Frame::Batch(batch)) => &mut batch.messages,
+        Some(Frame::Hello(_)) | None => &mut [],
+    }
+}
+
+fn entries_of(message: &mut GroupMessage) -> Option<&mut Bytes> {
+    match message.message.as_mut()? {
+        Body::Append(append) => Some(&mut append.entries),
+        Body::Side(side) => Some(&mut side.entries),
+        _ => None,
+    }
+}
+
+/// Writes a size. One that does not fit into 32 bits is saturated, which exceeds every limit of the reader.
+fn put_size(into: &mut BytesMut, size: usize) {
+    into.put_u32_le(u32::try_from(size).unwrap_or(u32::MAX));
+}
+
+fn take_size(from: &mut Bytes) -> io::Result<usize> {
+    from.try_get_u32_le()
+        .map(|size| size as usize)
+        .map_err(|_| invalid("a frame ends in the middle of a size field"))
+}
+
+fn take_sized(from: &mut Bytes) -> io::Result<Bytes> {
+    let size = take_size(from)?;
+    (size <= from.len())
+        .then(|| from.split_to(size))
+        .ok_or_else(|| invalid("a part is larger than its frame"))
+}
+
+fn take_head<M: Message + Default>(from: &mut Bytes) -> io::Result<M> {
+    M::decode(take_sized(from)?).map_err(|error| invalid(error.to_string()))
+}
+
+fn invalid(what: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.into())
+}
+
+const SIZE_BYTES: usize = 4;
+/// Entries up to this size are copied after the frame's head, because an extra slice would cost as much.
+const COPIED_BYTES_MAX: usize = 512;
+/// The maximum slices in one vectored write on Linux.
+const SLICES_MAX: usize = 1024;
+/// Frames up to this size share a buffer, so that one read can receive many.
+const BUFFER_BYTES: usize = 32 << 10;
+
+#[cfg(test)]
+mod tests;

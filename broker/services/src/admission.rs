@@ -1,0 +1,193 @@
+//! Admission control: the one path through which every API authenticates, authorises, throttles, audits and counts its requests.
+//!
+//! | step | methods of [`Admission`] | module |
+//! | --- | --- | --- |
+//! | Limit connections | `admit_connection`, `admit_unproven` | `connections` |
+//! | Authenticate | `sasl_step`, `log_in` | `logins`, `backoff` |
+//! | Reserve memory | `reserve_memory` | `receive_memory` |
+//! | Admit and time the request | `admit`, `admit_in_time` | this one, `gate`, `request_metrics` |
+//! | Check ACLs and audit denials | `demand`, `may` | `rights`, `subjects` |
+//! | Charge quotas | `charge`, `hold_up` | `quotas` |
+//! | Run the request and audit its changes | `serve` | this one |
+//!
+//! ACLs are a separate step because Kafka's protocol allows or denies each topic of a request separately.
+
+mod backoff;
+pub mod connections;
+pub mod gate;
+pub mod logins;
+mod quotas;
+pub mod receive_memory;
+pub(crate) mod request_metrics;
+pub mod rights;
+pub mod subjects;
+
+pub use gate::Denied;
+pub use raftline_engine::telemetry::trace;
+
+use super::audit::AuditLog;
+use super::local_node::LocalNode;
+use super::request::{Arrival, RequestContext};
+use gate::Gate;
+use raftline_common::clock::Clock;
+use raftline_config::security::Security;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_proto::access::QuotaKind;
+use raftline_proto::time::Monotonic;
+use request_metrics::RequestMetrics;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The service that decides whether and when a request is served, and records the decision.
+pub struct Admission {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    clock: Clock,
+    stop: CancellationToken,
+    security: Arc<Security>,
+    audit: Arc<AuditLog>,
+    /// The hook of an embedding program, if there is one.
+    gate: Option<Arc<dyn Gate>>,
+    decisions: rights::Decisions,
+    pub(crate) logins: logins::Logins,
+    pub(crate) quotas: quotas::Quotas,
+    pub(crate) connections: Arc<connections::ConnectionCounts>,
+    pub(crate) metrics: RequestMetrics,
+}
+
+impl Admission {
+    pub(crate) fn new(
+        node: &LocalNode,
+        security: &Arc<Security>,
+        audit: &Arc<AuditLog>,
+        gate: Option<Arc<dyn Gate>>,
+        trace_every: u32,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            stop: node.stop.clone(),
+            security: Arc::clone(security),
+            audit: Arc::clone(audit),
+            gate,
+            decisions: <_>::default(),
+            logins: <_>::default(),
+            quotas: <_>::default(),
+            connections: Arc::default(),
+            metrics: RequestMetrics::new(trace_every),
+        }
+    }
+
+    /// Admits a request that arrived at `now`, without waiting. The caller must then read nothing more from the client for
+    /// [`RequestContext::throttled`].
+    ///
+    /// # Errors
+    /// Fails if the gate denies the request.
+    pub fn admit(
+        self: &Arc<Self>,
+        request: &mut Arc<RequestContext>,
+        now: Monotonic,
+    ) -> Result<Admitted, Denied> {
+        self.judge(request)?;
+        Ok(self.admitted(request, now))
+    }
+
+    /// Admits a request after waiting for its client's throttle time.
+    ///
+    /// # Errors
+    /// Fails if the gate denies the request.
+    pub async fn admit_in_time(
+        self: &Arc<Self>,
+        request: &mut Arc<RequestContext>,
+    ) -> Result<Admitted, Denied> {
+        self.judge(request)?;
+        self.hold_up(request.throttled).await;
+        Ok(self.admitted(request, self.clock.monotonic()))
+    }
+
+    /// Asks the gate, if there is one. The start of a stream needs only this, because each message is admitted separately.
+    ///
+    /// # Errors
+    /// Fails if the gate denies the request.
+    pub fn ask_gate(&self, request: &RequestContext) -> Result<(), Denied> {
+        let Some(gate) = &self.gate else { return Ok(()) };
+        let verdict = gate.authorize(request);
+        if verdict.is_err() {
+            self.metrics.count_denied(request);
+        }
+        gate.audit(request, verdict);
+        verdict
+    }
+
+    /// Runs an admitted request. Its processing time counts against the client's quota, and its changes are audited.
+    pub async fn serve<T>(&self, request: &Arc<RequestContext>, work: impl Future<Output = T> + Unpin) -> T {
+        self.on_behalf(request, self.metered(request, work)).await
+    }
+
+    /// Attributes the changes that `work` makes to the request's client in the audit log. Each spawned task needs its own call.
+    pub fn on_behalf<F: Future>(
+        &self,
+        request: &Arc<RequestContext>,
+        work: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        self.audit.on_behalf(request, work)
+    }
+
+    /// Counts a request whose response is or contains an error. Call it at most once per request.
+    #[cold]
+    pub fn count_error(&self, request: &RequestContext) {
+        self.metrics.count_error(request);
+    }
+
+    /// Counts a request that was rejected before admission, as an error that took no time.
+    #[cold]
+    pub fn count_stranger(&self, request: &RequestContext) {
+        self.metrics.measure(request, Duration::ZERO, None);
+        self.metrics.count_error(request);
+    }
+
+    /// Asks the gate and stores the client's throttle time in `request`.
+    fn judge(&self, request: &mut Arc<RequestContext>) -> Result<(), Denied> {
+        self.ask_gate(request)?;
+        let by_gate = self.gate.as_ref().map_or(Duration::ZERO, |gate| gate.throttle(request));
+        let throttled = by_gate.max(self.charge(request, QuotaKind::RequestTime, 0));
+        if throttled != request.throttled {
+            Arc::make_mut(request).throttled = throttled;
+        }
+        Ok(())
+    }
+
+    fn admitted(self: &Arc<Self>, request: &Arc<RequestContext>, since: Monotonic) -> Admitted {
+        let arrival = Arrival { at: since, trace: self.metrics.sample(request, since) };
+        Admitted { admission: Arc::clone(self), request: Arc::clone(request), arrival }
+    }
+}
+
+/// An admitted request. Dropping it, once the response is ready, records the request's duration.
+pub struct Admitted {
+    admission: Arc<Admission>,
+    request: Arc<RequestContext>,
+    pub arrival: Arrival,
+}
+
+impl Admitted {
+    /// Records that the response is or contains an error.
+    pub fn count_error(&self) {
+        self.admission.count_error(&self.request);
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let Admission { gate, metrics, clock, .. } = &*self.admission;
+        let now = clock.monotonic();
+        let took = now.since(self.arrival.at);
+        metrics.measure(&self.request, took, self.arrival.trace.as_ref().map(|trace| trace.answered(now)));
+        if let Some(gate) = gate {
+            gate.measure(&self.request, took);
+        }
+    }
+}

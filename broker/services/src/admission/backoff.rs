@@ -1,0 +1,75 @@
+//! Slows down password guessing: the logins of one address are checked one at a time, with a pause after each failure.
+
+use crate::limits::{LOGIN_DELAY_MAX, LOGIN_DELAY_MIN, LOGIN_FAILURES_FORGOTTEN, LOGIN_PAUSE, LOGIN_QUEUES};
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+/// A fixed number of login queues that addresses are hashed into, so memory does not grow with the number of addresses.
+#[derive(Default)]
+pub(super) struct LoginQueues {
+    hasher: RandomState,
+    queues: OnceLock<Vec<Mutex<Option<LoginFailures>>>>,
+}
+
+#[derive(Clone, Copy)]
+struct LoginFailures {
+    count: u32,
+    last: Instant,
+}
+
+impl LoginQueues {
+    /// Runs `judging` when the address's queue is free. An error comes with the time by which to delay the response.
+    pub(super) async fn in_turn<T, E>(
+        &self,
+        address: Option<IpAddr>,
+        judging: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, (E, Duration)> {
+        let mut failures = self.queue(address).lock().await;
+        let before = failures.filter(|failures| failures.last.elapsed() < LOGIN_FAILURES_FORGOTTEN);
+        if let Some(before) = before {
+            sleep_until(before.last + LOGIN_PAUSE).await;
+        }
+        let count = before.map_or(0, |before| before.count);
+        // Count a failure in advance: a client may disconnect as soon as it notices that success is overdue.
+        *failures = Some(LoginFailures { count: count.saturating_add(1), last: Instant::now() });
+        let judged = judging.await;
+        if judged.is_ok() {
+            *failures = before;
+        }
+        judged.map_err(|error| {
+            (error, LOGIN_DELAY_MIN.saturating_mul(2_u32.saturating_pow(count)).min(LOGIN_DELAY_MAX))
+        })
+    }
+
+    fn queue(&self, address: Option<IpAddr>) -> &Mutex<Option<LoginFailures>> {
+        // One machine can own a whole IPv6 /64.
+        let machine = address.map(|address| match address {
+            IpAddr::V4(address) => u128::from(address.to_bits()),
+            IpAddr::V6(address) => address.to_bits() >> 64 << 64,
+        });
+        let queues = self.queues.get_or_init(|| (0..LOGIN_QUEUES).map(|_| Mutex::default()).collect());
+        &queues[usize::try_from(self.hasher.hash_one(machine) % LOGIN_QUEUES as u64).unwrap_or_default()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn failures_increase_the_delay_and_a_success_does_not_reset_it() {
+        let (queues, began) = (LoginQueues::default(), Instant::now());
+        let mut delays = Vec::new();
+        for last in 1..=6 {
+            let address = format!("fd00::{last}").parse().ok();
+            delays.push(queues.in_turn(address, async { Err::<(), _>(()) }).await.unwrap_err().1.as_millis());
+            queues.in_turn(address, async { Ok::<_, ()>(()) }).await.unwrap();
+        }
+        assert_eq!(delays, [100, 200, 400, 800, 1000, 1000]);
+        assert!(began.elapsed() >= LOGIN_PAUSE * 6);
+    }
+}

@@ -1,0 +1,43 @@
+//! Reserves memory for a large request from its first bytes until it is served, before any permission is known.
+
+use super::Admission;
+use crate::fair_budget::{FairBudget, Reservation};
+use crate::limits::KAFKA_FRAME_TIMEOUT;
+use raftline_config::security::AclMode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The memory reserved for one request, returned on drop.
+pub struct ReceiveMemory {
+    _reservation: Reservation,
+    /// When the whole request must have arrived, however steadily it trickles in. `None` if clients are trusted.
+    deadline: Option<Instant>,
+}
+
+impl Admission {
+    /// Waits until `bytes` can be reserved from `budget`.
+    ///
+    /// If ACLs are enforced, the principal is limited to its share and must send at least 1 MiB per second after a
+    /// grace period. Otherwise clients are trusted, and usually have the same principal anyway.
+    pub async fn reserve_memory(
+        &self,
+        budget: &FairBudget,
+        principal: &Arc<str>,
+        bytes: usize,
+    ) -> ReceiveMemory {
+        let is_trusted = self.security.config.acls != AclMode::Enforce;
+        let reservation = budget.reserve((!is_trusted).then_some(principal), bytes).await;
+        let allowed = KAFKA_FRAME_TIMEOUT + Duration::from_millis(bytes.div_ceil(1024) as u64);
+        ReceiveMemory { _reservation: reservation, deadline: (!is_trusted).then(|| Instant::now() + allowed) }
+    }
+}
+
+impl ReceiveMemory {
+    /// Returns how long to wait for the next bytes of the request.
+    pub fn read_timeout(&self) -> Duration {
+        self.deadline
+            .map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()))
+            .min(KAFKA_FRAME_TIMEOUT)
+    }
+}

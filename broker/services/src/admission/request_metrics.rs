@@ -1,0 +1,110 @@
+//! Lock-free counters of the rate, errors and duration of each request type.
+
+use crate::request::{BROKERS, GRPC, HTTP, RequestContext, Work};
+use raftline_engine::telemetry::counts::{Count, Distribution};
+use raftline_engine::telemetry::trace::Trace;
+use raftline_proto::time::Monotonic;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The counters that requests update, and the sampler that picks requests to trace.
+#[derive(Debug, Default)]
+pub(crate) struct RequestMetrics {
+    pub(crate) apis: ApiTable,
+    /// Denied requests, in the order of [`DOORS`].
+    pub(crate) denied: [Count; DOORS.len()],
+    /// One request in this many is traced; 0 disables tracing.
+    trace_every: u32,
+    /// The earliest time of the next trace, in microseconds of the monotonic clock.
+    next_trace: AtomicU64,
+}
+
+impl RequestMetrics {
+    pub(super) fn new(trace_every: u32) -> Self {
+        Self { trace_every, ..Self::default() }
+    }
+
+    /// Records the duration of a request that was answered or abandoned.
+    pub(super) fn measure(&self, request: &RequestContext, took: Duration, trace_id: Option<u128>) {
+        self.apis.of(door(request), request.api, request.work).times.add_traced(took, trace_id);
+    }
+
+    #[cold]
+    pub(super) fn count_error(&self, request: &RequestContext) {
+        self.apis.of(door(request), request.api, request.work).errors.add(1);
+    }
+
+    /// Starts a trace for a sample of requests. The choice is random, because every nth request would always hit the
+    /// same one of two alternating clients.
+    pub(super) fn sample(&self, request: &RequestContext, now: Monotonic) -> Option<Arc<Trace>> {
+        if self.trace_every == 0
+            || now.0 < self.next_trace.load(Ordering::Relaxed)
+            || !rand::random_ratio(1, self.trace_every)
+        {
+            return None;
+        }
+        self.next_trace.store((now + TRACE_PAUSE).0, Ordering::Relaxed);
+        Some(Trace::begin((DOORS[door(request)], request.api), now, None))
+    }
+
+    pub(super) fn count_denied(&self, request: &RequestContext) {
+        self.denied[door(request)].add(1);
+    }
+}
+
+/// Returns the index of the request's API in [`DOORS`]. Kafka listeners can have any other name.
+fn door(request: &RequestContext) -> usize {
+    match &*request.listener {
+        GRPC => 1,
+        HTTP => 2,
+        BROKERS => 3,
+        _ => 0,
+    }
+}
+
+/// The minimum time between sampled requests, because each one writes a log line.
+const TRACE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The values of the `door` metric label.
+pub(crate) const DOORS: [&str; 4] = ["kafka", "grpc", "http", "brokers"];
+
+/// The size of the table: several times the number of request types. Clients cannot invent new types.
+const PLACES: usize = 509;
+
+/// An insert-only hash table of counters by API and request type.
+#[derive(Debug)]
+pub(crate) struct ApiTable([OnceLock<Box<ApiCounts>>; PLACES]);
+
+#[derive(Debug)]
+pub(crate) struct ApiCounts {
+    pub(crate) door: usize,
+    pub(crate) api: &'static str,
+    pub(crate) work: Work,
+    pub(crate) times: Distribution,
+    pub(crate) errors: Count,
+}
+
+impl Default for ApiTable {
+    fn default() -> Self {
+        Self([const { OnceLock::new() }; PLACES])
+    }
+}
+
+impl ApiTable {
+    fn of(&self, door: usize, api: &'static str, work: Work) -> &ApiCounts {
+        let hash = usize::from(api.bytes().next().unwrap_or(0)) * 131 + api.len() * 4 + door;
+        let new = || {
+            Box::new(ApiCounts { door, api, work, times: Distribution::default(), errors: Count::default() })
+        };
+        let mut places = (hash..hash + PLACES).map(|place| self.0[place % PLACES].get_or_init(new));
+        places
+            .find(|counts| (counts.door, counts.api) == (door, api))
+            .expect("there are more places than names")
+    }
+
+    /// Returns the counters of the request types that have been used since the start.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ApiCounts> {
+        self.0.iter().filter_map(|place| place.get().map(Box::as_ref))
+    }
+}

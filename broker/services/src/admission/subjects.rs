@@ -1,0 +1,81 @@
+//! Maps permissions on schema subjects to permissions on topics. Kafka's tools can then grant them, and a topic's
+//! producers may register its schemas.
+
+use super::Admission;
+use super::rights::Denial;
+use crate::request::RequestContext;
+use raftline_config::security::AclMode;
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::SchemaId;
+use raftline_proto::metadata::SchemaReference;
+use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
+
+/// Returns the resource that governs a subject: topic `T` for `T-key` and `T-value` in any context, otherwise the topic
+/// with the subject's name, and the cluster for a whole context.
+pub fn of_subject(subject: &str) -> Resource<'_> {
+    let subject = subject.trim_start_matches(DEFAULT_CONTEXT);
+    match &subject[context_of(subject).len()..] {
+        "" | "__GLOBAL" => Resource::CLUSTER,
+        name => {
+            Resource::topic(name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name))
+        }
+    }
+}
+
+impl Admission {
+    pub fn shows_subject(&self, request: &RequestContext, subject: &str) -> bool {
+        self.may(request, Operation::Describe, of_subject(subject))
+    }
+
+    /// Requires permission to describe at least one subject that has the schema. `ids` lists the schema's id in each
+    /// context.
+    pub fn demand_schema<'a>(
+        &self,
+        request: &RequestContext,
+        ids: impl IntoIterator<Item = (&'a str, SchemaId)>,
+    ) -> Result<(), Denial> {
+        if self.security.config.acls == AclMode::Off {
+            return Ok(());
+        }
+        let image = self.view.image();
+        let mut resource = Resource::CLUSTER;
+        for (subject, _) in ids.into_iter().flat_map(|(context, id)| image.schemas.versions_of(context, id)) {
+            resource = of_subject(subject);
+            if self.has_right(request, Operation::Describe, Some(resource)) {
+                break;
+            }
+        }
+        let unnamed =
+            |_| Denial(format!("{} may describe no subject that has this schema", request.principal));
+        self.demand(request, Operation::Describe, resource).map_err(unnamed)
+    }
+
+    /// Requires permission to describe each referenced subject. A reference exposes that schema in responses and blocks
+    /// its deletion.
+    pub fn demand_references(
+        &self,
+        request: &RequestContext,
+        references: &[SchemaReference],
+    ) -> Result<(), Denial> {
+        references
+            .iter()
+            .try_for_each(|named| self.demand(request, Operation::Describe, of_subject(&named.subject)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_a_subject_maps_to_the_same_topic() {
+        for subject in
+            ["t", "t-key", "t-value", ":.:t-value", ":.::.:t-value", ":.shop:t-value", ":.::.shop:t-key"]
+        {
+            assert_eq!(of_subject(subject), Resource::topic("t"), "{subject}");
+        }
+        for subject in ["", ":.:", ":.shop:", "__GLOBAL", ":.__GLOBAL:"] {
+            assert_eq!(of_subject(subject), Resource::CLUSTER, "{subject}");
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! The audit log of changes and rejected requests. Each event becomes a log line and a JSON record in the topic
+//! `__audit`.
+//!
+//! A request runs [`on_behalf`](AuditLog::on_behalf) of its client, which is kept in a task-local, and code that makes
+//! a change calls [`recorded`]. No function in between has to pass the client along, so none can forget to. Changes
+//! that brokers make by themselves have no client and are not audited.
+
+pub mod changes;
+mod refusal_limit;
+
+use super::request::{BROKERS, RequestContext};
+use crate::limits::{
+    AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, FAILURES_OF_ONE_MAX, REFUSALS_OF_ONE_MAX,
+};
+use raftline_common::clock::Clock;
+use raftline_engine::telemetry::counts::Count;
+use raftline_proto::ids::NodeId;
+use refusal_limit::RefusalLimit;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+pub(crate) struct AuditLog {
+    /// `None` if the audit topic is disabled. Rejected requests are still logged.
+    queue: Option<mpsc::Sender<QueuedEvent>>,
+    pub(crate) queued: Mutex<mpsc::Receiver<QueuedEvent>>,
+    node: NodeId,
+    clock: Clock,
+    /// True if the last append failed. Requests do not wait for their events while it is set.
+    is_stalled: AtomicBool,
+    refusals: parking_lot::Mutex<RefusalLimit>,
+    failures: parking_lot::Mutex<RefusalLimit>,
+    /// The number of events that were dropped because the queue was full.
+    pub(crate) dropped: Count,
+}
+
+pub(crate) struct QueuedEvent {
+    pub(crate) json: String,
+    /// Dropped once the event is committed.
+    _written: oneshot::Sender<()>,
+}
+
+/// A change that a client requested. It must not contain secrets.
+pub struct AuditedChange {
+    pub(crate) action: &'static str,
+    /// The affected resource, as `TYPE:NAME`.
+    pub(crate) resource: String,
+    pub(crate) details: Value,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    Done,
+    /// The change was authorised, but the cluster rejected it.
+    Failed,
+    /// The change may have happened: no result arrived, or the client disconnected first.
+    Unknown,
+    Denied,
+    WouldBeDenied,
+    Unauthenticated,
+    OverQuota,
+}
+
+tokio::task_local! {
+    static CLIENT: (Arc<AuditLog>, Arc<RequestContext>);
+}
+
+/// Runs `work` and audits `changes` with the outcome, if the task serves a client. Waits briefly for the events to
+/// commit.
+pub async fn recorded<T>(
+    changes: impl FnOnce() -> Vec<AuditedChange>,
+    work: impl Future<Output = T>,
+    outcome: impl FnOnce(&T) -> Outcome,
+) -> T {
+    let client = CLIENT.try_with(Clone::clone).ok().filter(|(log, _)| log.queue.is_some());
+    let under_way = client.map(|(log, request)| ChangesUnderWay { log, request, changes: changes() });
+    let done = work.await;
+    if let Some(mut under_way) = under_way
+        && let Some(written) = under_way.write(outcome(&done))
+        && !under_way.log.is_stalled.load(Relaxed)
+        && &*under_way.request.listener != BROKERS
+    {
+        drop(tokio::time::timeout(AUDIT_WAIT, written).await);
+    }
+    done
+}
+
+/// A guard that audits an unknown outcome when dropped. A disconnect cancels the request's task, but not the change.
+struct ChangesUnderWay {
+    log: Arc<AuditLog>,
+    request: Arc<RequestContext>,
+    changes: Vec<AuditedChange>,
+}
+
+impl ChangesUnderWay {
+    /// Logs and queues the events. Returns a receiver that completes when the last event is committed.
+    fn write(&mut self, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
+        let mut written = None;
+        for mut change in self.changes.drain(..) {
+            if outcome == Outcome::Failed && !self.log.admit_failure(&self.request, &mut change) {
+                continue;
+            }
+            let event = self.log.event(&self.request, change, outcome);
+            tracing::info!(%event, "audit");
+            written = self.log.enqueue(event, outcome);
+        }
+        written
+    }
+}
+
+impl Drop for ChangesUnderWay {
+    fn drop(&mut self) {
+        self.write(Outcome::Unknown);
+    }
+}
+
+impl AuditLog {
+    pub(crate) fn new(
+        config: &raftline_config::security::SecurityConfig,
+        node: NodeId,
+        clock: Clock,
+    ) -> Arc<Self> {
+        let (queue, queued) = mpsc::channel(AUDIT_QUEUE_MAX);
+        let (is_stalled, dropped) = Default::default();
+        let [refusals, failures] =
+            [REFUSALS_OF_ONE_MAX, FAILURES_OF_ONE_MAX].map(|max| RefusalLimit::new(max).into());
+        let queue = config.audits.then_some(queue);
+        Arc::new(Self {
+            queue,
+            queued: Mutex::new(queued),
+            node,
+            clock,
+            is_stalled,
+            refusals,
+            failures,
+            dropped,
+        })
+    }
+
+    /// Attributes the changes that `work` makes to the request's client. Each spawned task needs its own call.
+    pub(crate) fn on_behalf<F: Future>(
+        self: &Arc<Self>,
+        request: &Arc<RequestContext>,
+        work: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        CLIENT.scope((Arc::clone(self), Arc::clone(request)), work)
+    }
+
+    /// Audits a rejected request. Anyone can cause these, so they are rate-limited, and each event counts those omitted
+    /// before it.
+    pub(crate) fn refusal(
+        &self,
+        request: &RequestContext,
+        (action, resource): (&'static str, &str),
+        outcome: Outcome,
+        why: &str,
+    ) {
+        let (who, what) = ((&request.principal, request.ip()), (&request.listener, action, resource, why));
+        let Some(left_out) = self.refusals.lock().admit(who, what, self.clock.monotonic()) else { return };
+        let mut details = json!({ "left_out": left_out });
+        if !why.is_empty() {
+            details["why"] = format!("{why:.255}").into();
+        }
+        let event =
+            self.event(request, AuditedChange { action, resource: resource.to_owned(), details }, outcome);
+        tracing::warn!(%event, "{}", if outcome == Outcome::WouldBeDenied { "would be denied" } else { "refused" });
+        self.enqueue(event, outcome);
+    }
+
+    /// Returns whether to audit a failed change. Failures are as cheap to cause as denials, so they are rate-limited
+    /// too.
+    fn admit_failure(&self, request: &RequestContext, change: &mut AuditedChange) -> bool {
+        let what = (&request.listener, change.action, &change.resource, change.details.to_string());
+        let left_out =
+            self.failures.lock().admit((&request.principal, request.ip()), what, self.clock.monotonic());
+        if let (Some(left_out @ 1..), Some(details)) = (left_out, change.details.as_object_mut()) {
+            details.insert("left_out".into(), left_out.into());
+        }
+        left_out.is_some()
+    }
+
+    /// Returns whether events are written to the audit topic.
+    pub(crate) const fn has_topic(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Relaxed)
+    }
+
+    pub(crate) fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Relaxed);
+    }
+
+    /// Returns the number of queued events that the writer has not taken yet.
+    pub(crate) fn waiting(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| AUDIT_QUEUE_MAX - queue.capacity())
+    }
+
+    fn event(
+        &self,
+        request: &RequestContext,
+        AuditedChange { action, resource, mut details }: AuditedChange,
+        outcome: Outcome,
+    ) -> String {
+        let written = details.to_string();
+        if written.len() > AUDIT_DETAILS_BYTES_MAX {
+            details = json!({ "truncated": written[..written.floor_char_boundary(AUDIT_DETAILS_BYTES_MAX)] });
+        }
+        let event = json!({
+            "id": format!("{:032x}", rand::random::<u128>()),
+            "time_ms": self.clock.now().wall.0,
+            "node": self.node.0,
+            "principal": *request.principal,
+            "address": request.address,
+            "listener": *request.listener,
+            "client_id": format!("{:.255}", request.client_id),
+            "api": request.api,
+            "action": action,
+            "resource": format!("{resource:.1100}"),
+            "details": details,
+            "outcome": outcome,
+        });
+        event.to_string()
+    }
+
+    fn enqueue(&self, json: String, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
+        let places_kept =
+            if matches!(outcome, Outcome::Done | Outcome::Unknown) { 0 } else { AUDIT_QUEUE_MAX / 4 * 3 };
+        let (queue, (sender, written)) = (self.queue.as_ref()?, oneshot::channel());
+        if queue.capacity() <= places_kept || queue.try_send(QueuedEvent { json, _written: sender }).is_err()
+        {
+            self.dropped.add(1);
+        }
+        Some(written)
+    }
+}

@@ -1,0 +1,139 @@
+//! Describes controller commands and group requests as audit events. The match forces each new command to say whether
+//! it is audited.
+
+use super::{AuditedChange, Outcome};
+use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_machines::consumer_groups::types::GroupRequest;
+use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
+use raftline_proto::ids::NodeId;
+use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
+use raftline_shard::coordinator::configs::ConfigKey;
+use raftline_shard::types::{CoordinatorCommand, SchemaChange};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+pub fn one(action: &'static str, resource: impl Into<String>, details: Value) -> Vec<AuditedChange> {
+    vec![AuditedChange { action, resource: resource.into(), details }]
+}
+
+pub(crate) fn of_command(command: &CoordinatorCommand) -> Vec<AuditedChange> {
+    use CoordinatorCommand as Command;
+    let (topic, broker) = (|name| format!("topic:{name}"), |node| format!("broker:{node}"));
+    match command {
+        Command::CreateTopic { name, partitions, replication, configs, .. } => {
+            let details =
+                json!({ "partitions": partitions, "replication": replication, "configs": shown(configs) });
+            one("create-topic", topic(name), details)
+        }
+        Command::DeleteTopic { name, .. } => one("delete-topic", topic(name), json!({})),
+        Command::AlterTopic { name, configs } => one("alter-configs", topic(name), shown(configs)),
+        Command::AlterBroker { node, configs } => one("alter-configs", broker(node), shown(configs)),
+        Command::AddPartitions { name, total, .. } => {
+            one("add-partitions", topic(name), json!({ "total": total }))
+        }
+        Command::PlacePartition { name, index, replicas, witness, .. } => {
+            let details =
+                json!({ "partition": index.0, "replicas": ids(replicas), "witnesses": ids(witness) });
+            one("move-partition", topic(name), details)
+        }
+
+        Command::RemoveBroker { node, removal, .. } => {
+            one("remove-broker", broker(node), json!({ "removal": format!("{removal:?}") }))
+        }
+        Command::CountVoters { wanted } => one("count-voters", "cluster", json!({ "wanted": wanted })),
+        Command::RecoverPartition { name, index, survivor, .. } => {
+            one("unsafe-recovery", topic(name), json!({ "partition": index.0, "survivor": survivor.0 }))
+        }
+        Command::RecoverCoordinator { lost } => {
+            one("unsafe-recovery", "cluster", json!({ "lost": ids(lost.iter().map(|(node, _)| node)) }))
+        }
+        Command::SnapshotMetadata => one("snapshot-metadata", "cluster", json!({})),
+        Command::RaiseFeatureLevel { level } => one("finalize-upgrade", "cluster", json!({ "level": level })),
+        Command::ChangeSchemas { change, .. } => of_schemas(change),
+        Command::ChangeAccess(changes) => changes.iter().flat_map(of_access).collect(),
+        // Existing members also send `AdmitBroker`. The forwarding service audits it only for new brokers.
+        Command::AdmitBroker { .. }
+        | Command::RegisterBroker(_)
+        | Command::SettlePartition { .. }
+        | Command::ReportReplica(_)
+        | Command::AllocateProducerIds
+        | Command::ConfirmMetadata => Vec::new(),
+    }
+}
+
+/// Describes the requests that delete offsets. Joins, leaves and commits are too frequent to audit.
+pub fn of_group(request: &GroupRequest) -> Vec<AuditedChange> {
+    match request {
+        GroupRequest::DeleteGroup { group } => one("delete-group", format!("group:{group}"), json!({})),
+        GroupRequest::OffsetDelete(deletion) => {
+            let partitions: Vec<_> =
+                deletion.partitions.iter().map(|it| format!("{}/{}", it.topic, it.partition)).collect();
+            one("delete-offsets", format!("group:{}", deletion.group), json!({ "partitions": partitions }))
+        }
+        _ => Vec::new(),
+    }
+}
+
+pub fn outcome<T, E>(done: &Result<T, E>) -> Outcome {
+    if done.is_ok() { Outcome::Done } else { Outcome::Failed }
+}
+
+/// Returns the outcome of a controller command. The error text is not audited, because it quotes the client's input.
+pub fn decided<T>(decided: &Result<T, Refused>) -> Outcome {
+    match decided {
+        Err(Refused { reason: Reason::OutcomeUnknown, .. }) => Outcome::Unknown,
+        decided => outcome(decided),
+    }
+}
+
+fn of_schemas(change: &SchemaChange) -> Vec<AuditedChange> {
+    let (action, subject, details) = match change {
+        SchemaChange::Register { subject, version, .. } => {
+            ("register-schema", subject, json!({ "version": version }))
+        }
+        SchemaChange::Delete { subject, versions } => {
+            ("delete-schema", subject, json!({ "versions": versions }))
+        }
+        SchemaChange::Remove { subject, versions } => {
+            ("remove-schema", subject, json!({ "versions": versions }))
+        }
+        SchemaChange::Configure { subject, configs } => ("alter-configs", subject, json!(configs)),
+    };
+    one(action, format!("subject:{subject}"), details)
+}
+
+fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
+    let of_acl = |action, acl: &Acl| {
+        one(
+            action,
+            format!("{}:{}", acl.pattern.resource_type, acl.pattern.name),
+            json!({ "acl": acl.to_string() }),
+        )
+    };
+    match change {
+        AccessRecord::AclCreated(acl) => of_acl("create-acl", acl),
+        AccessRecord::AclDeleted(acl) => of_acl("delete-acl", acl),
+        AccessRecord::Credential { user, mechanism, credential } => {
+            let action = if credential.is_some() { "set-credential" } else { "delete-credential" };
+            one(action, format!("user:{user}"), json!({ "mechanism": mechanism.name() }))
+        }
+        AccessRecord::Quota { entity, kind, rate } => {
+            one("alter-quota", format!("quota:{entity}"), json!({ kind.name(): rate.map(QuotaRate::get) }))
+        }
+    }
+}
+
+/// Hides the values of unknown configs. No Raftline config is a secret, but Kafka brokers accept passwords as configs.
+fn shown(configs: &BTreeMap<String, impl Serialize>) -> Value {
+    let is_ours =
+        |name: &str| ConfigKey::find(name).is_some() || BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);
+    configs
+        .iter()
+        .map(|(name, value)| (name, if is_ours(name) { json!(value) } else { json!("(hidden)") }))
+        .collect()
+}
+
+fn ids<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<u32> {
+    nodes.into_iter().map(|node| node.0).collect()
+}

@@ -1,0 +1,190 @@
+//! Validation of produced batches: the step of every API between admission and the append to a partition.
+
+mod culprits;
+pub mod scanning;
+mod schema_ids;
+
+use super::admission::Admission;
+use super::local_node::LocalNode;
+use super::partitions::Writable;
+use super::schemas::SchemaRegistry;
+use bytes::Bytes;
+use raftline_common::clock::Clock;
+use raftline_engine::view::NodeView;
+use raftline_proto::batch::{self, BatchError, Record, RecordError, RecordPart};
+use raftline_proto::entry::BatchInfo;
+use raftline_proto::time::Timestamp;
+use raftline_shard::coordinator::configs::{Cleanup, schemas_wanted, timestamps_taken, validates_compressed};
+use scanning::{RecordVisitor, ScanBudget, ValidationPool};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The reason why a batch is not appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchRefusal {
+    Invalid(BatchError),
+    /// The broker cannot find out at the moment whether the batch's schemas are registered.
+    Undecided,
+    /// The batch was not decompressed, because its request may use no more CPU time. A retry can succeed.
+    OverBudget,
+}
+
+/// The message for [`BatchRefusal::Undecided`].
+pub const SCHEMAS_UNDECIDED: &str = "nothing was appended: the topic requires schema validation, and this broker cannot find out \
+     at the moment whether the records' schemas are registered; try again";
+
+/// The message for [`BatchRefusal::OverBudget`].
+pub const OVER_BUDGET: &str =
+    "nothing was appended: the request has used up its budget for decompression; send this batch again";
+
+/// The service that validates produced batches before they are appended.
+pub struct BatchValidator {
+    view: Arc<NodeView>,
+    clock: Clock,
+    admission: Arc<Admission>,
+    schemas: Arc<SchemaRegistry>,
+    pool: ValidationPool,
+}
+
+impl BatchValidator {
+    pub(crate) fn new(node: &LocalNode, admission: &Arc<Admission>, schemas: &Arc<SchemaRegistry>) -> Self {
+        Self {
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            admission: Arc::clone(admission),
+            schemas: Arc::clone(schemas),
+            pool: ValidationPool::default(),
+        }
+    }
+
+    /// Validates a batch for a topic.
+    ///
+    /// # Errors
+    /// The first problem that was found.
+    pub async fn check(
+        &self,
+        topic: Writable<'_>,
+        bytes: &Bytes,
+        budget: &mut ScanBudget<'_>,
+    ) -> Result<BatchInfo, BatchRefusal> {
+        let topic = topic.topic();
+        let info = batch::validate(bytes).map_err(BatchRefusal::Invalid)?;
+        let is_compressed = batch::is_compressed(bytes);
+        if is_compressed {
+            budget.admit(bytes)?;
+        }
+        let rules = RecordRules::of(&topic.configs, self.clock.now().wall);
+        // These futures are boxed to keep the future of the common case small.
+        if rules.restrict() || (is_compressed && validates_compressed(&topic.configs)) {
+            Box::pin(self.scan(budget, bytes, rules)).await?.1.map_err(BatchRefusal::Invalid)?;
+        }
+        for part in [RecordPart::Key, RecordPart::Value] {
+            if let Some(strategy) = schemas_wanted(&topic.configs, part) {
+                Box::pin(self.check_schemas(topic, (part, strategy), bytes, budget)).await?;
+            }
+        }
+        Ok(info)
+    }
+}
+
+/// The requirements that a topic's configs place on each record.
+#[derive(Clone, Copy)]
+struct RecordRules {
+    needs_keys: bool,
+    /// The earliest and the latest timestamp that is accepted.
+    timestamps: Option<(Timestamp, Timestamp)>,
+}
+
+impl RecordRules {
+    fn of(configs: &BTreeMap<String, String>, now: Timestamp) -> Self {
+        Self { needs_keys: Cleanup::of(configs).compacts(), timestamps: timestamps_taken(configs, now) }
+    }
+
+    /// Returns whether a well-formed record can break these rules.
+    const fn restrict(self) -> bool {
+        self.needs_keys || self.timestamps.is_some()
+    }
+}
+
+impl RecordVisitor for RecordRules {
+    fn visit(&mut self, _: u32, record: &Record<'_>) -> Result<(), RecordError> {
+        let Self { needs_keys, timestamps } = *self;
+        if needs_keys && record.key.is_none() {
+            return Err(RecordError::NoKey);
+        }
+        match timestamps {
+            Some((first, last)) if !(first..=last).contains(&record.timestamp) => {
+                Err(RecordError::TimestampRefused { found: record.timestamp, first, last })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// Returns the record's key or value, or `None` if that is null.
+const fn part_of<'a>(record: &Record<'a>, part: RecordPart) -> Option<&'a [u8]> {
+    match part {
+        RecordPart::Key => record.key,
+        RecordPart::Value => record.value,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::batch::{Builder, Codec};
+
+    const NOW: Timestamp = Timestamp(1);
+
+    fn validate(configs: &BTreeMap<String, String>, now: Timestamp, bytes: &Bytes) -> Result<(), BatchError> {
+        let mut rules = RecordRules::of(configs, now);
+        batch::scan(bytes, usize::MAX, &mut |at, record| rules.visit(at, record)).result
+    }
+
+    #[test]
+    fn records_outside_the_topics_timestamp_range_are_rejected() {
+        let bound = |name: &str| (format!("message.timestamp.{name}.max.ms"), "1000".to_owned());
+        let configs = BTreeMap::from([bound("before"), bound("after")]);
+        for codec in [Codec::None, Codec::Lz4] {
+            let check = |times: &[i64]| {
+                let mut builder = Builder::new(codec);
+                for time in times {
+                    builder.push(Timestamp(*time), None, Some(b"value"), &[]).unwrap();
+                }
+                let batch = builder.build();
+                assert!(validate(&BTreeMap::new(), Timestamp(5000), &batch).is_ok());
+                match validate(&configs, Timestamp(5000), &batch) {
+                    Err(BatchError::Record { at, reason: RecordError::TimestampRefused { found, .. } }) => {
+                        Some((at, found.get()))
+                    }
+                    taken => taken.map(|()| None).unwrap(),
+                }
+            };
+            assert_eq!(check(&[4000, 6000, 5000]), None, "{codec}");
+            assert_eq!(check(&[5000, 3999, 5000]), Some((1, 3999)), "{codec}");
+            assert_eq!(check(&[5000, 5000, 6001]), Some((2, 6001)), "{codec}");
+        }
+    }
+
+    #[test]
+    fn compacted_topics_reject_records_without_keys() {
+        let configs = |policy: &str| BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
+        for codec in [Codec::None, Codec::Lz4, Codec::Zstd] {
+            let batch = |keys: &[Option<&[u8]>]| {
+                let mut builder = Builder::new(codec);
+                for key in keys {
+                    builder.push(Timestamp(1), *key, Some(b"value"), &[]).unwrap();
+                }
+                builder.build()
+            };
+            let (keyed, keyless) = (batch(&[Some(b"a"), Some(b"")]), batch(&[Some(b"a"), None]));
+            for policy in ["compact", "compact,delete"] {
+                assert!(validate(&configs(policy), NOW, &keyed).is_ok());
+                let refused = Err(BatchError::Record { at: 1, reason: RecordError::NoKey });
+                assert_eq!(validate(&configs(policy), NOW, &keyless), refused, "{policy}, {codec}");
+            }
+            assert!(validate(&configs("delete"), NOW, &keyless).is_ok());
+            assert!(validate(&BTreeMap::new(), NOW, &keyless).is_ok());
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Constructs all services and bundles them for the APIs. No service depends on this module.
+
+use super::admission::Admission;
+use super::admission::gate::Gate;
+use super::audit::AuditLog;
+use super::audit_writer::AuditWriter;
+use super::batches::BatchValidator;
+use super::budgets::Budgets;
+use super::clock_trust::ClockTrust;
+use super::cluster::{Cluster, NewTopics};
+use super::connection_slots::ListenerSlots;
+use super::copy_checks::CopyChecks;
+use super::forward::Forwarder;
+use super::groups::GroupCoordinators;
+use super::groups::routing::GroupRouter;
+use super::health::Health;
+use super::inspection::Inspection;
+use super::leadership::LeaderTransfers;
+use super::local_node::LocalNode;
+use super::losses::DiskLossCheck;
+use super::machines::Links;
+use super::metrics::{MetricSources, Metrics};
+use super::outlook::BrokerLiveness;
+use super::partitions::Partitions;
+use super::recovery_checks::RecoveryCheck;
+use super::replicas::ReplicaQueries;
+use super::schemas::SchemaRegistry;
+use super::{reporting, second_hand};
+use crate::limits;
+use raftline_common::clock::Clock;
+use raftline_config::Values;
+use raftline_config::security::Security;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_machines::consumer_groups::limits::GroupsConfig;
+use raftline_peer::Peers;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+/// The services of one broker, and the read-only state that the APIs report from.
+pub struct Broker {
+    pub admission: Arc<Admission>,
+    pub audit_writer: Arc<AuditWriter>,
+    pub batches: BatchValidator,
+    pub budgets: Arc<Budgets>,
+    pub clock_trust: ClockTrust,
+    pub cluster: Arc<Cluster>,
+    pub disk_loss: DiskLossCheck,
+    pub group_router: GroupRouter,
+    pub groups: Arc<GroupCoordinators>,
+    pub health: Arc<Health>,
+    pub inspection: Arc<Inspection>,
+    pub leadership: LeaderTransfers,
+    pub liveness: Arc<BrokerLiveness>,
+    pub metrics: Metrics,
+    pub partitions: Arc<Partitions>,
+    pub recovery: Arc<RecoveryCheck>,
+    pub replicas: Arc<ReplicaQueries>,
+    pub schemas: Arc<SchemaRegistry>,
+    pub slots: ListenerSlots,
+    copy_checks: Arc<CopyChecks>,
+    forwarder: Arc<Forwarder>,
+
+    pub identity: Arc<Identity>,
+    /// The state that the shards publish.
+    pub view: Arc<NodeView>,
+    pub peers: Peers,
+    pub clock: Clock,
+    pub security: Arc<Security>,
+    /// The broker's configuration as the operator gave it.
+    pub settings: Values,
+    /// The disk space that is kept free.
+    pub reserve_bytes: u64,
+    /// Cancelled when the process stops.
+    pub stop: CancellationToken,
+}
+
+/// The parts of a broker's configuration that the services need.
+pub struct ServiceOptions {
+    pub security: Arc<Security>,
+    /// The hook of an embedding program, if there is one.
+    pub gate: Option<Arc<dyn Gate>>,
+    pub slots: ListenerSlots,
+    pub new_topics: NewTopics,
+    pub groups: GroupsConfig,
+    /// How long a broker that is down stays in the metadata that clients receive.
+    pub broker_session: Duration,
+    /// The number of topics, and of groups, that get their own metric series.
+    pub metrics_series_max: usize,
+    /// One request in this many is traced; 0 disables tracing.
+    pub trace_every: u32,
+    /// Every configured value, for display.
+    pub settings: Values,
+}
+
+impl Broker {
+    /// Constructs the services, each after its dependencies. `stopping` is cancelled when a graceful shutdown begins.
+    pub fn new(node: LocalNode, options: ServiceOptions, stopping: CancellationToken) -> Self {
+        let ServiceOptions { security, slots, .. } = options;
+        let audit = AuditLog::new(&security.config, node.identity.node(), node.clock);
+        let admission = Arc::new(Admission::new(&node, &security, &audit, options.gate, options.trace_every));
+        let budgets = Arc::new(Budgets::default());
+        let forwarder = Arc::new(Forwarder::new(&node));
+        let cluster = Arc::new(Cluster::new(&node, &forwarder, options.new_topics));
+        let schemas = Arc::new(SchemaRegistry::new(Arc::clone(&cluster), Arc::clone(&node.view), node.clock));
+        let partitions = Arc::new(Partitions::new(&node));
+        let groups = Arc::new(GroupCoordinators::new(Links::of(&node), options.groups, node.stop.clone()));
+        let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
+        let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
+        let health =
+            Arc::new(Health::new(&node, &security, &audit, &liveness, &replicas, slots.clone(), stopping));
+        let copy_checks = Arc::new(CopyChecks::new(&node, &forwarder));
+        let recovery = Arc::new(RecoveryCheck::new(&node, &forwarder, &cluster, &replicas));
+        let inspection =
+            Inspection::new(&node, &forwarder, &partitions, &liveness, &health, &copy_checks, &recovery);
+        let sources = MetricSources {
+            admission: Arc::clone(&admission),
+            audit: Arc::clone(&audit),
+            budgets: Arc::clone(&budgets),
+            groups: Arc::clone(&groups),
+            health: Arc::clone(&health),
+            liveness: Arc::clone(&liveness),
+            partitions: Arc::clone(&partitions),
+            replicas: Arc::clone(&replicas),
+            security: Arc::clone(&security),
+            slots: slots.clone(),
+        };
+        Self {
+            audit_writer: Arc::new(AuditWriter::new(&node, &audit, &forwarder, &cluster, &partitions)),
+            batches: BatchValidator::new(&node, &admission, &schemas),
+            clock_trust: ClockTrust::new(&node),
+            disk_loss: DiskLossCheck::new(&node, &forwarder, &cluster, &replicas),
+            group_router: GroupRouter::new(&node, &forwarder, &cluster, &groups),
+            inspection: Arc::new(inspection),
+            leadership: LeaderTransfers::new(&node, &forwarder),
+            metrics: Metrics::new(&node, sources, options.metrics_series_max),
+            admission,
+            budgets,
+            cluster,
+            groups,
+            health,
+            liveness,
+            partitions,
+            recovery,
+            replicas,
+            schemas,
+            slots,
+            copy_checks,
+            forwarder,
+            identity: node.identity,
+            view: node.view,
+            peers: node.peers,
+            clock: node.clock,
+            security,
+            settings: options.settings,
+            reserve_bytes: node.reserve_bytes,
+            stop: node.stop,
+        }
+    }
+
+    /// Starts the background tasks of the services.
+    pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
+        tasks.spawn(self.groups.follow_leaderships());
+        tasks.spawn(Arc::clone(&self.audit_writer).run());
+        tasks.spawn(second_hand::keep_metadata(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
+        tasks.spawn(Arc::clone(&self.health).catch_up());
+        tasks.spawn(Arc::clone(&self.copy_checks).run());
+        tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
+        tasks.spawn(reporting::deliver_all(Arc::clone(&self.cluster)));
+        let (node, view, cluster) = (self.identity.node(), Arc::clone(&self.view), Arc::clone(&self.cluster));
+        tasks.spawn(async move {
+            view.catch_up(node, limits::CATCH_UP_WAIT).await;
+            cluster.stock_producer_ids().await;
+        });
+    }
+}

@@ -1,0 +1,64 @@
+//! Limits on the memory that the requests and responses of all connections may hold together.
+
+use super::fair_budget::FairBudget;
+use crate::limits;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::Semaphore;
+
+/// The memory that all clients share.
+pub struct Budgets {
+    /// KiB of batches that wait for a quorum.
+    pub produce: Arc<Semaphore>,
+    /// Bytes of large Kafka requests that are arriving or being served.
+    pub kafka_frames: FairBudget,
+    /// Bytes of large gRPC messages that are arriving or being served.
+    pub grpc_messages: FairBudget,
+    /// Bytes of large HTTP bodies that are arriving or being served.
+    pub http_bodies: FairBudget,
+    /// Data that gRPC connections buffer for their handlers, in steps of [`limits::READ_AHEAD_STEP_BYTES`].
+    pub read_ahead: Arc<Semaphore>,
+    /// The number of open subscription streams.
+    subscriptions: AtomicU64,
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        Self {
+            produce: Arc::new(Semaphore::new(limits::PRODUCE_KIBIBYTES_MAX)),
+            kafka_frames: FairBudget::new(
+                limits::KAFKA_FRAME_KIBIBYTES_MAX << 10,
+                limits::KAFKA_FRAMES_SHARE_BYTES,
+            ),
+            grpc_messages: FairBudget::new(limits::GRPC_MESSAGES_BYTES, limits::GRPC_MESSAGES_SHARE_BYTES),
+            http_bodies: FairBudget::new(limits::HTTP_BODIES_BYTES, limits::HTTP_BODIES_SHARE_BYTES),
+            read_ahead: Arc::new(Semaphore::new(limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES)),
+            subscriptions: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Budgets {
+    /// Counts a subscription until the result is dropped.
+    pub fn subscribe(&self) -> SubscriptionShare<'_> {
+        self.subscriptions.fetch_add(1, Ordering::Relaxed);
+        SubscriptionShare(&self.subscriptions)
+    }
+}
+
+/// One subscription's share of [`limits::SUBSCRIBED_BYTES`]. A reply occupies memory until its client reads it, so with
+/// permits one stalled client could block all others. Instead, replies shrink as the number of streams grows.
+pub struct SubscriptionShare<'a>(&'a AtomicU64);
+
+impl SubscriptionShare<'_> {
+    /// Returns the size limit of the subscription's next reply.
+    pub fn bytes(&self) -> u64 {
+        (limits::SUBSCRIBED_BYTES / self.0.load(Ordering::Relaxed)).max(limits::SUBSCRIPTION_BYTES_MIN)
+    }
+}
+
+impl Drop for SubscriptionShare<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,33 @@
+//! Lets an operator confirm a wall clock that the broker distrusts, which resumes time-based retention.
+
+use super::audit::{self, Outcome, changes};
+use super::local_node::LocalNode;
+use raftline_common::clock::Clock;
+use raftline_engine::threads::pulse::PulseLine;
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Timestamp;
+
+/// The service behind the `TrustClock` request.
+pub struct ClockTrust {
+    node: NodeId,
+    clock: Clock,
+    pulse: PulseLine,
+}
+
+impl ClockTrust {
+    pub(crate) fn new(node: &LocalNode) -> Self {
+        Self { node: node.identity.node(), clock: node.clock, pulse: node.pulse.clone() }
+    }
+
+    /// Trusts the machine's wall clock again and audits the change. Returns the clock's time.
+    pub async fn restore(&self) -> Timestamp {
+        let change = || changes::one("trust-clock", format!("broker:{}", self.node), serde_json::json!({}));
+        let trust = async {
+            tracing::info!("this broker's wall clock is trusted again at an operator's request");
+            let now = self.clock.of_the_machine();
+            self.pulse.trust_clock(now);
+            now.wall
+        };
+        audit::recorded(change, trust, |_| Outcome::Done).await
+    }
+}

@@ -1,0 +1,515 @@
+//! Metadata changes, such as creating topics and allocating producer ids. Any broker accepts a command, and forwards it
+//! unless it is the controller.
+
+pub mod access;
+pub mod configs;
+mod producer_ids;
+
+pub use raftline_engine::threads::coordinator::{Reason, Refused};
+
+use super::admission::{Admission, Denied};
+use super::audit::{self, changes};
+use super::forward::{Forwarder, LeaderRoute};
+use super::local_node::LocalNode;
+use super::request::RequestContext;
+use crate::limits;
+use producer_ids::ProducerIds;
+use raftline_common::clock::Clock;
+use raftline_common::log_limit::LogLimit;
+use raftline_engine::threads::coordinator::Coordinator;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_proto::ids::{GroupId, NodeId, TopicId};
+use raftline_proto::time::Monotonic;
+use raftline_shard::config::TopicDefaults;
+use raftline_shard::coordinator::brokers::Quorum;
+use raftline_shard::coordinator::internal::InternalTopic;
+use raftline_shard::coordinator::placement::check_assignment;
+use raftline_shard::coordinator::plan::{Situation, plan};
+use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::limits::PRODUCER_IDS_BLOCK;
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The defaults for new topics.
+#[derive(Clone, Copy, Debug)]
+pub struct NewTopics {
+    /// Whether a metadata request may create a missing topic.
+    pub auto_create: bool,
+    /// The replication factor. `None` means 3, or the number of brokers if that is lower.
+    pub replication: Option<u32>,
+    pub partitions: u32,
+    /// The value of `segment.bytes`, if it differs from the built-in default.
+    pub segment_bytes: Option<u64>,
+    /// Further configs. They do not apply to internal topics.
+    pub configs: raftline_config::TopicConfigDefaults,
+}
+
+/// The reason why a topic lookup or change failed.
+#[derive(Clone, Debug)]
+pub enum NoTopic {
+    /// No topic has this name.
+    Unknown,
+    /// The topic may exist, but this broker's metadata is not current.
+    PerhapsThere,
+    /// The topic does not exist, and the client may not create it.
+    Denied,
+    /// The controller rejected the creation or change, or could not be reached.
+    Refused(Refused),
+}
+
+/// The service that looks up topics and sends commands to the controller.
+pub struct Cluster {
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) view: Arc<NodeView>,
+    clock: Clock,
+    own: Coordinator,
+    forwarder: Arc<Forwarder>,
+    new_topics: NewTopics,
+    producer_ids: ProducerIds,
+    /// Limits the warnings about internal topics, because every request retries their creation.
+    internal_topic_lines: LogLimit,
+    stop: CancellationToken,
+}
+
+impl Cluster {
+    pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>, new_topics: NewTopics) -> Self {
+        let brokers = node.peers.states().len() + 1;
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            own: Coordinator::new(node.shards.clone(), Arc::clone(&node.view), node.clock, brokers),
+            forwarder: Arc::clone(forwarder),
+            new_topics,
+            producer_ids: ProducerIds::default(),
+            internal_topic_lines: LogLimit::once_in(limits::REPEATED_LINE_EVERY),
+            stop: node.stop.clone(),
+        }
+    }
+
+    pub const fn new_topics(&self) -> NewTopics {
+        self.new_topics
+    }
+
+    /// Returns the replication factor for a new topic that specifies none.
+    pub fn default_replication(&self) -> u32 {
+        let brokers = || self.view.image().brokers_expected(&self.identity.members());
+        self.new_topics.replication.unwrap_or_else(|| u32::try_from(brokers().clamp(1, 3)).unwrap_or(1))
+    }
+
+    /// Executes and audits a controller command. Retries until the deadline, up to a fixed limit, while there is no
+    /// controller. On success, waits briefly until this broker sees a new topic's leaders, or the start of a replica
+    /// move.
+    ///
+    /// # Errors
+    /// Fails if the controller rejects the command or cannot be reached in time.
+    pub async fn execute(
+        &self,
+        command: CoordinatorCommand,
+        deadline: Option<Monotonic>,
+    ) -> Result<CoordinatorReply, Refused> {
+        audit::recorded(
+            || changes::of_command(&command),
+            Box::pin(self.decide(command.clone(), deadline)),
+            changes::decided,
+        )
+        .await
+    }
+
+    async fn decide(
+        &self,
+        command: CoordinatorCommand,
+        deadline: Option<Monotonic>,
+    ) -> Result<CoordinatorReply, Refused> {
+        self.check_places(&command)?;
+        let awaited = match &command {
+            CoordinatorCommand::CreateTopic { .. } | CoordinatorCommand::PlacePartition { .. } => {
+                Some(command.clone())
+            }
+            _ => None,
+        };
+        let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
+        let decided = loop {
+            let decided = self.attempt(command.clone(), deadline.since(self.clock.monotonic())).await;
+            // Retry only if the command was not executed, or changes nothing.
+            let again = |refused: &Refused| match refused.reason {
+                Reason::NotLeader | Reason::Busy => true,
+                Reason::OutcomeUnknown => command == CoordinatorCommand::ConfirmMetadata,
+                _ => false,
+            };
+            if !decided.as_ref().is_err_and(again)
+                || self.clock.monotonic() >= deadline
+                || self.stop.is_cancelled()
+            {
+                break decided;
+            }
+            self.forwarder.news().await;
+        };
+        if let (Ok(_), Some(command)) = (&decided, awaited) {
+            self.wait_until(|| self.sees(&command)).await;
+        }
+        decided
+    }
+
+    /// Sends the command to the controller once. Waits up to `at_most` for a controller to be elected.
+    pub(crate) async fn attempt(
+        &self,
+        command: CoordinatorCommand,
+        at_most: Duration,
+    ) -> Result<CoordinatorReply, Refused> {
+        if matches!(command, CoordinatorCommand::RecoverCoordinator { .. }) {
+            return self.own.execute(command).await;
+        }
+        let (node, leader) = match self.forwarder.leader(GroupId::COORDINATOR, at_most).await? {
+            LeaderRoute::Here => return self.own.execute(command).await,
+            LeaderRoute::There(node, leader) => (node, leader),
+        };
+        match self.forwarder.unless_down(node, leader.coordinate(command)).await {
+            Some(Ok(decided)) => decided,
+            failed => {
+                self.forwarder.forget(node);
+                let status = failed.and_then(Result::err);
+                tracing::debug!(%node, ?status, "the controller did not respond");
+                Err(CoordinatorError::OutcomeUnknown.into())
+            }
+        }
+    }
+
+    /// Rejects an assignment to a broker that is down, for which the controller would wait indefinitely. Unknown
+    /// brokers are left for the controller to reject.
+    fn check_places(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
+        let (own, alive, image) = (self.identity.node(), self.view.alive(), self.view.image());
+        let coming;
+        let assignment = match command {
+            CoordinatorCommand::CreateTopic { assignment, .. }
+            | CoordinatorCommand::AddPartitions { assignment, .. } => assignment,
+            CoordinatorCommand::PlacePartition { name, index, replicas, .. } => {
+                let partition =
+                    image.topics.named(name).and_then(|topic| topic.partitions.get(index.0 as usize));
+                let is_there = |node: &NodeId| partition.is_some_and(|known| known.replicas.contains(node));
+                coming =
+                    replicas.iter().copied().filter(|node| !is_there(node)).map(|node| vec![node]).collect();
+                &coming
+            }
+            _ => return Ok(()),
+        };
+        let answers =
+            |node: NodeId| !image.brokers.contains_key(&node) || node == own || alive.contains(&node);
+        check_assignment(assignment, answers).map_err(|text| Refused {
+            reason: Reason::InvalidRequest,
+            text,
+            leader: None,
+        })
+    }
+
+    /// Returns metadata that includes every change acknowledged before this call, or `None` if this broker does not
+    /// catch up in time.
+    ///
+    /// # Errors
+    /// Fails if the controller cannot confirm its commit index.
+    pub(crate) async fn confirmed_image(
+        &self,
+        deadline: Option<Monotonic>,
+    ) -> Result<Option<Arc<MetadataImage>>, Refused> {
+        let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
+        let mut changes = self.view.changes();
+        let CoordinatorReply::Through(through) =
+            self.execute(CoordinatorCommand::ConfirmMetadata, Some(deadline)).await?
+        else {
+            return Ok(None);
+        };
+        let reached =
+            async { while self.view.image().applied < through && changes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(deadline.since(self.clock.monotonic()), reached).await;
+        Ok(Some(self.view.image()).filter(|image| image.applied >= through))
+    }
+
+    /// Checks a command against this broker's metadata without executing it.
+    ///
+    /// # Errors
+    /// Returns the error with which the controller would reject the command.
+    pub fn validate(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
+        self.check_places(command)?;
+        let mut alive = self.view.alive();
+        alive.insert(self.identity.node());
+        let (partitions, replication) = (self.new_topics.partitions, self.default_replication());
+        let defaults = TopicDefaults { partitions, replication };
+        let conditions = self.view.conditions();
+        let (image, quorum) = (&self.view.image(), Quorum::default());
+        let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
+        plan(situation, command).map(drop).map_err(Refused::from)
+    }
+
+    /// Builds the command that creates a topic. Zero partitions or replicas select the default.
+    pub fn creation(
+        &self,
+        name: String,
+        (partitions, replication): (u32, u32),
+        mut configs: BTreeMap<String, String>,
+        assignment: Vec<Vec<NodeId>>,
+    ) -> CoordinatorCommand {
+        if let Some(bytes) = self.new_topics.segment_bytes {
+            configs.entry(SEGMENT_BYTES.to_owned()).or_insert_with(|| bytes.to_string());
+        }
+        if !raftline_shard::coordinator::internal::is_internal(&name) {
+            configs = self.new_topics.configs.entries().chain(configs).collect();
+        }
+        CoordinatorCommand::CreateTopic {
+            id: TopicId(rand::random()),
+            name,
+            partitions: (partitions != 0).then_some(partitions),
+            // Always explicit, so that the default does not shrink to the number of brokers registered so far.
+            replication: Some(if replication == 0 { self.default_replication() } else { replication }),
+            configs,
+            assignment,
+        }
+    }
+
+    /// Returns the topic, if this broker's metadata has it.
+    pub fn topic(&self, name: &str) -> Option<Arc<TopicImage>> {
+        let image = self.view.image();
+        image.topics.named(name).cloned()
+    }
+
+    /// Looks up a topic by name.
+    ///
+    /// # Errors
+    /// [`NoTopic`] says whether the topic does not exist or this broker's metadata is not current.
+    pub fn find(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
+        // Read this first: the missing metadata may arrive between the two reads.
+        let may_be_there = self.view.may_lack_topics(self.identity.node());
+        self.topic(name).ok_or(if may_be_there { NoTopic::PerhapsThere } else { NoTopic::Unknown })
+    }
+
+    /// Looks up a topic. Creates a missing one with the defaults if the client asks for that and has permission, and
+    /// `auto-create-topics` is on.
+    ///
+    /// # Errors
+    /// [`NoTopic`] says why the topic was neither found nor created.
+    pub async fn find_or_create(
+        &self,
+        admission: &Admission,
+        request: &RequestContext,
+        name: &str,
+        is_wanted: bool,
+    ) -> Result<Arc<TopicImage>, NoTopic> {
+        let found = self.find(name);
+        if found.is_ok() || !(is_wanted && self.new_topics.auto_create) {
+            return found;
+        }
+        admission.demand_auto_creation(request, name).map_err(|Denied| NoTopic::Denied)?;
+        self.make_default_topic(name).await
+    }
+
+    /// Creates a topic with the defaults. A concurrent creation counts as success.
+    async fn make_default_topic(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
+        if let Some(topic) = InternalTopic::named(name) {
+            self.make_internal_topic(topic).await.map_err(NoTopic::Refused)?;
+        } else {
+            let creation = self.creation(name.to_owned(), (0, 0), BTreeMap::new(), Vec::new());
+            match self.execute(creation, None).await {
+                Ok(_) => {}
+                // Another client has just created the topic.
+                Err(refused) if refused.reason == Reason::TopicExists => {
+                    self.wait_until(|| self.is_led(name)).await;
+                }
+                Err(refused) => return Err(NoTopic::Refused(refused)),
+            }
+        }
+        self.topic(name).ok_or(NoTopic::PerhapsThere)
+    }
+
+    /// Creates an internal topic. A concurrent creation or a temporary failure is not an error: the caller checks
+    /// whether the topic exists, and its client retries.
+    ///
+    /// # Errors
+    /// Fails if the topic cannot be created until an operator changes the cluster.
+    pub async fn make_internal_topic(&self, topic: &InternalTopic) -> Result<(), Refused> {
+        let numbers = (topic.partitions, 0);
+        let creation = self.creation(topic.name.to_owned(), numbers, topic.first_configs(), Vec::new());
+        // Not audited: the broker makes this change, even if a client's request triggered it.
+        if let Err(refused) = self.decide(creation, None).await {
+            let is_final = matches!(refused.reason, Reason::LimitExceeded | Reason::InvalidRequest);
+            if is_final && self.internal_topic_lines.admit(self.clock.monotonic()).is_some() {
+                tracing::warn!(
+                    why = refused.text,
+                    topic = topic.name,
+                    "failed to create an internal topic: features that depend on it are unavailable"
+                );
+            } else {
+                tracing::debug!(
+                    error = refused.text,
+                    topic = topic.name,
+                    "an internal topic was not created"
+                );
+            }
+            if is_final {
+                return Err(refused);
+            }
+            self.wait_until(|| self.is_led(topic.name)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits briefly until this broker's view reflects a committed change, so that the client can find the result here.
+    async fn wait_until(&self, is_there: impl Fn() -> bool) {
+        let mut changes = self.view.changes();
+        let ready = async { while !is_there() && changes.changed().await.is_ok() {} };
+        // After the timeout, the caller responds with the view as it is.
+        drop(tokio::time::timeout(TOPIC_READY_WAIT, ready).await);
+    }
+
+    /// Returns whether this broker's view shows the effect of the command.
+    fn sees(&self, command: &CoordinatorCommand) -> bool {
+        match command {
+            CoordinatorCommand::CreateTopic { name, .. } => self.is_led(name),
+            // A cancelled move names no target replicas to wait for.
+            CoordinatorCommand::PlacePartition { replicas, .. } if replicas.is_empty() => true,
+            CoordinatorCommand::PlacePartition { name, index, replicas, .. } => {
+                let topic = self.topic(name);
+                let partition = topic.as_ref().and_then(|topic| topic.partitions.get(index.0 as usize));
+                partition.is_some_and(|partition| partition.wanted().eq(replicas.iter().copied()))
+            }
+            _ => true,
+        }
+    }
+
+    /// Returns whether this broker knows a leader for each partition of the topic, so that the first produce is not
+    /// rejected.
+    fn is_led(&self, name: &str) -> bool {
+        let has_leader = |group| self.view.leader(group).is_some_and(|known| known.leader.is_some());
+        let led = |topic: &TopicImage| topic.partitions.iter().all(|partition| has_leader(partition.group));
+        self.topic(name).is_some_and(|topic| led(&topic))
+    }
+
+    /// Returns a producer id that is unique in the cluster.
+    ///
+    /// # Errors
+    /// Fails if this broker has no ids left and the controller allocates none.
+    pub async fn producer_id(self: &Arc<Self>) -> Result<u64, Refused> {
+        let id = self.producer_ids.give(limits::FORWARD_TIMEOUT, || self.block_of_ids()).await?;
+        if self.producer_ids.is_low() {
+            let cluster = Arc::clone(self);
+            tokio::spawn(async move { cluster.stock_producer_ids().await });
+        }
+        Ok(id)
+    }
+
+    /// Fetches a spare block of ids. A failure is ignored, because the next request for an id tries again.
+    pub(crate) async fn stock_producer_ids(&self) {
+        let _ = self.producer_ids.stock(self.block_of_ids()).await;
+    }
+
+    /// Has the controller allocate [`PRODUCER_IDS_BLOCK`] ids to this broker.
+    async fn block_of_ids(&self) -> Result<Range<u64>, Refused> {
+        match self.execute(CoordinatorCommand::AllocateProducerIds, None).await? {
+            CoordinatorReply::ProducerId(first) => Ok(first.0..first.0 + PRODUCER_IDS_BLOCK),
+            CoordinatorReply::Done
+            | CoordinatorReply::Admitted(_)
+            | CoordinatorReply::TopicCreated { .. }
+            | CoordinatorReply::FeatureLevel(_)
+            | CoordinatorReply::SchemaRegistered(_)
+            | CoordinatorReply::Through(_) => Err(CoordinatorError::OutcomeUnknown.into()),
+        }
+    }
+}
+
+/// How long a response waits for a new topic to reach this broker and elect its leaders.
+const TOPIC_READY_WAIT: Duration = Duration::from_secs(3);
+
+const SEGMENT_BYTES: &str = "segment.bytes";
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::testing;
+    use raftline_engine::threads::handle::Shards;
+    use raftline_engine::threads::inbox::{InboxBounds, inbox};
+    use raftline_engine::view::GroupLeader;
+    use raftline_executor::payload::OutReply;
+    use raftline_proto::ids::{Index, Term};
+    use raftline_raft::types::Role;
+    use raftline_shard::types::{Event, Reply};
+    use tokio::io::AsyncReadExt;
+
+    /// Returns the service of node 1, which believes that `leader` is the controller. Node 2 is at `peer`. The local
+    /// controller returns `answers` in order.
+    pub(crate) fn cluster(
+        directory: &std::path::Path,
+        leader: NodeId,
+        peer: String,
+        answers: Vec<Result<CoordinatorReply, CoordinatorError>>,
+    ) -> Cluster {
+        let (sender, mut receiver) = inbox(InboxBounds::default());
+        let shards = Shards::new(vec![sender]);
+        let here = shards.clone();
+        let decide = move || {
+            let (mut submissions, mut completions) = (Vec::new(), Vec::new());
+            for answer in answers {
+                while submissions.is_empty() {
+                    receiver.take(1, &mut submissions, &mut completions);
+                    receiver.park(Duration::from_millis(50));
+                }
+                let Some(Event::Coordinate { request, .. }) =
+                    submissions.pop().map(|submission| submission.event)
+                else {
+                    panic!("the controller received an unexpected event")
+                };
+                let sink = here.sinks().take(0, request).expect("the request has a sink");
+                sink.send(OutReply::Shard(Reply::Coordinated(answer)));
+            }
+        };
+        std::thread::Builder::new().name("test-coordinator".to_owned()).spawn(decide).unwrap();
+        let peers = BTreeMap::from([(NodeId(1), String::new()), (NodeId(2), peer)]);
+        let node = testing::node(directory, shards, &peers);
+        let role = if leader == NodeId(1) { Role::Leader } else { Role::Follower };
+        node.view.set_leader(GroupId::COORDINATOR, GroupLeader { term: Term(1), leader: Some(leader), role });
+        Cluster::new(&node, &Arc::new(Forwarder::new(&node)), testing::new_topics())
+    }
+
+    fn change() -> CoordinatorCommand {
+        CoordinatorCommand::DeleteTopic { name: "t".to_owned(), id: None }
+    }
+
+    #[tokio::test]
+    async fn a_command_is_retried_after_not_leader() {
+        let directory = tempfile::tempdir().unwrap();
+        let answers = vec![Err(CoordinatorError::NotLeader { leader: None }), Ok(CoordinatorReply::Done)];
+        let cluster = cluster(directory.path(), NodeId(1), String::new(), answers);
+        assert!(matches!(cluster.execute(change(), None).await, Ok(CoordinatorReply::Done)));
+    }
+
+    #[tokio::test]
+    async fn busy_and_unknown_outcomes_are_retried_when_that_is_safe() {
+        let directory = tempfile::tempdir().unwrap();
+        let through = || Ok(CoordinatorReply::Through(Index(7)));
+        for (command, refused) in [
+            (change(), CoordinatorError::Busy),
+            (CoordinatorCommand::ConfirmMetadata, CoordinatorError::OutcomeUnknown),
+        ] {
+            let cluster = cluster(directory.path(), NodeId(1), String::new(), vec![Err(refused), through()]);
+            assert_eq!(cluster.execute(command, None).await.unwrap(), CoordinatorReply::Through(Index(7)));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_with_an_unknown_outcome_is_reported_and_not_retried() {
+        let directory = tempfile::tempdir().unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let cluster = cluster(directory.path(), NodeId(2), address, Vec::new());
+        let heard = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            // Read the preface and first frames, then disconnect. The sender cannot know whether the command arrived.
+            stream.read_exact(&mut [0; 64]).await.unwrap();
+        });
+        let refused = cluster.execute(change(), None).await.map(drop).unwrap_err();
+        assert_eq!(refused.reason, Reason::OutcomeUnknown, "{refused:?}");
+        heard.await.unwrap();
+    }
+}

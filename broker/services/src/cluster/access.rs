@@ -1,0 +1,62 @@
+//! Reads and changes the cluster's users, ACLs and quotas.
+
+use super::Cluster;
+use crate::request::RequestContext;
+use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_proto::access::{AccessRecord, ScramCredential, ScramMechanism};
+use raftline_security::scram;
+use raftline_shard::coordinator::access::check;
+use raftline_shard::image::access::Access;
+use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
+
+impl Cluster {
+    /// Returns the users, ACLs and quotas, including every change acknowledged before this call.
+    pub async fn confirmed_access(&self, request: &RequestContext) -> Result<Access, Refused> {
+        if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
+            return Ok(Access::default());
+        }
+        let image = self.confirmed_image(request.deadline).await?;
+        Ok(image.ok_or(CoordinatorError::Busy)?.access.clone())
+    }
+
+    /// Applies the changes, atomically in chunks of [`ACCESS_CHANGES_MAX`]. On return, all reachable brokers enforce
+    /// them.
+    pub async fn change_access(
+        &self,
+        request: &RequestContext,
+        changes: &[AccessRecord],
+    ) -> Result<(), Refused> {
+        changes.iter().try_for_each(check).map_err(|text| Refused {
+            reason: Reason::InvalidRequest,
+            text,
+            leader: None,
+        })?;
+        for part in changes.chunks(ACCESS_CHANGES_MAX) {
+            let command = CoordinatorCommand::ChangeAccess(part.to_vec());
+            if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
+                // An older controller does not know this command, and could not explain the rejection.
+                self.validate(&command)?;
+            }
+            self.execute(command, request.deadline).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Builds a credential from a password that the client has already salted (KIP-554), so the broker runs no PBKDF2.
+pub fn credential(
+    mechanism: ScramMechanism,
+    salted: &[u8],
+    salt: &[u8],
+    iterations: u32,
+) -> Result<ScramCredential, String> {
+    if salted.len() != mechanism.key_bytes() {
+        return Err(format!(
+            "a salted password of {mechanism} has {} bytes, not {}",
+            mechanism.key_bytes(),
+            salted.len()
+        ));
+    }
+    Ok(scram::credential(mechanism, salted, salt, iterations))
+}

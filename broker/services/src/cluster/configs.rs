@@ -1,0 +1,153 @@
+//! Changes the configs of a topic or a broker.
+
+use super::{Cluster, NoTopic};
+use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_proto::ids::NodeId;
+use raftline_shard::coordinator::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
+use raftline_shard::coordinator::configs::{ConfigKey, ListChange, changed_list, effective};
+use raftline_shard::limits::MOVES_LEVEL;
+use raftline_shard::types::CoordinatorCommand;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// A requested change to one config.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigChange {
+    Set(String),
+    /// Restores the default value.
+    Reset,
+    /// Appends these comma-separated items to a list config, or removes them.
+    List(ListChange, String),
+}
+
+/// The topic or broker to which configs belong.
+#[derive(Clone, Copy, Debug)]
+pub enum ConfigOwner<'a> {
+    Topic(&'a str),
+    Broker(NodeId),
+}
+
+impl Cluster {
+    /// Changes the named configs atomically, or only validates the changes.
+    ///
+    /// A list's new value is computed from this broker's metadata. If two clients append to one list through different
+    /// brokers at the same time, one change can be lost.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist or any change is rejected.
+    pub async fn alter_configs(
+        &self,
+        owner: ConfigOwner<'_>,
+        changes: Vec<(String, ConfigChange)>,
+        validate_only: bool,
+    ) -> Result<(), NoTopic> {
+        let mut configs = BTreeMap::new();
+        for (name, change) in changes {
+            let value = match change {
+                ConfigChange::Set(value) => Some(value),
+                ConfigChange::Reset => None,
+                ConfigChange::List(change, words) => Some(self.list(owner, &name, change, words)?),
+            };
+            if configs.insert(name.clone(), value).is_some() {
+                let text = format!("config `{name}` is changed twice: specify it only once");
+                return Err(refused(Reason::InvalidRequest, text));
+            }
+        }
+        self.change_configs(owner, configs, validate_only).await
+    }
+
+    /// Sets the named configs and resets all others, or only validates that change.
+    ///
+    /// # Errors
+    /// Fails like [`alter_configs`](Self::alter_configs).
+    pub async fn replace_configs(
+        &self,
+        owner: ConfigOwner<'_>,
+        wanted: BTreeMap<String, Option<String>>,
+        validate_only: bool,
+    ) -> Result<(), NoTopic> {
+        let mut configs: BTreeMap<_, _> =
+            self.configs_set(owner).into_keys().map(|name| (name, None)).collect();
+        configs.extend(wanted);
+        self.change_configs(owner, configs, validate_only).await
+    }
+
+    async fn change_configs(
+        &self,
+        owner: ConfigOwner<'_>,
+        configs: BTreeMap<String, Option<String>>,
+        validate_only: bool,
+    ) -> Result<(), NoTopic> {
+        let change = match owner {
+            ConfigOwner::Topic(name) => CoordinatorCommand::AlterTopic { name: name.to_owned(), configs },
+            ConfigOwner::Broker(node) => {
+                if let Some(Some(directories)) = configs.get(CORDONED_LOG_DIRS.name) {
+                    self.check_cordoned(node, directories)?;
+                }
+                CoordinatorCommand::AlterBroker { node, configs }
+            }
+        };
+        // An older controller does not know this command, so the local validation produces the error.
+        let is_too_new =
+            matches!(owner, ConfigOwner::Broker(_)) && self.view.image().feature_level < MOVES_LEVEL;
+        let done = match validate_only || is_too_new {
+            true => self.validate(&change),
+            false => self.execute(change, None).await.map(drop),
+        };
+        done.map_err(NoTopic::Refused)
+    }
+
+    /// Returns the explicitly set configs. The map is empty if the owner does not exist.
+    pub fn configs_set(&self, owner: ConfigOwner<'_>) -> BTreeMap<String, String> {
+        let configs = match owner {
+            ConfigOwner::Topic(name) => self.topic(name).map(|topic| topic.configs.clone()),
+            ConfigOwner::Broker(node) => self.view.image().broker_configs.get(&node).cloned(),
+        };
+        configs.unwrap_or_default()
+    }
+
+    /// Validates `cordoned.log.dirs`. A path is accepted only for this broker, because no broker knows another's data
+    /// directory.
+    fn check_cordoned(&self, node: NodeId, directories: &str) -> Result<(), NoTopic> {
+        let is_own =
+            node == self.identity.node() && Path::new(directories.trim()) == self.identity.directory();
+        if is_own || matches!(directories.trim(), "" | "*") {
+            return Ok(());
+        }
+        let text = format!(
+            "cordoned.log.dirs takes *, nothing, or the log.dirs of broker {node} when that broker is asked"
+        );
+        Err(refused(Reason::InvalidConfig, text))
+    }
+
+    /// Returns the value of a list config after the change.
+    fn list(
+        &self,
+        owner: ConfigOwner<'_>,
+        name: &str,
+        change: ListChange,
+        words: String,
+    ) -> Result<String, NoTopic> {
+        let (key, replicas) = match owner {
+            ConfigOwner::Topic(topic) => (ConfigKey::find(name), self.find(topic)?.replication()),
+            ConfigOwner::Broker(_) => (BROKER_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
+        };
+        let Some(key) = key else {
+            // The controller rejects the unknown config.
+            return Ok(words);
+        };
+        let value = effective(key, &self.configs_set(owner), replicas);
+        changed_list(key, &value, &words, change).ok_or_else(|| {
+            let operation = match change {
+                ListChange::Append => "APPEND",
+                ListChange::Subtract => "SUBTRACT",
+            };
+            let text = format!("Can't {operation} to key {name} because its type is not LIST.");
+            refused(Reason::InvalidConfig, text)
+        })
+    }
+}
+
+fn refused(reason: Reason, text: String) -> NoTopic {
+    NoTopic::Refused(Refused { reason, text, leader: None })
+}

@@ -1,0 +1,121 @@
+//! Each broker's stock of ids for idempotent producers. Clients get an id immediately, even while the controller is
+//! unreachable, for example when a partition's majority is cut off from the rest of the cluster.
+
+use parking_lot::Mutex;
+use raftline_engine::threads::coordinator::Refused;
+use raftline_shard::types::CoordinatorError;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Two blocks of ids: one is handed out while the next is fetched. Unused ids are lost when the process ends.
+#[derive(Debug, Default)]
+pub(super) struct ProducerIds {
+    blocks: Mutex<Blocks>,
+    /// Held while a block is being requested.
+    asking: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Blocks {
+    current: Range<u64>,
+    next: Range<u64>,
+}
+
+impl ProducerIds {
+    fn take(&self) -> Option<u64> {
+        let mut blocks = self.blocks.lock();
+        if blocks.current.is_empty() {
+            blocks.current = std::mem::take(&mut blocks.next);
+        }
+        blocks.current.next()
+    }
+
+    pub(super) fn is_low(&self) -> bool {
+        self.blocks.lock().next.is_empty()
+    }
+
+    fn put(&self, block: Range<u64>) {
+        let mut blocks = self.blocks.lock();
+        if blocks.current.is_empty() {
+            blocks.current = block;
+        } else {
+            blocks.next = block;
+        }
+    }
+
+    /// Returns the next id. If none is left, requests a block with `ask`, one caller at a time.
+    pub(super) async fn give<F>(&self, patience: Duration, ask: impl Fn() -> F) -> Result<u64, Refused>
+    where
+        F: Future<Output = Result<Range<u64>, Refused>>,
+    {
+        loop {
+            if let Some(id) = self.take() {
+                return Ok(id);
+            }
+            // Without a controller, each caller ahead in the queue takes the full timeout, so bound the wait for the
+            // lock.
+            let turn = tokio::time::timeout(patience, self.asking.lock());
+            let _asking = turn.await.map_err(|_| CoordinatorError::NotLeader { leader: None })?;
+            if self.is_low() {
+                self.put(ask().await?);
+            }
+        }
+    }
+
+    /// Requests a spare block, unless there is one or a request is already running.
+    pub(super) async fn stock(
+        &self,
+        ask: impl Future<Output = Result<Range<u64>, Refused>>,
+    ) -> Result<(), Refused> {
+        if let Ok(_asking) = self.asking.try_lock()
+            && self.is_low()
+        {
+            self.put(ask.await?);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    #[test]
+    fn ids_are_unique_and_a_missing_spare_block_is_reported() {
+        let ids = ProducerIds::default();
+        assert_eq!((ids.take(), ids.is_low()), (None, true));
+        ids.put(0..3);
+        assert!(ids.is_low(), "there is no spare block");
+        ids.put(10..12);
+        assert!(!ids.is_low());
+        let taken: Vec<u64> = std::iter::from_fn(|| ids.take()).collect();
+        assert_eq!(taken, [0, 1, 2, 10, 11]);
+        assert!(ids.is_low());
+    }
+
+    /// Without a controller, each request takes the full timeout. Callers in the queue must time out instead of each
+    /// sending their own.
+    #[tokio::test]
+    async fn without_a_controller_only_a_few_callers_request_a_block() {
+        const PATIENCE: Duration = Duration::from_millis(50);
+        let (ids, asked) = (Arc::new(ProducerIds::default()), Arc::new(AtomicU32::new(0)));
+        let mut clients = tokio::task::JoinSet::new();
+        for _ in 0..100 {
+            let (ids, asked) = (Arc::clone(&ids), Arc::clone(&asked));
+            clients.spawn(async move {
+                let in_vain = || async {
+                    asked.fetch_add(1, Ordering::Relaxed);
+                    tokio::time::sleep(PATIENCE).await;
+                    Err(CoordinatorError::NotLeader { leader: None }.into())
+                };
+                ids.give(PATIENCE, in_vain).await
+            });
+        }
+        while let Some(given) = clients.join_next().await {
+            assert!(given.expect("no panic").is_err());
+        }
+        assert!((1..20).contains(&asked.load(Ordering::Relaxed)), "{asked:?} of 100 asked");
+    }
+}

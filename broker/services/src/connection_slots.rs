@@ -1,0 +1,246 @@
+//! Limits on the number of open connections.
+//!
+//! When no slot is free, the connection that has been idle for longest gives up its slot, so forgotten connections lock nobody out.
+//! Connections that have yet to authenticate have a pool of their own, and so can only replace each other.
+
+use crate::limits;
+use crate::limits::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
+use parking_lot::Mutex;
+use raftline_engine::telemetry::counts::Count;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Waker};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+/// The connection slots of all three APIs.
+#[derive(Clone, Debug)]
+pub struct ListenerSlots {
+    pub grpc: Arc<ConnectionSlots>,
+    pub kafka: Arc<ConnectionSlots>,
+    pub http: Arc<ConnectionSlots>,
+}
+
+impl ListenerSlots {
+    /// Creates pools with these limits on established connections.
+    pub fn new(grpc: usize, kafka: usize, http: usize) -> Self {
+        Self {
+            grpc: Arc::new(ConnectionSlots::new(grpc)),
+            kafka: Arc::new(ConnectionSlots::new(kafka)),
+            http: Arc::new(ConnectionSlots::with_idle_min(http, limits::HTTP_IDLE_MIN)),
+        }
+    }
+
+    /// Returns each API's slots with its metric label.
+    pub(crate) fn by_api(&self) -> [(&'static str, &ConnectionSlots); 3] {
+        [("grpc", &self.grpc), ("kafka", &self.kafka), ("http", &self.http)]
+    }
+}
+
+/// The slots of the listeners of one API.
+#[derive(Debug)]
+pub struct ConnectionSlots {
+    established: SlotPool,
+    pending: SlotPool,
+    refused: Count,
+    /// When a connection was last refused.
+    short: Mutex<Option<Instant>>,
+}
+
+#[derive(Debug)]
+struct SlotPool {
+    free: Arc<Semaphore>,
+    count: usize,
+    taken: Mutex<Vec<Weak<Holder>>>,
+    /// How long a connection must have been idle before it can be evicted.
+    idle_min: Duration,
+}
+
+/// One connection's slot, freed on drop.
+#[derive(Debug)]
+pub struct ConnectionSlot {
+    holder: Arc<Holder>,
+    /// Present while the slot is in the pool of unauthenticated connections.
+    pending_in: Option<Arc<ConnectionSlots>>,
+}
+
+#[derive(Debug)]
+struct Holder {
+    /// When the connection last read or wrote bytes.
+    busy: Mutex<Instant>,
+    /// The task that waits for bytes.
+    waits: Mutex<Option<Waker>>,
+    is_to_go: AtomicBool,
+    /// `None` after an eviction.
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
+impl ConnectionSlots {
+    pub fn new(count: usize) -> Self {
+        Self::with_idle_min(count, limits::CONNECTION_IDLE_MIN)
+    }
+
+    /// Uses another idle time than [`limits::CONNECTION_IDLE_MIN`]. A short one suits clients that reconnect silently.
+    pub(crate) fn with_idle_min(count: usize, idle_min: Duration) -> Self {
+        let pending = (count / 4).clamp(*PENDING_CONNECTIONS.start(), *PENDING_CONNECTIONS.end());
+        Self {
+            established: SlotPool::new(count, idle_min),
+            pending: SlotPool::new(pending, idle_min.min(PENDING_AGE_MIN)),
+            refused: Count::default(),
+            short: Mutex::default(),
+        }
+    }
+
+    /// Takes a slot for a connection that needs no authentication, evicting an idle connection if necessary.
+    pub fn take(&self) -> Option<ConnectionSlot> {
+        Some(ConnectionSlot { holder: self.take_from(&self.established)?, pending_in: None })
+    }
+
+    /// Takes a slot for a connection that has yet to authenticate, evicting the oldest such connection if necessary.
+    pub fn take_pending(self: &Arc<Self>) -> Option<ConnectionSlot> {
+        Some(ConnectionSlot { holder: self.take_from(&self.pending)?, pending_in: Some(Arc::clone(self)) })
+    }
+
+    fn take_from(&self, pool: &SlotPool) -> Option<Arc<Holder>> {
+        let holder = pool.take();
+        if holder.is_none() {
+            self.note_short();
+        }
+        holder
+    }
+
+    /// Returns the limit on established connections.
+    pub(crate) const fn count(&self) -> usize {
+        self.established.count
+    }
+
+    /// Returns the number of open connections, authenticated or not.
+    pub(crate) fn taken(&self) -> usize {
+        [&self.established, &self.pending].iter().map(|pool| pool.count - pool.free.available_permits()).sum()
+    }
+
+    /// Returns how many connections have been refused.
+    pub(crate) fn refused(&self) -> u64 {
+        self.refused.get()
+    }
+
+    /// Records that a connection found no free slot or file descriptor.
+    pub fn note_short(&self) {
+        *self.short.lock() = Some(Instant::now());
+        self.refused.add(1);
+    }
+
+    /// Returns whether a connection was refused during the last `within`.
+    pub(crate) fn were_short(&self, within: Duration) -> bool {
+        self.short.lock().is_some_and(|at| at.elapsed() < within)
+    }
+}
+
+impl SlotPool {
+    fn new(count: usize, idle_min: Duration) -> Self {
+        Self { free: Arc::new(Semaphore::new(count)), count, taken: Mutex::default(), idle_min }
+    }
+
+    fn take(&self) -> Option<Arc<Holder>> {
+        let now = Instant::now();
+        let free = Arc::clone(&self.free).try_acquire_owned().ok();
+        let permit = free.or_else(|| self.free_one(now))?;
+        let holder = Arc::new(Holder {
+            busy: Mutex::new(now),
+            waits: Mutex::default(),
+            is_to_go: AtomicBool::new(false),
+            permit: Mutex::new(Some(permit)),
+        });
+        let mut taken = self.taken.lock();
+        if taken.len() == taken.capacity() {
+            taken.retain(|holder| holder.strong_count() > 0);
+        }
+        taken.push(Arc::downgrade(&holder));
+        Some(holder)
+    }
+
+    /// Evicts the connection that has been idle for longest, if that is long enough, and returns its permit.
+    fn free_one(&self, now: Instant) -> Option<OwnedSemaphorePermit> {
+        let mut taken = self.taken.lock();
+        taken.retain(|holder| holder.strong_count() > 0);
+        let staying = taken.iter().filter_map(Weak::upgrade).filter(|holder| !holder.goes());
+        let holder = staying.min_by_key(|holder| *holder.busy.lock())?;
+        if now.duration_since(*holder.busy.lock()) < self.idle_min {
+            return None;
+        }
+        holder.is_to_go.store(true, Ordering::Release);
+        if let Some(waker) = holder.waits.lock().take() {
+            waker.wake();
+        }
+        holder.permit.lock().take()
+    }
+}
+
+impl Holder {
+    fn goes(&self) -> bool {
+        self.is_to_go.load(Ordering::Acquire)
+    }
+}
+
+impl ConnectionSlot {
+    /// Records that bytes have moved. An unauthenticated connection ages regardless, so trickling bytes does not protect it.
+    pub fn is_busy(&self) {
+        if self.pending_in.is_none() {
+            *self.holder.busy.lock() = Instant::now();
+        }
+    }
+
+    /// Moves a connection that has authenticated to the established pool. Returns false if that pool is full.
+    pub fn promote(&mut self) -> bool {
+        let Some(slots) = &self.pending_in else { return true };
+        slots.take().map(|slot| *self = slot).is_some()
+    }
+
+    /// Returns whether the connection has been evicted. Otherwise `context` is woken by a later eviction.
+    pub fn is_given_up(&self, context: &Context<'_>) -> bool {
+        *self.holder.waits.lock() = Some(context.waker().clone());
+        self.holder.goes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn goes(place: &ConnectionSlot) -> bool {
+        place.is_given_up(&Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn unauthenticated_connections_evict_only_each_other() {
+        let slots = Arc::new(ConnectionSlots::with_idle_min(1, Duration::ZERO));
+        let idle = slots.take().unwrap();
+        let mut pending: Vec<_> = (0..100).map(|_| slots.take_pending().unwrap()).collect();
+        assert!(!goes(&idle));
+        assert_eq!(pending.iter().filter(|slot| !goes(slot)).count(), slots.pending.count);
+        assert!(pending[99].promote());
+        assert!(goes(&idle), "an authenticated connection may replace an idle one");
+        assert_eq!(slots.taken(), slots.pending.count);
+    }
+
+    #[test]
+    fn the_longest_idle_connection_is_evicted_and_an_active_one_is_not() {
+        let places = ConnectionSlots::with_idle_min(2, Duration::ZERO);
+        let (one, two) = (places.take().unwrap(), places.take().unwrap());
+        one.is_busy();
+        let three = places.take().unwrap();
+        assert!(!goes(&one) && goes(&two) && !goes(&three));
+        drop(two);
+        assert_eq!(places.taken(), 2, "the evicted connection's slot was already reused");
+        drop((one, three));
+        assert_eq!(places.taken(), 0);
+
+        let places = ConnectionSlots::new(1);
+        let one = places.take().unwrap();
+        assert!(!places.were_short(Duration::MAX));
+        assert!(places.take().is_none());
+        assert!(!goes(&one), "a recently active connection is not evicted");
+        assert!(places.were_short(Duration::MAX) && !places.were_short(Duration::ZERO));
+    }
+}

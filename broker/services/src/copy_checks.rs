@@ -1,0 +1,200 @@
+//! Verifies the copies that remain before a partition's replication factor is lowered.
+//!
+//! The partition's leader asks each remaining broker to scrub its log. A corrupt replica closes and repairs itself from the copies that are
+//! about to be deleted, and is then scrubbed again. The move continues once every remaining broker that is up reports an intact log.
+
+use super::forward::Forwarder;
+use super::inquiry::{Inquiry, OTHER_VERSION};
+use super::local_node::LocalNode;
+use parking_lot::Mutex;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_raft::types::Role;
+use raftline_shard::types::{CopyCheck, Event};
+use raftline_storage::{RealDisk, Scrub, Suspect, logs_dir};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// The state of one requested scrub. The names are part of the protocol between brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ScrubState {
+    Running,
+    Intact,
+    /// The replica is closed, corrupt or unreadable. The next request starts another scrub.
+    Failed,
+}
+
+/// The service that requests scrubs for the partitions led here, and runs those that leaders request.
+pub(crate) struct CopyChecks {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    shards: Shards,
+    stop: CancellationToken,
+    forwarder: Arc<Forwarder>,
+    /// The requested scrubs, by Raft group and assignment epoch.
+    states: Mutex<BTreeMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
+    /// Allows one scrub at a time.
+    disk: Semaphore,
+}
+
+impl CopyChecks {
+    pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            stop: node.stop.clone(),
+            forwarder: Arc::clone(forwarder),
+            states: Mutex::default(),
+            disk: Semaphore::new(1),
+        }
+    }
+
+    /// Runs the verifications that the partitions led here request.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (mut running, requests) = (JoinSet::new(), Arc::new(Semaphore::new(REQUESTS_MAX)));
+        loop {
+            for check in self.view.copy_checks.take().await {
+                running.spawn(Arc::clone(&self).verify_copies(check, Arc::clone(&requests)));
+            }
+            while running.try_join_next().is_some() {}
+        }
+    }
+
+    async fn verify_copies(self: Arc<Self>, check: CopyCheck, requests: Arc<Semaphore>) {
+        let CopyCheck { group, assignment, .. } = check;
+        let (mut unverified, mut pause) = (check.nodes.clone(), PAUSE_MIN);
+        while self.is_awaited(&check) {
+            let permit = requests.acquire().await;
+            for node in std::mem::take(&mut unverified) {
+                match self.scrub_state_on(node, group, assignment).await {
+                    Ok(ScrubState::Intact) => {}
+                    // Moves have to keep working during a rolling upgrade.
+                    Err(why) if why == OTHER_VERSION => {
+                        tracing::warn!(%node, partition = self.view.place_of(group), "the broker is too old to verify its copy");
+                    }
+                    Ok(_) | Err(_) => unverified.push(node),
+                }
+            }
+            drop(permit);
+            let is_down = |node: &NodeId| *node != self.identity.node() && !self.view.is_alive(*node);
+            if unverified.len() * 2 < check.nodes.len() && unverified.iter().all(is_down) {
+                // This fails only when the broker is stopping.
+                let _ = self.shards.submit_when_room(Event::CopiesVerified { group, assignment }).await;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Requests a scrub from any broker, including this one.
+    async fn scrub_state_on(
+        self: &Arc<Self>,
+        node: NodeId,
+        group: GroupId,
+        assignment: u64,
+    ) -> Result<ScrubState, String> {
+        if node == self.identity.node() {
+            return Ok(self.scrub_state(group, assignment).await);
+        }
+        let inquiry = Inquiry::Scrub { group: group.0, assignment };
+        self.forwarder.inquire(node, &inquiry).await.map(|(state, _)| state)
+    }
+
+    /// Returns true while this broker leads the partition in the same term, and the same move is unfinished.
+    fn is_awaited(&self, check: &CopyCheck) -> bool {
+        let image = self.view.image();
+        let partition =
+            image.topics.get(check.topic).and_then(|topic| topic.partitions.get(check.index.0 as usize));
+        // Another shard may act on new metadata a moment before the view has it.
+        let is_current = |partition: &PartitionRecord| {
+            let assignment = partition.changes.as_ref().map_or(0, |changes| changes.wish);
+            assignment < check.assignment || (assignment == check.assignment && partition.is_moving())
+        };
+        partition.is_some_and(is_current)
+            && self
+                .view
+                .leader(check.group)
+                .is_some_and(|known| known.role == Role::Leader && known.term == check.term)
+    }
+
+    /// Starts a scrub of this broker's replica unless one is known for this assignment, and waits briefly for its result.
+    pub(crate) async fn scrub_state(self: &Arc<Self>, group: GroupId, assignment: u64) -> ScrubState {
+        if self.view.failure(group).is_some() {
+            return ScrubState::Failed;
+        }
+        let key = (group, assignment);
+        let mut state = self.states.lock().entry(key).or_insert_with(|| self.start_scrub(key)).clone();
+        let finished = timeout(RESULT_WAIT, state.wait_for(|state| *state != ScrubState::Running)).await;
+        finished.map_or(ScrubState::Running, |state| state.map_or(ScrubState::Failed, |state| *state))
+    }
+
+    fn start_scrub(self: &Arc<Self>, key @ (group, _): (GroupId, u64)) -> watch::Receiver<ScrubState> {
+        let ((sender, state), checks) = (watch::channel(ScrubState::Running), Arc::clone(self));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            match checks.scrub(group).await {
+                Ok(true) => {
+                    sender.send_replace(ScrubState::Intact);
+                    sleep(RESULT_KEPT).await;
+                }
+                Ok(false) => {}
+                Err(error) => tracing::warn!(partition = checks.view.place_of(group), %error, "failed to scrub the replica"),
+            }
+            checks.states.lock().remove(&key);
+        }));
+        state
+    }
+
+    /// Reads the whole log. Returns false if it is corrupt or not open.
+    async fn scrub(&self, group: GroupId) -> io::Result<bool> {
+        let _turn = self.disk.acquire().await;
+        let directory = self.identity.directory().to_owned();
+        let open =
+            move || RealDisk::new(&directory).map(|disk| Scrub::of_group(disk, logs_dir(&directory), group));
+        let mut scrub = spawn_blocking(open).await??;
+        loop {
+            let (returned, step) = spawn_blocking(move || {
+                let step = scrub.step(STEP_BYTES);
+                (scrub, step)
+            })
+            .await?;
+            let step = step?;
+            scrub = returned;
+            // No segment has sequence 0, so the final query only checks that the log is open.
+            let suspect = step.suspect.or(step.is_end.then_some(Suspect { group, sequence: 0, at: 0 }));
+            if let Some(suspect) = suspect
+                && !self.shards.is_intact_at(suspect).await
+            {
+                return Ok(false);
+            }
+            if step.is_end {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+/// The number of partitions whose scrubs a leader polls concurrently.
+const REQUESTS_MAX: usize = 16;
+
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// How long a request waits for a scrub to finish. It must be shorter than the timeout of an inquiry.
+const RESULT_WAIT: Duration = Duration::from_millis(300);
+
+/// How long an intact result is remembered: enough for a leader with thousands of partitions to ask again.
+const RESULT_KEPT: Duration = Duration::from_secs(600);
+
+/// The maximum number of bytes that one blocking call reads.
+const STEP_BYTES: u64 = 4 << 20;

@@ -1,0 +1,143 @@
+//! Finds the broker that must handle a request, and keeps a connection to each other broker.
+
+use super::inquiry::{Inquiry, decoded, json_text};
+use super::local_node::LocalNode;
+use crate::limits;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_peer::Peers;
+use raftline_peer::forwarding::OtherBroker;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_shard::types::CoordinatorError;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The service that connects to other brokers, on first use, to forward requests.
+pub(crate) struct Forwarder {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    peers: Peers,
+    /// The open connection to each broker, with the address that was dialled.
+    connected: Mutex<BTreeMap<NodeId, (String, OtherBroker)>>,
+}
+
+/// The location of a Raft group's leader.
+pub(crate) enum LeaderRoute {
+    /// This broker is the leader.
+    Here,
+    /// Another broker is the leader, and is reached through this connection.
+    There(NodeId, OtherBroker),
+}
+
+impl Forwarder {
+    pub(crate) fn new(node: &LocalNode) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            peers: node.peers.clone(),
+            connected: Mutex::default(),
+        }
+    }
+
+    /// Returns the group's leader. Waits for an election for up to `at_most`, capped by a fixed limit.
+    pub(crate) async fn leader(&self, group: GroupId, at_most: Duration) -> Result<LeaderRoute, Refused> {
+        let mut changes = self.view.changes();
+        let known = async {
+            loop {
+                changes.borrow_and_update();
+                if let Some(leader) = self.view.leader(group).and_then(|known| known.leader) {
+                    return Some(leader);
+                }
+                if changes.changed().await.is_err() {
+                    return None;
+                }
+            }
+        };
+        let leader = tokio::time::timeout(at_most.min(limits::FORWARD_LEADER_WAIT), known).await;
+        match leader.ok().flatten() {
+            Some(leader) if leader == self.identity.node() => Ok(LeaderRoute::Here),
+            Some(leader) => Ok(LeaderRoute::There(leader, self.connection(leader).await?)),
+            None => Err(CoordinatorError::NotLeader { leader: None }.into()),
+        }
+    }
+
+    /// Returns a connection to the broker's registered address, or to its configured address if it is not registered.
+    pub(crate) async fn connection(&self, node: NodeId) -> Result<OtherBroker, Refused> {
+        let address = self.view.image().brokers.get(&node).map(|record| record.grpc_address.clone());
+        let address = address.or_else(|| self.peers.states().get(&node).map(|(address, _)| address.clone()));
+        let Some(address) = address else {
+            return Err(CoordinatorError::NotLeader { leader: Some(node) }.into());
+        };
+        if let Some((known, broker)) = self.connected.lock().get(&node)
+            && *known == address
+        {
+            return Ok(broker.clone());
+        }
+        let connected = self.peers.connect(&address).await;
+        let broker = connected.map_err(|_| Refused {
+            reason: Reason::NotLeader,
+            text: format!(
+                "node {node} at {address}, which must handle this request, cannot be reached: try again"
+            ),
+            leader: None,
+        })?;
+        self.connected.lock().insert(node, (address, broker.clone()));
+        Ok(broker)
+    }
+
+    /// Awaits `call`. Returns `None` if the broker's heartbeats stop first, so that the caller can try another broker.
+    pub(crate) async fn unless_down<T>(&self, node: NodeId, call: impl Future<Output = T>) -> Option<T> {
+        let mut changes = self.view.changes();
+        let down = async {
+            // A broker that has not sent a heartbeat yet may still be reachable, so it gets the full timeout.
+            let mut was_up = false;
+            loop {
+                let is_up = self.view.is_alive(node);
+                if (was_up && !is_up) || changes.changed().await.is_err() {
+                    return;
+                }
+                was_up |= is_up;
+            }
+        };
+        tokio::select! {
+            answer = call => Some(answer),
+            () = down => None,
+        }
+    }
+
+    /// Sends an inquiry to another broker. Returns the answer with any record batches, or a message for operators.
+    pub(crate) async fn inquire<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        inquiry: &Inquiry,
+    ) -> Result<(T, Vec<Bytes>), String> {
+        let asked = async {
+            if !self.view.is_alive(node) {
+                return Err("it is down".to_owned());
+            }
+            let other = self.connection(node).await.map_err(|_| "it cannot be reached")?;
+            let answer = self.unless_down(node, other.inspect(json_text(inquiry))).await;
+            answer.ok_or("it is down")?.map_err(|status| status.message().to_owned())
+        };
+        decoded(inquiry.timeout(), asked).await
+    }
+
+    /// Drops a failed connection, so that the next call reconnects.
+    pub(crate) fn forget(&self, node: NodeId) {
+        self.connected.lock().remove(&node);
+    }
+
+    /// Waits for the next change of the view, such as a new leader, or for a short pause.
+    pub(crate) async fn news(&self) {
+        let mut changes = self.view.changes();
+        drop(tokio::time::timeout(NEWS_WAIT, changes.changed()).await);
+    }
+}
+
+/// The pause before a retry: long enough for a broker to learn that it has won or lost a leadership.
+const NEWS_WAIT: Duration = Duration::from_millis(100);

@@ -1,0 +1,127 @@
+//! The group coordinators on this broker: one [`Groups`] state machine for each partition of `__consumer_offsets` that
+//! it leads.
+//!
+//! `routing` reaches the coordinators on other brokers.
+
+mod commit_counts;
+pub mod routing;
+#[cfg(test)]
+mod tests;
+
+use super::machines::{Links, MachineKind, Machines, Unanswered};
+use commit_counts::Commits;
+use raftline_machines::consumer_groups::limits::GroupsConfig;
+use raftline_machines::consumer_groups::types::{
+    Answer, GroupError, GroupRequest, GroupResponse, ListGroups,
+};
+use raftline_machines::consumer_groups::{Groups, coordinator_partition};
+use raftline_machines::machine::Freshness;
+use raftline_peer::forwarding::CoordinatedGroups;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::coordinator::internal::GROUPS;
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+pub use routing::{Coordinated, no_group_coordinator};
+
+/// The service that runs this broker's group coordinators.
+pub struct GroupCoordinators {
+    config: GroupsConfig,
+    machines: Arc<Machines<Groups>>,
+    pub(crate) commits: Commits,
+}
+
+/// Describes the group coordinator to the generic state machine runner.
+fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
+    let of_each = config.clone();
+    MachineKind {
+        name: "group coordinator",
+        topic: GROUPS.name,
+        pace: config.pace(),
+        make: Box::new(move || Groups::new(of_each.clone())),
+    }
+}
+
+impl GroupCoordinators {
+    /// Creates the service without coordinators. [`GroupCoordinators::follow_leaderships`] starts them.
+    pub(crate) fn new(links: Links, config: GroupsConfig, stop: CancellationToken) -> Self {
+        let machines = Arc::new(Machines::new(links, kind(&config), stop));
+        Self { config, machines, commits: Commits::default() }
+    }
+
+    /// Starts and stops coordinators as this broker gains and loses partitions, until the process stops.
+    pub(crate) fn follow_leaderships(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.machines).follow_leaderships()
+    }
+
+    /// Returns the partition of `__consumer_offsets` that stores a group, or `None` if that topic does not exist yet.
+    pub fn partition_of(&self, group: &str) -> Option<PartitionRecord> {
+        let topic = self.machines.topic()?;
+        let count = u32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
+        topic.partitions.get(usize::try_from(coordinator_partition(group, count)).ok()?).cloned()
+    }
+
+    /// Sends a request to its group's coordinator, which must be on this broker.
+    pub async fn ask(&self, request: GroupRequest) -> Answer {
+        if let GroupRequest::OffsetCommit(commit) = &request {
+            self.commits.count(&commit.group);
+        }
+        self.ask_with(request.freshness(), request).await
+    }
+
+    /// Sends a request with an explicit freshness, for internal callers that accept a stale answer.
+    pub(crate) async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
+        match request.group().and_then(|group| self.partition_of(group)) {
+            Some(partition) => self.ask_one(partition.group, request, freshness).await,
+            None => Err(GroupError::CoordinatorNotAvailable),
+        }
+    }
+
+    /// Lists the groups that this broker coordinates. Also returns an error if a coordinator failed and the list is
+    /// incomplete.
+    pub async fn list(&self, list: &ListGroups) -> (CoordinatedGroups, Option<GroupError>) {
+        let topic = self.machines.topic();
+        let partitions = topic.iter().flat_map(|topic| &topic.partitions);
+        let (mut found, mut refused) = (CoordinatedGroups::default(), None);
+        for (partition, number) in partitions.zip(0..) {
+            if self.machines.at_work(partition.group).is_none() {
+                continue;
+            }
+            match self.ask_one(partition.group, GroupRequest::List(list.clone()), Freshness::AsKnown).await {
+                Ok(GroupResponse::Listed(groups)) => {
+                    found.groups.extend(groups);
+                    found.partitions.push(number);
+                }
+                // The partition's new coordinator lists these groups.
+                Ok(_) | Err(GroupError::NotCoordinator) => {}
+                Err(error) => refused = Some(error),
+            }
+        }
+        found.groups.sort_by(|left, right| left.group.cmp(&right.group));
+        (found, refused)
+    }
+
+    async fn ask_one(&self, partition: GroupId, request: GroupRequest, freshness: Freshness) -> Answer {
+        self.machines.ask(partition, request, freshness).await.unwrap_or_else(|unanswered| {
+            Err(match unanswered {
+                Unanswered::Elsewhere => GroupError::NotCoordinator,
+                Unanswered::Busy => GroupError::CoordinatorLoadInProgress,
+            })
+        })
+    }
+
+    /// Returns the number of partitions of `__consumer_offsets`, or 0 before the first group creates it.
+    pub(crate) fn partitions(&self) -> u32 {
+        self.machines.topic().map_or(0, |topic| u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX))
+    }
+
+    pub const fn config(&self) -> &GroupsConfig {
+        &self.config
+    }
+
+    /// Returns the leader of a partition of `__consumer_offsets`, as far as this broker knows.
+    pub fn leader_of(&self, partition: &PartitionRecord) -> Option<NodeId> {
+        self.machines.leader_of(partition)
+    }
+}

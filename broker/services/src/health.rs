@@ -1,0 +1,306 @@
+//! Decides whether this broker is live, ready and safe to stop. The HTTP API, the gRPC health service and `raftline
+//! cluster health` all report these results.
+
+pub use raftline_engine::view::TROUBLE_KEPT;
+
+use super::audit::AuditLog;
+use super::connection_slots::ListenerSlots;
+use super::local_node::LocalNode;
+use super::outlook::BrokerLiveness;
+use super::replicas::{ReplicaQueries, ReplicaReport};
+use parking_lot::Mutex;
+use raftline_common::clock::Clock;
+use raftline_config::security::Security;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::coordinator::internal::AUDIT;
+use raftline_shard::limits::ACCESS_LEVEL;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+
+/// The maximum number of partitions that one reason names.
+const PLACES_NAMED: usize = 3;
+
+/// How often lagging replicas are checked after the start.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The service that reports whether this broker is live, ready and safe to stop.
+pub struct Health {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    clock: Clock,
+    security: Arc<Security>,
+    audit: Arc<AuditLog>,
+    liveness: Arc<BrokerLiveness>,
+    replicas: Arc<ReplicaQueries>,
+    slots: ListenerSlots,
+    /// Cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its leaderships.
+    pub stopping: CancellationToken,
+    /// The names of the replicas that have not caught up since the start. `None` before the first check.
+    behind: Mutex<Option<BTreeMap<GroupId, String>>>,
+}
+
+impl Health {
+    pub(crate) fn new(
+        node: &LocalNode,
+        security: &Arc<Security>,
+        audit: &Arc<AuditLog>,
+        liveness: &Arc<BrokerLiveness>,
+        replicas: &Arc<ReplicaQueries>,
+        slots: ListenerSlots,
+        stopping: CancellationToken,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            security: Arc::clone(security),
+            audit: Arc::clone(audit),
+            liveness: Arc::clone(liveness),
+            replicas: Arc::clone(replicas),
+            slots,
+            stopping,
+            behind: Mutex::default(),
+        }
+    }
+
+    /// Returns the reasons why the process must be restarted, or none if it is live.
+    pub fn not_live(&self) -> Vec<String> {
+        let stuck = self.view.condition(self.identity.node()).stuck;
+        let told = |shard| format!("shard {shard} is stalled: its thread or its disk hangs");
+        stuck.into_iter().map(told).collect()
+    }
+
+    /// Returns the reasons why clients should not be sent to this broker, or none if it is ready.
+    pub fn not_ready(&self) -> Vec<String> {
+        let mut reasons = self.not_live();
+        if self.stopping.is_cancelled() {
+            reasons.push("the broker is stopping: its leaderships move to other brokers".into());
+        }
+        let image = self.view.image();
+        if image.cluster.is_none() {
+            reasons
+                .push("the cluster has not formed yet: a majority of the brokers has to be up once".into());
+        } else if !image.brokers.contains_key(&self.identity.node()) {
+            reasons.push(
+                "the cluster does not know this broker yet: it joins as soon as a controller is elected"
+                    .into(),
+            );
+        }
+        let leader = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
+        if image.cluster.is_some() && !leader.is_some_and(|leader| self.liveness.outlook().hears(leader)) {
+            reasons.push(
+                "this broker has no contact with a controller: a majority of the brokers must be up".into(),
+            );
+        }
+        match &*self.behind.lock() {
+            None => reasons.push("the broker has just started and has not checked its partitions yet".into()),
+            Some(behind) if !behind.is_empty() => {
+                let places: Vec<&String> = behind.values().collect();
+                reasons.push(format!("not caught up since the start: {}", named(&places)));
+            }
+            Some(_) => {}
+        }
+        reasons
+    }
+
+    /// Returns the problems that need an operator but do not stop the broker from serving.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.security.warnings(self.clock.now().wall);
+        if self.audit.is_stalled() {
+            warnings.push(format!(
+                "audit events are queued in memory: {} needs a majority of its replicas, and feature level \
+             {ACCESS_LEVEL}",
+                AUDIT.name
+            ));
+        }
+        warnings.extend(self.view.alarms().repaired_tail.map(|group| {
+            format!(
+                "a damaged log tail of {} was replicated again from the leader: check the disk, and that it honours fsync",
+                self.view.place_of(group)
+            )
+        }));
+        warnings
+    }
+
+    /// Returns whether a listener has recently lacked a slot or a file descriptor for a connection.
+    pub fn has_refused_connections(&self) -> bool {
+        self.slots.by_api().iter().any(|(_, slots)| slots.were_short(TROUBLE_KEPT))
+    }
+
+    /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas.
+    pub async fn not_safe_to_stop(&self) -> Vec<String> {
+        let (votes, coordinator) =
+            (self.votes_elsewhere().await, self.replicas.report(GroupId::COORDINATOR).await);
+        let (own, outlook, image) = (self.identity.node(), self.liveness.outlook(), self.view.image());
+        let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+        let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
+            // A replica that is closed here is already unavailable.
+            if self.view.failure(record.group).is_some() {
+                return;
+            }
+            if record.group != GroupId::COORDINATOR && self.view.in_sync(record.group).is_none() {
+                return unknown.push(name());
+            }
+            let leader = self.view.leader(record.group).and_then(|known| known.leader);
+            let leader = leader.filter(|leader| outlook.hears(*leader));
+            let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
+            let can_vote = |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
+            let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
+            let needs_own = |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
+            if !in_sync.iter().any(serves_on) {
+                last.push(name());
+            } else if in_sync.contains(&own) && record.quorums().any(needs_own) {
+                majority.push(name());
+            }
+        };
+        // The metadata names the intended voters, which can differ from the actual voters for a long time.
+        let wanted = image.coordinators.as_ref().map(|now| now.voters.clone());
+        let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
+        if let ReplicaReport::Open(replica) = coordinator {
+            quorums.extend([replica.membership.voters, replica.voters_before]);
+        }
+        for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
+            let record = PartitionRecord { group: GroupId::COORDINATOR, replicas, changes: None };
+            judge(&record, &|| "the coordinator's log".into());
+        }
+        for topic in image.topics.iter() {
+            for (record, at) in topic.partitions.iter().zip(0..) {
+                if record.replicas.contains(&own) {
+                    judge(record, &|| format!("{}/{at}", topic.name));
+                }
+            }
+        }
+        last.dedup();
+        majority.dedup();
+        let told =
+            |places: &[String], why: &str| (!places.is_empty()).then(|| format!("{why}: {}", named(places)));
+        let last = told(&last, "no other broker has an open replica that is in sync and votes");
+        let majority = told(
+            &majority,
+            "without this broker there would be no majority of replicas that are in sync and vote",
+        );
+        let unknown = told(&unknown, "no leader has reported its in-sync replicas yet");
+        last.into_iter().chain(majority).chain(unknown).collect()
+    }
+
+    /// Asks the other brokers in which groups they can vote now, omitting brokers that hang or do not respond. The
+    /// leaders' reports are not enough: a replica that lost its votes can still be in sync, and the metadata group has
+    /// no such report.
+    async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
+        let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
+        let told = self.replicas.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
+        let votes = told.into_iter().filter_map(|(node, told)| match told {
+            Ok(told) => Some((node, Votes::In(told.voting()))),
+            Err(status) => (status.code() == Code::Unimplemented).then_some((node, Votes::NeverLost)),
+        });
+        votes.collect()
+    }
+
+    /// Tracks this broker's replicas after the start until each has caught up once or is closed. A closed replica shows
+    /// in the cluster's health, and does not keep this broker from being ready.
+    pub(crate) async fn catch_up(self: Arc<Self>) {
+        self.view.current().await;
+        let (own, image) = (self.identity.node(), self.view.image());
+        let mut behind = BTreeMap::new();
+        for topic in image.topics.iter() {
+            for (record, at) in topic.partitions.iter().zip(0..) {
+                if record.replicas.contains(&own) {
+                    behind.insert(record.group, (topic.id, at, format!("{}/{at}", topic.name)));
+                }
+            }
+        }
+        let mut changes = self.view.changes();
+        loop {
+            changes.borrow_and_update();
+            let (mut left, mut names) = (BTreeMap::new(), BTreeMap::new());
+            let image = self.view.image();
+            for (group, (topic, at, name)) in behind {
+                // The topic may have been deleted, or the replica moved away.
+                let record = image.topics.get(topic).and_then(|topic| topic.partitions.get::<usize>(at));
+                let Some(record) = record.filter(|record| record.replicas.contains(&own)) else { continue };
+                match self.progress(record).await {
+                    Progress::CaughtUp => continue,
+                    Progress::Behind => drop(names.insert(group, name.clone())),
+                    Progress::Leaderless => {}
+                }
+                left.insert(group, (topic, at, name));
+            }
+            behind = left;
+            // A leaderless partition can only get a leader after a change of the view.
+            let waits_for_others = names.is_empty();
+            *self.behind.lock() = Some(names);
+            if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {
+                return;
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    async fn progress(&self, record: &PartitionRecord) -> Progress {
+        let (group, own) = (record.group, self.identity.node());
+        if self.view.failure(group).is_some() {
+            return Progress::CaughtUp;
+        }
+        let ReplicaReport::Open(replica) = self.replicas.report(group).await else { return Progress::Behind };
+        let outlook = self.liveness.outlook();
+        let leader = self.view.leader(group).and_then(|known| known.leader);
+        let is_open = |node: &NodeId| outlook.hears(*node) && !self.view.is_closed_on(*node, group);
+        match leader.filter(|leader| outlook.hears(*leader)) {
+            Some(leader) if leader == own => Progress::CaughtUp,
+            Some(_)
+                if !replica.is_joining
+                    && self.view.in_sync(group).is_some_and(|in_sync| in_sync.contains(&own)) =>
+            {
+                Progress::CaughtUp
+            }
+            // An adding replica is not in sync until the move finishes, which may depend on other brokers.
+            Some(_) if record.adding().any(|node| node == own) => Progress::CaughtUp,
+            Some(_) => Progress::Behind,
+            None if record.quorums().all(|voters| is_majority(&voters, is_open)) => Progress::Behind,
+            None => Progress::Leaderless,
+        }
+    }
+}
+
+/// The Raft groups in which a broker can vote.
+enum Votes {
+    In(BTreeSet<GroupId>),
+    /// All groups: the broker runs an older version, which does not start if it has lost its votes.
+    NeverLost,
+}
+
+impl Votes {
+    fn has(&self, group: GroupId) -> bool {
+        match self {
+            Self::In(groups) => groups.contains(&group),
+            Self::NeverLost => true,
+        }
+    }
+}
+
+/// Whether a replica has caught up since the start.
+enum Progress {
+    CaughtUp,
+    Behind,
+    /// Too few replicas are open to elect a leader. This does not keep the broker from being ready.
+    Leaderless,
+}
+
+fn is_majority(voters: &[NodeId], counts: impl Fn(&NodeId) -> bool) -> bool {
+    voters.iter().filter(|node| counts(node)).count() > voters.len() / 2
+}
+
+fn named(places: &[impl AsRef<str>]) -> String {
+    let first = places.iter().take(PLACES_NAMED).map(AsRef::as_ref).collect::<Vec<_>>().join(", ");
+    match places.len().saturating_sub(PLACES_NAMED) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}

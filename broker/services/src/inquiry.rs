@@ -1,0 +1,73 @@
+//! The JSON queries that one broker sends another about its state, its replicas and its records.
+
+use crate::limits::INQUIRY_WAIT;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A query to a broker. The variant and field names are part of the protocol between brokers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Inquiry {
+    Broker,
+    /// The log state of these Raft groups. The answer has one item per group, null if the broker has no replica.
+    Replicas(Vec<u64>),
+    /// Up to `records_max` records from each of these Raft groups, which the broker leads. The answer covers the first
+    /// few groups, each with an `Excerpt` or an error.
+    Excerpts {
+        places: Vec<(u64, BrowseFrom)>,
+        records_max: u64,
+    },
+    /// Answered with a `ScrubState`.
+    Scrub {
+        group: u64,
+        assignment: u64,
+    },
+    /// The broker's copy of this Raft group. Answered with a `CopyState`.
+    Copy(u64),
+    /// Sent to the controller, which answers with its reason to reject this unsafe recovery, or null.
+    Recovery {
+        topic: String,
+        partition: u32,
+        survivor: u32,
+    },
+}
+
+/// The position at which the message browser starts. An offset outside the log is clamped to the nearest end.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum BrowseFrom {
+    Offset(u64),
+    /// This many offsets before the end of the log.
+    Last(u64),
+    /// The first record at or after this time, in milliseconds since 1970.
+    Time(i64),
+}
+
+/// The error for a broker that does not know an inquiry, or whose answer is not understood.
+pub const OTHER_VERSION: &str = "it is of another version";
+
+/// Serialises `value`. Pass long lists as typed structs: a `Value` tree allocates for each field and `json!` copies it
+/// at each level, all on a thread that serves clients.
+pub fn json_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("it has no map whose keys are not strings")
+}
+
+impl Inquiry {
+    pub(crate) const fn timeout(&self) -> Duration {
+        match self {
+            // These wait for the disk, or for further brokers.
+            Self::Excerpts { .. } | Self::Recovery { .. } => crate::limits::FORWARD_TIMEOUT,
+            Self::Broker | Self::Replicas(_) | Self::Scrub { .. } | Self::Copy(_) => INQUIRY_WAIT,
+        }
+    }
+}
+
+/// Waits for an answer in JSON and parses it. An error is a message for operators.
+pub(crate) async fn decoded<T: DeserializeOwned>(
+    timeout: Duration,
+    asked: impl Future<Output = Result<(String, Vec<Bytes>), String>>,
+) -> Result<(T, Vec<Bytes>), String> {
+    let (answer, batches) =
+        tokio::time::timeout(timeout, Box::pin(asked)).await.map_err(|_| "the request timed out")??;
+    Ok((serde_json::from_str(&answer).map_err(|_| OTHER_VERSION)?, batches))
+}

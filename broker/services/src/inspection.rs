@@ -1,0 +1,161 @@
+//! Answers and sends inquiries about brokers, replicas and records, for the console and for the checks before data is
+//! deleted.
+//!
+//! [`survey`] summarises all brokers, [`excerpts`] reads records, and [`recent`] caches answers for the console's
+//! pages.
+
+pub mod excerpts;
+pub mod recent;
+pub(crate) mod survey;
+
+use super::copy_checks::CopyChecks;
+use super::forward::Forwarder;
+use super::health::Health;
+use super::inquiry::{Inquiry, decoded, json_text};
+use super::local_node::LocalNode;
+use super::outlook::BrokerLiveness;
+use super::partitions::Partitions;
+use super::recovery_checks::RecoveryCheck;
+use crate::limits::ROWS_MAX;
+use bytes::Bytes;
+use raftline_common::clock::Clock;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::view::NodeView;
+use raftline_executor::payload::OutReply;
+use raftline_identity::Identity;
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_shard::types::Event;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// The state of a replica's log. `last`, `commit` and `durable` are entry indexes; `start` and `end` are offsets.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum ToldLog {
+    Open { term: u64, last: u64, commit: u64, durable: u64, start: u64, end: u64, bytes: u64 },
+    Closed { closed: String },
+}
+
+/// The service that answers inquiries about this broker, and sends them to any broker.
+pub struct Inspection {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    shards: Shards,
+    clock: Clock,
+    reserve_bytes: u64,
+    forwarder: Arc<Forwarder>,
+    partitions: Arc<Partitions>,
+    liveness: Arc<BrokerLiveness>,
+    health: Arc<Health>,
+    copy_checks: Arc<CopyChecks>,
+    recovery: Arc<RecoveryCheck>,
+    survey: survey::SurveyCache,
+}
+
+impl Inspection {
+    pub(crate) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        partitions: &Arc<Partitions>,
+        liveness: &Arc<BrokerLiveness>,
+        health: &Arc<Health>,
+        copy_checks: &Arc<CopyChecks>,
+        recovery: &Arc<RecoveryCheck>,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            clock: node.clock,
+            reserve_bytes: node.reserve_bytes,
+            forwarder: Arc::clone(forwarder),
+            partitions: Arc::clone(partitions),
+            liveness: Arc::clone(liveness),
+            health: Arc::clone(health),
+            copy_checks: Arc::clone(copy_checks),
+            recovery: Arc::clone(recovery),
+            survey: <_>::default(),
+        }
+    }
+
+    /// Sends an inquiry to any broker, including this one. Returns the answer with any record batches, or a message for
+    /// operators.
+    pub async fn inquire<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        node: NodeId,
+        inquiry: Inquiry,
+    ) -> Result<(T, Vec<Bytes>), String> {
+        if node != self.identity.node() {
+            return self.forwarder.inquire(node, &inquiry).await;
+        }
+        decoded(inquiry.timeout(), async { Ok(self.answer_inquiry(inquiry).await) }).await
+    }
+
+    /// Asks several brokers concurrently.
+    pub async fn inquire_all<T: DeserializeOwned + Send + 'static>(
+        self: &Arc<Self>,
+        nodes: impl IntoIterator<Item = NodeId>,
+        inquiry: &Inquiry,
+    ) -> BTreeMap<NodeId, Result<T, String>> {
+        let (mut asked, mut answers) = (JoinSet::new(), BTreeMap::new());
+        for node in nodes {
+            let (inspection, inquiry) = (Arc::clone(self), inquiry.clone());
+            asked.spawn(
+                async move { (node, inspection.inquire(node, inquiry).await.map(|(answer, _)| answer)) },
+            );
+        }
+        while let Some(answer) = asked.join_next().await {
+            answers.extend(answer);
+        }
+        answers
+    }
+
+    /// Answers an inquiry about this broker. Returns JSON and any record batches.
+    pub async fn answer_inquiry(self: &Arc<Self>, inquiry: Inquiry) -> (String, Vec<Bytes>) {
+        match inquiry {
+            Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
+            Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),
+            Inquiry::Excerpts { places, records_max } => {
+                let (excerpts, batches) = self.own_excerpts(&places, records_max).await;
+                (json_text(&excerpts), batches)
+            }
+            Inquiry::Scrub { group, assignment } => {
+                (json_text(&self.copy_checks.scrub_state(GroupId(group), assignment).await), Vec::new())
+            }
+            Inquiry::Copy(group) => {
+                (json_text(&self.recovery.own_copy_state(GroupId(group)).await), Vec::new())
+            }
+            Inquiry::Recovery { topic, partition, survivor } => {
+                let objection = self
+                    .recovery
+                    .objection_to_recovery(&topic, PartitionIndex(partition), NodeId(survivor))
+                    .await;
+                (json_text(&objection), Vec::new())
+            }
+        }
+    }
+
+    async fn own_replicas(&self, groups: Vec<u64>) -> Vec<Option<ToldLog>> {
+        let groups: Vec<GroupId> = groups.into_iter().take(ROWS_MAX).map(GroupId).collect();
+        let replies =
+            self.shards.ask_each(&groups, |request, group| Event::Describe { request, group }).await;
+        let told =
+            groups.iter().zip(replies).map(|(group, reply)| match (self.view.failure(*group), reply) {
+                (Some(closed), _) => Some(ToldLog::Closed { closed }),
+                (None, Ok(OutReply::Described { description: it, log_bytes })) => Some(ToldLog::Open {
+                    term: it.term.0,
+                    last: it.last.index.0,
+                    commit: it.commit.0,
+                    durable: it.durable.0,
+                    start: it.start_offset.0,
+                    end: it.high_watermark.0,
+                    bytes: log_bytes,
+                }),
+                (None, _) => None,
+            });
+        told.collect()
+    }
+}

@@ -1,0 +1,125 @@
+//! Reads a few batches from several partitions in one inquiry, for the console's message browser.
+
+use super::Inspection;
+use crate::inquiry::BrowseFrom;
+use crate::limits::{BROWSED_BYTES, EXCERPTS_MAX, RECORD_BYTES_GUESS};
+use crate::partitions::{Fetch, FoundOffset};
+use bytes::Bytes;
+use raftline_proto::batch::BatchHeader;
+use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::time::Timestamp;
+use raftline_shard::types::{FetchError, OffsetQuery, ServedBy};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// The result of reading one partition.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Excerpt {
+    /// The range from the first offset that was read to the end of the partition.
+    pub offsets: Range<u64>,
+    /// The number of the answer's batches that belong to this partition.
+    pub batches: usize,
+}
+
+impl Inspection {
+    /// Reads the first partition in `places`, and further ones while the answer is small.
+    pub(super) async fn own_excerpts(
+        &self,
+        places: &[(u64, BrowseFrom)],
+        records_max: u64,
+    ) -> (Vec<Result<Excerpt, String>>, Vec<Bytes>) {
+        let groups: Vec<_> = places.iter().take(EXCERPTS_MAX).map(|(group, _)| GroupId(*group)).collect();
+        let peek = |query| self.partitions.peek_offsets(&groups, query);
+        let (starts, ends) = tokio::join!(peek(OffsetQuery::Earliest), peek(OffsetQuery::Latest));
+        let (mut excerpts, mut all) = (Vec::new(), Vec::new());
+        for ((&(group, from), start), end) in places.iter().zip(starts).zip(ends) {
+            let read = async {
+                let offsets = self.narrowed(GroupId(group), number(start?)..number(end?), from).await?;
+                let batches = self.first_batches(GroupId(group), offsets.clone(), records_max).await?;
+                let excerpt = Excerpt { offsets, batches: batches.len() };
+                all.extend(batches);
+                Ok(excerpt)
+            };
+            excerpts.push(read.await.map_err(|why| match why {
+                FetchError::Storage(why) => why,
+                _ => "its leader or its first offset is changing: try again".to_owned(),
+            }));
+            if size(&all) >= BROWSED_BYTES {
+                break;
+            }
+        }
+        (excerpts, all)
+    }
+
+    async fn narrowed(
+        &self,
+        group: GroupId,
+        all: Range<u64>,
+        from: BrowseFrom,
+    ) -> Result<Range<u64>, FetchError> {
+        let from = match from {
+            BrowseFrom::Offset(offset) => offset,
+            BrowseFrom::Last(count) => all.end.saturating_sub(count),
+            BrowseFrom::Time(time) => {
+                number(self.partitions.peek_offset(group, OffsetQuery::AtOrAfter(Timestamp(time))).await?)
+            }
+        };
+        Ok(from.min(all.end).max(all.start)..all.end)
+    }
+
+    /// Reads batches until they hold `wanted` records or [`BROWSED_BYTES`]. Fetches are sized in bytes, so each one
+    /// doubles the previous guess.
+    async fn first_batches(
+        &self,
+        group: GroupId,
+        mut offsets: Range<u64>,
+        mut wanted: u64,
+    ) -> Result<Vec<Bytes>, FetchError> {
+        let (mut batches, mut guess) = (Vec::new(), wanted.saturating_mul(RECORD_BYTES_GUESS));
+        while !offsets.is_empty() && size(&batches) < BROWSED_BYTES {
+            let from = Offset(offsets.start);
+            let fetch = Fetch {
+                group,
+                from,
+                bytes_min: 1,
+                bytes_max: guess.clamp(1, BROWSED_BYTES - size(&batches)),
+                deadline: self.clock.monotonic(),
+                served_by: ServedBy::Leader,
+                known_term: None,
+            };
+            let found = match self.partitions.peek(fetch).await {
+                Ok(found) => found.batches,
+                Err(why) if batches.is_empty() => return Err(why),
+                // The next page starts at this offset and reports the error.
+                Err(_) => break,
+            };
+            for batch in found {
+                let header =
+                    BatchHeader::decode(&batch).map_err(|why| FetchError::Storage(why.to_string()))?;
+                // The batch may start before the wanted offset, and compaction may have removed some of its records.
+                let ahead = header.next_offset().0.saturating_sub(offsets.start);
+                wanted = wanted.saturating_sub(ahead.min(header.record_count.into()));
+                offsets.start += ahead;
+                batches.push(batch);
+                if wanted == 0 {
+                    return Ok(batches);
+                }
+            }
+            if offsets.start == from.0 {
+                break;
+            }
+            guess = guess.saturating_mul(2);
+        }
+        Ok(batches)
+    }
+}
+
+const fn number(found: FoundOffset) -> u64 {
+    let (FoundOffset::End(offset) | FoundOffset::Record(offset, _) | FoundOffset::None { next: offset }) =
+        found;
+    offset.0
+}
+
+fn size(batches: &[Bytes]) -> u64 {
+    batches.iter().map(|batch| batch.len() as u64).sum()
+}

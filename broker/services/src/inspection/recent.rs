@@ -1,0 +1,81 @@
+//! A short-lived cache that all console pages share. Its answers do not depend on the user: permissions are applied
+//! when a page is built from them.
+
+use crate::limits::{SHARED_AGE_MAX, STREAMS_MAX};
+use parking_lot::Mutex;
+use raftline_proto::time::Monotonic;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// Recent answers by query, at most one for each page that can be open.
+pub struct RecentAnswers<Question, Answer>(Mutex<BTreeMap<Question, Arc<RecentAnswer<Answer>>>>);
+
+struct RecentAnswer<Answer> {
+    asked: Monotonic,
+    answer: OnceCell<Arc<Answer>>,
+}
+
+impl<Question, Answer> Default for RecentAnswers<Question, Answer> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
+    /// Returns the answer to an equal query that is still running or younger than [`SHARED_AGE_MAX`], and otherwise
+    /// runs `ask`.
+    pub async fn get(
+        &self,
+        now: Monotonic,
+        question: Question,
+        ask: impl Future<Output = Answer>,
+    ) -> Arc<Answer> {
+        Arc::clone(self.place(now, question).answer.get_or_init(|| async { Arc::new(ask.await) }).await)
+    }
+
+    fn place(&self, now: Monotonic, question: Question) -> Arc<RecentAnswer<Answer>> {
+        let mut all = self.0.lock();
+        all.retain(|_, it| match it.answer.get() {
+            Some(_) => now.since(it.asked) < SHARED_AGE_MAX,
+            None => Arc::strong_count(it) > 1,
+        });
+        let new = || Arc::new(RecentAnswer { asked: now, answer: OnceCell::new() });
+        if all.len() < STREAMS_MAX || all.contains_key(&question) {
+            Arc::clone(all.entry(question).or_insert_with(new))
+        } else {
+            new()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::{pending, ready};
+    use std::task::{Context, Waker};
+
+    const LATER: Monotonic = Monotonic(1_000_000);
+
+    #[tokio::test]
+    async fn a_bounded_number_of_answers_is_cached_until_the_next_refresh() {
+        let answers = RecentAnswers::default();
+        for question in 0..=STREAMS_MAX {
+            assert_eq!(*answers.get(Monotonic(0), question, ready("first")).await, "first");
+        }
+        assert_eq!(*answers.get(Monotonic(800_000), 0, ready("second")).await, "first");
+        assert_eq!(*answers.get(Monotonic(800_000), STREAMS_MAX, ready("second")).await, "second");
+        assert_eq!(*answers.get(LATER, 0, ready("second")).await, "second");
+    }
+
+    #[tokio::test]
+    async fn a_waiting_caller_runs_the_query_only_if_the_first_is_cancelled() {
+        let (answers, mut context) = (RecentAnswers::default(), Context::from_waker(Waker::noop()));
+        let mut first = Box::pin(answers.get(Monotonic(0), (), pending()));
+        let mut second = Box::pin(answers.get(LATER, (), ready(2)));
+        assert!(first.as_mut().poll(&mut context).is_pending());
+        assert!(second.as_mut().poll(&mut context).is_pending());
+        drop(first);
+        assert_eq!(*second.await, 2);
+    }
+}

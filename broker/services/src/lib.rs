@@ -1,0 +1,54 @@
+//! The logic that the Kafka, gRPC and HTTP APIs share.
+//!
+//! Each service is a struct that receives its dependencies in its constructor, and [`broker`] constructs them all.
+//! A module imports only modules of its own row or the rows above it, and there are no cycles.
+//!
+//! | purpose | modules |
+//! | --- | --- |
+//! | Building blocks | [`local_node`], [`request`], [`inquiry`], [`forward`], [`host`], [`fair_budget`], [`budgets`], [`connection_slots`] |
+//! | Access control | [`audit`], [`admission`] |
+//! | Cluster metadata | [`cluster`], [`registration`], [`reporting`], [`second_hand`], [`schemas`] |
+//! | Records | [`partitions`], [`batches`], [`audit_writer`] |
+//! | Replicas and leaders | [`replicas`], [`outlook`], [`leadership`] |
+//! | Consumer groups | [`machines`], [`groups`] |
+//! | Checks before data is deleted | [`copy_checks`], [`losses`], [`recovery_checks`], [`clock_trust`] |
+//! | Monitoring | [`health`], [`inspection`], [`metrics`] |
+//!
+//! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.
+
+pub mod admission;
+pub mod audit;
+pub(crate) mod audit_writer;
+pub mod batches;
+pub mod broker;
+pub(crate) mod budgets;
+pub(crate) mod clock_trust;
+pub mod cluster;
+pub mod connection_slots;
+mod copy_checks;
+pub(crate) mod fair_budget;
+pub(crate) mod forward;
+pub mod groups;
+pub mod health;
+pub mod host;
+pub mod inquiry;
+pub mod inspection;
+pub mod leadership;
+pub mod limits;
+pub mod local_node;
+pub(crate) mod losses;
+mod machines;
+pub mod metrics;
+pub mod outlook;
+pub mod partitions;
+pub(crate) mod recovery_checks;
+pub mod registration;
+pub mod replicas;
+mod reporting;
+pub mod request;
+pub mod schemas;
+mod second_hand;
+#[doc(hidden)]
+pub mod testing;
+
+pub use raftline_engine::eager;

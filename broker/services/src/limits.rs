@@ -1,0 +1,214 @@
+//! The sizes, counts and timeouts that this crate enforces.
+
+pub(crate) use raftline_common::limits::READ_BYTES_HELD_MAX;
+pub(crate) use raftline_engine::limits::{INBOX_BYTES_MAX, INBOX_QUEUED_MAX, PRODUCE_KIBIBYTES_MAX};
+pub use raftline_machines::limits::GROUP_RESTART_PAUSE;
+pub(crate) use raftline_peer::limits::{FORWARD_TIMEOUT, PEER_BULK_BYTES_MAX, PEER_CONTROL_BYTES_MAX};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// How often a broker whose metadata replica is closed fetches the metadata from another broker.
+pub const SECOND_HAND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The minimum time between two such fetches.
+pub const SECOND_HAND_PAUSE: Duration = Duration::from_millis(50);
+
+/// The total size of one reply for every subscription of the process. A stream that is not read holds two replies.
+pub const SUBSCRIBED_BYTES: u64 = 32 << 20;
+
+/// The smallest size limit of a subscription's reply, however many subscriptions exist. One batch always fits.
+pub const SUBSCRIPTION_BYTES_MIN: u64 = 16 << 10;
+
+/// When all connection slots are taken, a connection that has been idle this long is evicted for a new one.
+pub const CONNECTION_IDLE_MIN: Duration = Duration::from_secs(30);
+
+/// How long after startup a broker delays clients while it catches up on the metadata. This is longer than an election.
+/// A broker that finds no majority then serves the metadata that it has.
+pub const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
+
+/// How long a broker waits for a leader to forward a request to.
+pub const FORWARD_LEADER_WAIT: Duration = Duration::from_secs(3);
+
+/// How long a leadership transfer waits for the new leader. A transfer takes at most one election.
+pub const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
+
+/// How long metrics wait for another broker's high watermarks before omitting them.
+pub const ENDS_WAIT: Duration = Duration::from_secs(1);
+
+/// The maximum consumer groups without their own metric series whose lag is still reported, as a sum.
+pub const OTHER_LAGS_MAX: usize = 1000;
+
+/// The maximum partitions whose high watermark is queried for consumer lag metrics.
+pub const ENDS_MAX: usize = 1000;
+
+/// The maximum KiB of Kafka requests being received or served, over all connections. Requests that fit a small buffer
+/// are not counted. The largest request fits twice.
+pub const KAFKA_FRAME_KIBIBYTES_MAX: usize = 256 << 10;
+
+/// The minimum time between log lines about the same unsupported or unavailable request, which clients retry
+/// constantly.
+pub const REPEATED_LINE_EVERY: Duration = Duration::from_secs(60);
+
+/// A Kafka connection is closed if a partly received request makes no progress for this long.
+pub const KAFKA_FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The maximum requests queued for one group coordinator. Further requests get `COORDINATOR_LOAD_IN_PROGRESS`.
+pub const GROUP_REQUESTS_MAX: usize = 4096;
+
+/// How long a native API request waits for a new leader to learn its commit index.
+pub const NEW_LEADER_WAIT: Duration = Duration::from_secs(10);
+
+/// The maximum size of an HTTP request body. A schema has up to 1 MiB, which may double when escaped as JSON.
+pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Like `CONNECTION_IDLE_MIN`, for HTTP. It is short because HTTP clients reconnect, and health checks need a slot.
+pub const HTTP_IDLE_MIN: Duration = Duration::from_secs(1);
+
+/// The maximum schemas that are parsed or compared concurrently.
+pub const SCHEMA_READERS: usize = 2;
+
+/// The number of threads that validate compressed batches: half of the cores, within this range.
+pub const VALIDATION_THREADS: RangeInclusive<usize> = 2..=8;
+
+/// The decompressed bytes after which a produce request's remaining compressed batches get a retriable error.
+pub const DECOMPRESSED_BYTES_BASE: usize = 64 << 20;
+
+/// Every compressed byte of a request raises that budget by this many bytes, so ordinary compression ratios never exhaust it.
+pub const DECOMPRESSED_BYTES_PER_BYTE: usize = 16;
+
+/// The decompressed bytes of one request that may be validated on a socket thread, which saves two thread switches.
+pub const INLINE_DECOMPRESSED_BYTES: usize = 64 << 10;
+
+/// Larger compressed batches are always validated on the pool.
+pub const INLINE_BATCH_BYTES_MAX: usize = 8 << 10;
+
+/// The least that an inline batch is charged, to account for setting up its decompressor.
+pub const INLINE_SETUP_BYTES: usize = 4 << 10;
+
+/// One principal's share of the memory for Kafka requests: one request of the maximum size.
+pub const KAFKA_FRAMES_SHARE_BYTES: usize = raftline_kafka::limits::FRAME_BYTES_MAX as usize;
+
+/// The memory for gRPC messages that are arriving or waiting to be served, over all connections.
+pub const GRPC_MESSAGES_BYTES: usize = 256 << 20;
+
+/// One principal's share of that memory: two messages of the maximum size.
+pub const GRPC_MESSAGES_SHARE_BYTES: usize = 2 * raftline_proto::limits::MESSAGE_BYTES_MAX;
+
+/// The bytes that a gRPC connection may always read ahead of its request handlers.
+pub const READ_AHEAD_STEP_BYTES: usize = 1 << 20;
+
+/// The memory for reading further ahead, over all gRPC connections.
+pub const READ_AHEAD_BYTES: usize = 128 << 20;
+
+/// The memory for the bodies of HTTP requests, over all connections.
+pub const HTTP_BODIES_BYTES: usize = 64 << 20;
+
+/// One principal's share of that memory: four bodies of the maximum size.
+pub const HTTP_BODIES_SHARE_BYTES: usize = 4 * HTTP_BODY_BYTES_MAX;
+
+/// Connections of one API that have not authenticated yet get a pool of a quarter of its slots, within this range.
+pub const PENDING_CONNECTIONS: RangeInclusive<usize> = 16..=1024;
+
+/// When that pool is full, a new connection replaces the oldest one if it has had this long to authenticate.
+pub const PENDING_AGE_MIN: Duration = Duration::from_secs(1);
+
+/// The default limit on unauthenticated connections per address and listener. `--max-connections-per-address` overrides
+/// it.
+pub const UNPROVEN_CONNECTIONS_MAX: u32 = 128;
+
+/// The lowest value of that limit. A broker must be able to open all of its own connections at once.
+pub const UNPROVEN_CONNECTIONS_MIN: u32 = 16;
+
+/// The number of threads that run PBKDF2 concurrently.
+pub const PASSWORD_LANES: usize = 1;
+
+/// The maximum verified passwords that are cached to avoid PBKDF2.
+pub const PASSWORDS_CACHED_MAX: usize = 10_000;
+
+/// The number of login failure counters. Addresses share them through a hash that clients cannot predict.
+pub const LOGIN_QUEUES: usize = 4096;
+
+/// The response delay after an address's first failed login. It doubles with each further failure.
+pub const LOGIN_DELAY_MIN: Duration = Duration::from_millis(100);
+
+/// The longest such delay, which is still within clients' timeouts.
+pub const LOGIN_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The pause after a failure before the address's next login is checked. This allows ten guesses per second, however
+/// many connections the address has.
+pub const LOGIN_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long after its last failure an address's failure count is reset.
+pub const LOGIN_FAILURES_FORGOTTEN: Duration = Duration::from_secs(60);
+
+/// A login that has waited this long to be checked gets a retriable error.
+pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How long the native API accepts the ticket that it issued after a SCRAM exchange, unless the session limit is
+/// shorter.
+pub const TICKET_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// The maximum cached authorisation decisions. A full cache is cleared.
+pub const DECISIONS_MAX: usize = 100_000;
+
+/// How much unused quota a client can save up, as time at its rate: 5 % of ten seconds.
+pub const QUOTA_BURST: Duration = Duration::from_millis(500);
+
+/// The longest single throttle of a client. Its remaining debt is kept.
+pub const THROTTLE_MAX: Duration = Duration::from_secs(3600);
+
+/// The maximum clients whose quota usage is tracked individually. Further clients share one bucket.
+pub const QUOTA_BUCKETS_MAX: usize = 100_000;
+
+/// A connection that the connection rate limit would delay for longer is closed (KIP-612).
+pub const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The maximum events queued for the audit topic. Denials and failures may take a quarter of the queue.
+pub const AUDIT_QUEUE_MAX: usize = 10_000;
+
+/// The size at which an audit event's details are truncated.
+pub const AUDIT_DETAILS_BYTES_MAX: usize = 8 << 10;
+
+/// The maximum audit events in one append.
+pub const AUDIT_BATCH_MAX: usize = 100;
+
+/// How long the response to a change waits for its audit event to commit.
+pub const AUDIT_WAIT: Duration = Duration::from_secs(1);
+
+/// The minimum time between identical denials in the audit log, so that repeats cannot crowd out other denials.
+pub const SAME_REFUSAL_EVERY: Duration = Duration::from_secs(600);
+
+/// The maximum denials audited per minute for one principal at one address.
+pub const REFUSALS_OF_ONE_MAX: usize = 10;
+
+/// The same limit for changes that were allowed but failed.
+pub const FAILURES_OF_ONE_MAX: usize = 50;
+
+/// The limit for all clients together, as a multiple of the limit for one.
+pub const REFUSAL_SHARES: usize = 10;
+
+/// The maximum pages with live updates. The last quarter is reserved for users who may describe the cluster.
+pub const STREAMS_MAX: usize = 64;
+
+/// How long other brokers' answers are shared between pages. It is below the refresh interval, so no page sees one
+/// twice.
+pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
+
+/// The maximum rows of a list in one response.
+pub const ROWS_MAX: usize = 100;
+
+/// The timeout for another broker's answer. A hung broker must show as down within three seconds.
+pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
+
+/// How long the verdict on whether a broker is safe to stop is cached, unless a leader, replica or broker changes.
+/// Computing it examines every replica of the cluster.
+pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// The maximum partitions that one leader reads for one request of the message browser.
+pub const EXCERPTS_MAX: usize = 8;
+
+/// The initial estimate of the bytes to read per displayed record.
+pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
+
+/// The bytes after which the browser reads no further batch of a partition, and no further partition for a request.
+pub const BROWSED_BYTES: u64 = 256 << 10;

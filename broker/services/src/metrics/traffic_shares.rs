@@ -1,0 +1,70 @@
+//! Splits the traffic counters into series for the busiest topics and one series for all others.
+
+use crate::partitions::traffic::Volume;
+use raftline_proto::ids::TopicId;
+use std::collections::BTreeMap;
+
+/// The traffic that has been reported so far. A counter must never decrease when a topic enters or leaves the busiest
+/// ones, so each scrape adds only the new traffic to the topic's series or to the aggregate.
+#[derive(Debug, Default)]
+pub(super) struct TrafficShares {
+    seen: BTreeMap<TopicId, Volume>,
+    told: BTreeMap<TopicId, Volume>,
+    others: Volume,
+}
+
+impl TrafficShares {
+    /// Returns the counters of the `count` topics with the most bytes, and the aggregate counters of the others.
+    pub(super) fn of(
+        &mut self,
+        now: BTreeMap<TopicId, Volume>,
+        count: usize,
+    ) -> (Vec<(TopicId, Volume)>, Volume) {
+        let mut busiest: Vec<TopicId> = now.keys().copied().collect();
+        busiest.sort_by_key(|topic| {
+            let [_, received, _, sent] = now[topic];
+            std::cmp::Reverse(received + sent)
+        });
+        busiest.truncate(count);
+        busiest.sort_unstable();
+        for (topic, volume) in &now {
+            let seen = self.seen.get(topic).copied().unwrap_or_default();
+            let told = match busiest.binary_search(topic) {
+                Ok(_) => self.told.entry(*topic).or_default(),
+                Err(_) => &mut self.others,
+            };
+            for ((told, volume), seen) in told.iter_mut().zip(volume).zip(seen) {
+                *told += volume.saturating_sub(seen);
+            }
+        }
+        self.told.retain(|topic, _| now.contains_key(topic));
+        self.seen = now;
+        (
+            busiest.into_iter().filter_map(|topic| Some((topic, *self.told.get(&topic)?))).collect(),
+            self.others,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_counter_decreases_when_another_topic_becomes_busier() {
+        let mut shares = TrafficShares::default();
+        let volume = |bytes| [bytes / 10, bytes, 0, 0];
+        let now = |one, two| BTreeMap::from([(TopicId(1), volume(one)), (TopicId(2), volume(two))]);
+        let told = shares.of(now(100, 10), 1);
+        assert_eq!(told, (vec![(TopicId(1), volume(100))], volume(10)));
+        let told = shares.of(now(110, 500), 1);
+        assert_eq!(told, (vec![(TopicId(2), volume(490))], volume(20)));
+        let told = shares.of(now(1000, 500), 1);
+        assert_eq!(
+            told,
+            (vec![(TopicId(1), volume(990))], volume(20)),
+            "the series resumes from its last value"
+        );
+        assert_eq!(shares.of(BTreeMap::new(), 1), (vec![], volume(20)));
+    }
+}

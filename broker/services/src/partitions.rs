@@ -1,0 +1,430 @@
+//! Produce, fetch, offset queries and record deletion on this broker's replicas, for every API.
+
+pub mod fetches;
+pub(crate) mod traffic;
+
+pub use raftline_engine::threads::handle::{Busy, Permits, ReplySink};
+pub use raftline_engine::threads::seat::calling_once;
+pub use raftline_engine::view::window::ProduceFlow;
+pub use raftline_executor::payload::{FetchedBatches, OutReply};
+
+use super::audit::{self, Outcome, changes};
+use super::local_node::LocalNode;
+use super::request::Arrival;
+use crate::limits;
+use bytes::Bytes;
+use raftline_common::clock::Clock;
+use raftline_engine::telemetry::latency::BatchTimer;
+use raftline_engine::telemetry::trace;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::threads::tracer;
+use raftline_engine::view::NodeView;
+use raftline_executor::payload::Payload;
+use raftline_proto::batch::append_time_stamped;
+use raftline_proto::entry::BatchInfo;
+use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_shard::coordinator::configs::{TimestampType, timestamp_type};
+use raftline_shard::coordinator::internal::is_internal;
+use raftline_shard::image::TopicImage;
+use raftline_shard::types::{
+    Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
+    ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,
+};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use traffic::Traffic;
+
+/// The service that sends requests to this broker's partitions.
+pub struct Partitions {
+    node: NodeId,
+    view: Arc<NodeView>,
+    shards: Shards,
+    clock: Clock,
+    pub(crate) traffic: Traffic,
+}
+
+/// Proof that a topic may be written, which for clients excludes internal topics. Every method that changes records
+/// requires it.
+#[derive(Clone, Copy, Debug)]
+pub struct Writable<'a>(&'a TopicImage);
+
+impl<'a> Writable<'a> {
+    /// Returns `None` for an internal topic, which only brokers may write.
+    pub fn of(topic: &'a TopicImage) -> Option<Self> {
+        (!is_internal(&topic.name)).then_some(Self(topic))
+    }
+
+    /// Allows a write to any topic, for records that the broker itself generates.
+    pub(crate) const fn by_brokers(topic: &'a TopicImage) -> Self {
+        Self(topic)
+    }
+
+    pub(crate) const fn topic(self) -> &'a TopicImage {
+        self.0
+    }
+}
+
+/// The reason why this broker cannot serve a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotHere<'a> {
+    /// The topic has no such partition.
+    Unknown,
+    /// The partition's replicas are on other brokers.
+    Elsewhere(&'a PartitionRecord),
+}
+
+/// A validated batch and the options for appending it.
+pub struct Append {
+    pub group: GroupId,
+    pub bytes: Bytes,
+    /// The summary that `BatchValidator::check` returned.
+    pub info: BatchInfo,
+    pub durability: Durability,
+    pub arrival: Arrival,
+    /// When the append fails if too few replicas have the batch.
+    pub deadline: Monotonic,
+}
+
+/// A read from one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Fetch {
+    pub group: GroupId,
+    pub from: Offset,
+    /// The fetch waits until this many bytes are available, or until the deadline.
+    pub bytes_min: u64,
+    pub bytes_max: u64,
+    pub deadline: Monotonic,
+    pub served_by: ServedBy,
+    /// See [`FetchRequest::known_term`].
+    pub known_term: Option<Term>,
+}
+
+/// The result of an offset query.
+pub enum FoundOffset {
+    /// The start or the end of the log.
+    End(Offset),
+    /// The offset and timestamp of the matching record.
+    Record(Offset, Timestamp),
+    /// No record matches the query.
+    None {
+        /// One past the last committed record.
+        next: Offset,
+    },
+}
+
+/// The end of a term in a partition's log (`OffsetForLeaderEpoch`).
+pub enum TermEnd {
+    /// The latest term with records that is not after the requested one, and the offset after its last record.
+    At(Term, Offset),
+    /// All records are from later terms. The offset is the start of the log.
+    Before(Offset),
+}
+
+impl Partitions {
+    pub(crate) fn new(node: &LocalNode) -> Self {
+        Self {
+            node: node.identity.node(),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            clock: node.clock,
+            traffic: Traffic::default(),
+        }
+    }
+
+    /// Returns one connection's handle on the produce window, which bounds the bytes that wait for a majority.
+    pub fn produce_flow(&self) -> ProduceFlow {
+        self.view.window.flow()
+    }
+
+    /// Frees the counters and histograms of deleted topics, whether or not the metrics are ever scraped.
+    pub(crate) async fn forget_deleted_traffic(self: Arc<Self>) {
+        let (mut changes, mut known) = (self.view.changes(), self.view.image());
+        while changes.changed().await.is_ok() {
+            let image = self.view.image();
+            if image.applied != known.applied && image.deleted_groups != known.deleted_groups {
+                self.traffic.forget_deleted(&image);
+            }
+            known = image;
+        }
+    }
+
+    /// Returns the partition with this index, if this broker has a replica of it.
+    ///
+    /// # Errors
+    /// Fails if the partition does not exist or has no replica here.
+    pub fn find<'a>(
+        &self,
+        topic: &'a TopicImage,
+        index: impl TryInto<usize>,
+    ) -> Result<&'a PartitionRecord, NotHere<'a>> {
+        let found = index.try_into().ok().and_then(|at| topic.partitions.get(at)).ok_or(NotHere::Unknown)?;
+        if found.replicas.contains(&self.node) { Ok(found) } else { Err(NotHere::Elsewhere(found)) }
+    }
+
+    /// Submits a batch to its partition. The reply goes to `sink`, and [`produced`] interprets it.
+    ///
+    /// # Errors
+    /// Returns [`Busy`] if the process is stopping.
+    pub async fn append(&self, topic: Writable<'_>, append: Append, sink: ReplySink) -> Result<(), Busy> {
+        let Append { group, bytes, info, durability, deadline, arrival } = append;
+        let (bytes, batch) = stamp(&topic.0.configs, &self.clock, bytes, info);
+        let payload = Payload::Batch(bytes);
+        let event = |request| {
+            let produce = ProduceRequest { request, group, in_term: None, batch, durability, deadline };
+            Event::Produce { produce, payload }
+        };
+        let partition = self.traffic.received(
+            (topic.0.id, group),
+            info.record_count.into(),
+            info.batch_bytes.into(),
+            self.clock,
+        );
+        // Only the first batch of a request is traced.
+        let trace = arrival.trace.filter(|it| it.advance(trace::DOOR, tracer::QUEUE, self.clock.monotonic()));
+        let timer =
+            BatchTimer { partition, arrived: arrival.at, trace_id: trace.as_ref().map(|trace| trace.id) };
+        self.shards.request_traced(ReplySink::Timed(Box::new((sink, timer))), trace, event).await
+    }
+
+    /// Submits a fetch. The reply goes to `sink`, and [`fetched`] interprets it.
+    ///
+    /// # Errors
+    /// Returns [`Busy`] if the shard's inbox is full or the process is stopping.
+    pub(crate) fn begin_fetch(&self, fetch: Fetch, sink: ReplySink) -> Result<RequestId, Busy> {
+        self.shards.request(sink, |request| fetch_event(request, fetch))
+    }
+
+    /// Makes a parked fetch respond now with the records that are available.
+    pub(crate) fn end_wait(&self, group: GroupId, request: RequestId) {
+        // If the inbox is full, the fetch ends at its deadline instead.
+        let _ = self.shards.submit(Event::CompleteFetch { group, request });
+    }
+
+    /// Ends a parked fetch like `end_wait`, but waits for space in the inbox, which a fetch of thousands of partitions
+    /// can fill by itself.
+    pub(crate) async fn end_wait_when_room(&self, group: GroupId, request: RequestId) {
+        // This fails only when the process is stopping.
+        let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
+    }
+
+    /// Fetches records for a consumer. Waits for a new leader to learn its commit index.
+    ///
+    /// # Errors
+    /// Returns the partition's error.
+    pub async fn fetch(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
+        self.peek(fetch).await.inspect(|found| self.traffic.sent(fetch.group, &found.batches))
+    }
+
+    /// Fetches records without counting them as consumer traffic.
+    pub(crate) async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
+        self.until_known(|| async {
+            let reply = self.shards.ask(|request| fetch_event(request, fetch)).await;
+            fetched(reply.map_err(|Busy| FetchError::Busy)?)
+        })
+        .await
+    }
+
+    /// Looks up an offset, and waits for a new leader as [`Partitions::fetch`] does.
+    ///
+    /// # Errors
+    /// Returns the partition's error.
+    pub async fn settled_offset(
+        &self,
+        group: GroupId,
+        query: OffsetQuery,
+    ) -> Result<FoundOffset, FetchError> {
+        self.until_known(|| async { self.offset(group, query).await.unwrap_or(Err(FetchError::Busy)) }).await
+    }
+
+    /// Retries `ask` while the leader does not know its commit index. The shard parks each attempt, so this does not
+    /// spin.
+    async fn until_known<T, F>(&self, ask: impl Fn() -> F) -> Result<T, FetchError>
+    where
+        F: Future<Output = Result<T, FetchError>>,
+    {
+        let until = self.clock.after(limits::NEW_LEADER_WAIT);
+        loop {
+            match ask().await {
+                Err(FetchError::NotYet) if self.clock.monotonic() < until => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Looks up an offset once. The inner result is the partition's answer.
+    ///
+    /// # Errors
+    /// Returns [`Busy`] if the query was not submitted, because the inbox is full or the process is stopping.
+    pub async fn offset(
+        &self,
+        group: GroupId,
+        query: OffsetQuery,
+    ) -> Result<Result<FoundOffset, FetchError>, Busy> {
+        self.ask(group, query).await.map(found_offset)
+    }
+
+    /// Looks up an offset in this broker's replica, even if it is a follower.
+    pub async fn peek_offset(&self, group: GroupId, query: OffsetQuery) -> Result<FoundOffset, FetchError> {
+        let reply = self.shards.ask(|request| Event::PeekOffset { request, group, query }).await;
+        found_offset(reply.map_err(|Busy| FetchError::Busy)?)
+    }
+
+    /// Looks up an offset in several of this broker's replicas, in one turn of each shard.
+    pub(crate) async fn peek_offsets(
+        &self,
+        groups: &[GroupId],
+        query: OffsetQuery,
+    ) -> Vec<Result<FoundOffset, FetchError>> {
+        let replies =
+            self.shards.ask_each(groups, |request, group| Event::PeekOffset { request, group, query }).await;
+        replies.into_iter().map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?)).collect()
+    }
+
+    /// Waits until this broker's replica has every entry that is committed now, and returns how that was confirmed. It
+    /// also works for the metadata group.
+    pub async fn barrier(&self, group: GroupId, assurance: Assurance) -> Result<Assurance, FetchError> {
+        match self.shards.ask(|request| Event::Barrier { request, group, assurance }).await {
+            Ok(OutReply::Shard(Reply::Assured(assured))) => assured,
+            Ok(other) => Err(not_found(other)),
+            Err(Busy) => Err(FetchError::Busy),
+        }
+    }
+
+    /// Finds the offset at which a term's records end. The inner result is the partition's answer.
+    ///
+    /// # Errors
+    /// Fails like [`Partitions::offset`].
+    pub async fn end_of_term(&self, group: GroupId, term: Term) -> Result<Result<TermEnd, FetchError>, Busy> {
+        Ok(match self.ask(group, OffsetQuery::EndOfTerm(term)).await? {
+            OutReply::EndOfTerm { found: Some((term, end)), .. } => Ok(TermEnd::At(term, end)),
+            OutReply::EndOfTerm { found: None, start } => Ok(TermEnd::Before(start)),
+            other => Err(not_found(other)),
+        })
+    }
+
+    /// Deletes the oldest records on every replica, and audits that. The inner result is the new start offset once the
+    /// deletion has committed, or the partition's error.
+    ///
+    /// # Errors
+    /// Fails like [`Partitions::offset`].
+    pub async fn delete_records(
+        &self,
+        Writable(topic): Writable<'_>,
+        group: GroupId,
+        up_to: DeleteUpTo,
+        deadline: Monotonic,
+    ) -> Result<Result<Offset, DeleteError>, Busy> {
+        let event = |request| Event::DeleteRecords { request, group, up_to, deadline };
+        let change = || {
+            let partition = topic.partitions.iter().position(|partition| partition.group == group);
+            let below = if let DeleteUpTo::Offset(offset) = up_to { Some(offset.0) } else { None };
+            changes::one(
+                "delete-records",
+                format!("topic:{}", topic.name),
+                json!({ "partition": partition, "below": below }),
+            )
+        };
+        let outcome = |reply: &_| match reply {
+            Ok(OutReply::Shard(Reply::RecordsDeleted(Ok(_)))) => Outcome::Done,
+            Ok(OutReply::Shard(Reply::RecordsDeleted(Err(
+                DeleteError::TimedOut | DeleteError::LeadershipLost { .. },
+            )))) => Outcome::Unknown,
+            _ => Outcome::Failed,
+        };
+        Ok(match audit::recorded(change, self.shards.ask(event), outcome).await? {
+            OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
+            other => {
+                unexpected(&other);
+                Err(DeleteError::LeadershipLost { leader: None })
+            }
+        })
+    }
+
+    async fn ask(&self, group: GroupId, query: OffsetQuery) -> Result<OutReply, Busy> {
+        self.shards.ask(|request| Event::ListOffset { request, group, query }).await
+    }
+}
+
+/// Sets the batch's timestamp if the topic uses `LogAppendTime`.
+///
+/// The time is taken before the batch is queued. Concurrent batches of two connections can therefore reach the log with
+/// their timestamps out of order, by up to the queueing time of the shard's inbox.
+fn stamp(
+    configs: &BTreeMap<String, String>,
+    clock: &Clock,
+    batch: Bytes,
+    info: BatchInfo,
+) -> (Bytes, BatchInfo) {
+    match timestamp_type(configs) {
+        TimestampType::CreateTime => (batch, info),
+        TimestampType::LogAppendTime => {
+            let max_timestamp = clock.now().wall;
+            (append_time_stamped(batch, max_timestamp), BatchInfo { max_timestamp, ..info })
+        }
+    }
+}
+
+fn found_offset(reply: OutReply) -> Result<FoundOffset, FetchError> {
+    match reply {
+        OutReply::Shard(Reply::Offset(Ok(offset))) => Ok(FoundOffset::End(offset)),
+        OutReply::FoundOffset { found: Some((offset, time)), .. } => Ok(FoundOffset::Record(offset, time)),
+        OutReply::FoundOffset { found: None, high_watermark } => {
+            Ok(FoundOffset::None { next: high_watermark })
+        }
+        other => Err(not_found(other)),
+    }
+}
+
+fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
+    let Fetch { group, from, bytes_min, bytes_max, deadline, served_by, known_term } = fetch;
+    Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline, served_by, known_term })
+}
+
+/// Interprets a shard's reply to an append.
+///
+/// # Errors
+/// Returns the partition's error.
+pub fn produced(reply: OutReply) -> Result<Produced, ProduceError> {
+    match reply {
+        OutReply::Shard(Reply::Produced(produced)) => produced,
+        other => {
+            unexpected(&other);
+            // This error tells the client that the outcome is unknown.
+            Err(ProduceError::LeadershipLost { leader: None })
+        }
+    }
+}
+
+/// Interprets a shard's reply to a fetch.
+///
+/// # Errors
+/// Returns the partition's error.
+pub(crate) fn fetched(reply: OutReply) -> Result<FetchedBatches, FetchError> {
+    match reply {
+        OutReply::Fetched(found) => Ok(found),
+        OutReply::Shard(Reply::Fetched(Ok(empty))) => Ok(FetchedBatches {
+            batches: Vec::new(),
+            start_offset: empty.start_offset,
+            high_watermark: empty.high_watermark,
+        }),
+        other => Err(not_found(other)),
+    }
+}
+
+/// Extracts the error from a failed fetch or offset query.
+fn not_found(reply: OutReply) -> FetchError {
+    match reply {
+        OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error))) => error,
+        other => {
+            unexpected(&other);
+            FetchError::Storage("the partition returned an unexpected reply".to_owned())
+        }
+    }
+}
+
+fn unexpected(reply: &OutReply) {
+    tracing::error!(?reply, "a partition returned an unexpected reply");
+}

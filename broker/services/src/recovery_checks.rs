@@ -1,0 +1,194 @@
+//! The controller's check before a partition is recovered without a majority.
+//!
+//! The operator's tool chooses the surviving copy among the brokers that it can reach. The controller may reach more,
+//! and rejects a recovery that would delete a live partition or a more complete copy.
+
+use super::audit::{self, changes};
+use super::cluster::Cluster;
+use super::forward::Forwarder;
+use super::inquiry::{Inquiry, OTHER_VERSION};
+use super::local_node::LocalNode;
+use super::replicas::{ReplicaQueries, ReplicaReport};
+use raftline_engine::threads::coordinator::Refused;
+use raftline_engine::view::NodeView;
+use raftline_identity::Identity;
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_raft::types::Role;
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The state of a broker's own copy of a partition. The names are part of the protocol between brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CopyState {
+    /// The broker has no copy, or the copy is closed.
+    Unusable,
+    /// The copy is being opened, or its shard does not respond.
+    Unknown,
+    /// The broker runs a version that does not support this inquiry.
+    Unsupported,
+    Readable {
+        /// The term and the index of its last entry.
+        last: (u64, u64),
+        leads: bool,
+    },
+}
+
+/// The service that checks an unsafe recovery against the copies that are still reachable.
+pub struct RecoveryCheck {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    forwarder: Arc<Forwarder>,
+    cluster: Arc<Cluster>,
+    replicas: Arc<ReplicaQueries>,
+}
+
+impl RecoveryCheck {
+    pub(crate) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        cluster: &Arc<Cluster>,
+        replicas: &Arc<ReplicaQueries>,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            forwarder: Arc::clone(forwarder),
+            cluster: Arc::clone(cluster),
+            replicas: Arc::clone(replicas),
+        }
+    }
+
+    /// Has the controller check a `RecoverPartition` command, and audits a rejection. Other commands always pass.
+    ///
+    /// # Errors
+    /// Fails if the controller objects or cannot be reached.
+    pub async fn check_recovery(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
+        let CoordinatorCommand::RecoverPartition { name, index, survivor, .. } = command else {
+            return Ok(());
+        };
+        let Err(refused) = self.ask_controller(name, *index, *survivor).await else { return Ok(()) };
+        audit::recorded(|| changes::of_command(command), async { Err(refused) }, changes::decided).await
+    }
+
+    async fn ask_controller(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+        survivor: NodeId,
+    ) -> Result<(), Refused> {
+        // A broker that has just started may still name an earlier controller.
+        self.cluster.confirmed_image(None).await?.ok_or(CoordinatorError::Busy)?;
+        let controller = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
+        let controller = controller.ok_or(CoordinatorError::NotLeader { leader: None })?;
+        let inquiry = Inquiry::Recovery { topic: topic.to_owned(), partition: index.0, survivor: survivor.0 };
+        let check_here = || Box::pin(self.objection_to_recovery(topic, index, survivor));
+        let objection = if controller == self.identity.node() {
+            tokio::time::timeout(inquiry.timeout(), check_here()).await.map_err(|_| CoordinatorError::Busy)?
+        } else {
+            match self.forwarder.inquire::<Option<String>>(controller, &inquiry).await {
+                Ok((objection, _)) => objection,
+                Err(why) if why == OTHER_VERSION => check_here().await,
+                Err(_) => return Err(CoordinatorError::Busy.into()),
+            }
+        };
+        objection.map_or(Ok(()), |why| Err(CoordinatorError::InvalidRecovery { why }.into()))
+    }
+
+    /// Asks every replica's broker that is up. Returns the reason to reject the recovery, if there is one.
+    pub(crate) async fn objection_to_recovery(
+        &self,
+        topic: &str,
+        index: PartitionIndex,
+        survivor: NodeId,
+    ) -> Option<String> {
+        let record = self.cluster.topic(topic)?.partitions.get(index.0 as usize)?.clone();
+        let mut copies = BTreeMap::new();
+        for &node in record.replicas.iter().filter(|node| !record.witnesses().contains(node)) {
+            if node == self.identity.node() {
+                copies.insert(node, self.own_copy_state(record.group).await);
+            } else if self.view.is_alive(node) {
+                let answer = self.forwarder.inquire(node, &Inquiry::Copy(record.group.0)).await;
+                copies.insert(
+                    node,
+                    match answer {
+                        Ok((state, _)) => state,
+                        Err(_) if self.view.is_closed_on(node, record.group) => CopyState::Unusable,
+                        Err(why) if why == OTHER_VERSION => CopyState::Unsupported,
+                        Err(_) => CopyState::Unknown,
+                    },
+                );
+            }
+        }
+        // A replica that an unfinished recovery has dropped may still win elections among its former peers.
+        let is_recovering = record.recovery().is_some_and(|recovery| recovery.survivor.is_some());
+        let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
+        let reason = match leader.filter(|_| !is_recovering) {
+            Some((node, _)) => format!("node {node} leads it"),
+            None => better_copy(&copies, survivor)?,
+        };
+        Some(format!(
+            "{topic}/{index} was not recovered, because {reason}. The controller reaches that broker: check that this machine can, \
+             then run the command again"
+        ))
+    }
+
+    pub(crate) async fn own_copy_state(&self, group: GroupId) -> CopyState {
+        if let Some(Some(log)) = self.view.waiting_logs.read().get(&group) {
+            return CopyState::Readable { last: (log.last.term.0, log.last.index.0), leads: false };
+        }
+        // Read this first: while its log is replayed, a replica describes only the part that was read.
+        let is_open = self.view.leaderships().has_own(group);
+        match self.replicas.report(group).await {
+            _ if self.view.failure(group).is_some() => CopyState::Unusable,
+            ReplicaReport::Open(replica) if is_open => CopyState::Readable {
+                last: (replica.last.term.0, replica.last.index.0),
+                leads: replica.role == Role::Leader,
+            },
+            ReplicaReport::Open(_) | ReplicaReport::Opening | ReplicaReport::Stuck | ReplicaReport::Busy => {
+                CopyState::Unknown
+            }
+        }
+    }
+}
+
+/// Names a copy that holds more than the survivor's, or may do so.
+fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option<String> {
+    let kept = match copies.get(&survivor) {
+        Some(CopyState::Readable { last, .. }) => *last,
+        // Recoveries have to keep working during a rolling upgrade.
+        Some(CopyState::Unsupported) => return None,
+        Some(CopyState::Unknown | CopyState::Unusable) | None => (0, 0),
+    };
+    copies.iter().find_map(|(node, copy)| match copy {
+        CopyState::Readable { last, .. } => {
+            (*last > kept).then(|| format!("node {node} has a more complete copy"))
+        }
+        CopyState::Unknown => {
+            Some(format!("node {node} is still opening its copy, or hangs and must be stopped first"))
+        }
+        CopyState::Unsupported => (kept == (0, 0)).then(|| format!("node {node} has an open copy")),
+        CopyState::Unusable => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovery_must_keep_the_most_complete_copy() {
+        let readable = |term, index| CopyState::Readable { last: (term, index), leads: false };
+        let blamed = |copies: &[CopyState], survivor| {
+            let copies = (1..).map(NodeId).zip(copies.iter().copied()).collect();
+            better_copy(&copies, NodeId(survivor)).map(|reason| reason[..6].to_owned())
+        };
+        assert_eq!(blamed(&[readable(2, 5), readable(1, 9), CopyState::Unsupported], 1), None);
+        assert_eq!(blamed(&[readable(2, 5), readable(1, 9)], 2).as_deref(), Some("node 1"));
+        assert_eq!(blamed(&[CopyState::Unusable, readable(0, 0)], 9), None);
+        assert_eq!(blamed(&[CopyState::Unusable, readable(1, 1)], 9).as_deref(), Some("node 2"));
+        assert_eq!(blamed(&[readable(2, 5), CopyState::Unknown], 1).as_deref(), Some("node 2"));
+        assert_eq!(blamed(&[CopyState::Unsupported], 9).as_deref(), Some("node 1"));
+    }
+}

@@ -1,0 +1,224 @@
+//! Reports the state of replicas to every API: which are in sync, their terms, and their high watermarks.
+
+pub use raftline_executor::readmission::WaitingLog;
+
+use super::forward::Forwarder;
+use super::local_node::LocalNode;
+use crate::limits;
+use raftline_engine::threads::handle::Busy;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::view::NodeView;
+use raftline_executor::payload::OutReply;
+use raftline_executor::readmission::ReplicaTerms;
+use raftline_identity::Identity;
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::types::{Event, ReplicaDescription};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Status;
+
+/// The number of replicas that are queried at once: a twelfth of the clients' share of a shard's inbox.
+const ASKED_AT_ONCE: usize = 256;
+
+/// How long another broker has to report its terms. It is less than `raftline cluster health --broker` waits for this
+/// broker.
+const TERMS_WAIT: Duration = Duration::from_millis(1500);
+
+/// A partition's in-sync and offline replicas, each in assignment order.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Replicas {
+    /// Replicas that are open on live brokers, and caught up according to the last leader.
+    pub in_sync: Vec<NodeId>,
+    /// Replicas that are closed, lost, or on brokers that are down.
+    pub offline: Vec<NodeId>,
+}
+
+/// The state of this broker's replica of a Raft group.
+#[derive(Debug)]
+pub enum ReplicaReport {
+    Open(Box<ReplicaDescription>),
+    /// The replica is being opened, or is closed.
+    Opening,
+    /// The replica's shard is stalled.
+    Stuck,
+    /// The shard's inbox is full.
+    Busy,
+}
+
+/// The service that asks replicas, here or on other brokers, about their state.
+pub struct ReplicaQueries {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    shards: Shards,
+    forwarder: Arc<Forwarder>,
+}
+
+impl ReplicaQueries {
+    pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            forwarder: Arc::clone(forwarder),
+        }
+    }
+
+    /// Returns the state of this broker's replica of a Raft group.
+    pub(crate) async fn report(&self, group: GroupId) -> ReplicaReport {
+        self.report_of(self.shards.ask(|request| Event::Describe { request, group }).await)
+    }
+
+    /// Returns the states of many replicas, in order. They are queried in batches, because each single query would wait
+    /// for a turn of a busy shard.
+    pub async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
+        let mut reports = Vec::with_capacity(groups.len());
+        for some in groups.chunks(ASKED_AT_ONCE) {
+            let replies =
+                self.shards.ask_each(some, |request, group| Event::Describe { request, group }).await;
+            reports.extend(replies.into_iter().map(|reply| self.report_of(reply)));
+        }
+        reports
+    }
+
+    /// Returns the state of this broker's replica and the size of its log in bytes, or `None` if it is not open.
+    pub async fn describe_with_size(&self, group: GroupId) -> Option<(Box<ReplicaDescription>, u64)> {
+        let reply = self.shards.ask(|request| Event::Describe { request, group }).await.ok()?;
+        let OutReply::Described { description, log_bytes } = reply else { return None };
+        Some((description, log_bytes))
+    }
+
+    fn report_of(&self, reply: Result<OutReply, Busy>) -> ReplicaReport {
+        match reply {
+            Ok(OutReply::Described { description, .. }) => ReplicaReport::Open(description),
+            // Requests to a stalled shard are answered as if the group did not exist.
+            Ok(_) if self.view.condition(self.identity.node()).stuck.is_empty() => ReplicaReport::Opening,
+            Ok(_) => ReplicaReport::Stuck,
+            Err(_) => ReplicaReport::Busy,
+        }
+    }
+
+    /// Returns the terms of this broker's open replicas, or `None` if its metadata has not reached `applied`.
+    pub async fn terms_here(&self, applied: Index) -> Option<ReplicaTerms> {
+        let (image, own) =
+            (Some(self.view.image()).filter(|image| image.applied >= applied)?, self.identity.node());
+        let here = image
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|partition| partition.replicas.contains(&own));
+        let groups: Vec<GroupId> = here.map(|partition| partition.group).collect();
+        let ReplicaReport::Open(metadata) = self.report(GroupId::COORDINATOR).await else { return None };
+        let mut told = ReplicaTerms::default();
+        told.add(own, GroupId::COORDINATOR, &metadata);
+        for (group, report) in groups.iter().zip(self.reports(&groups).await) {
+            if let ReplicaReport::Open(found) = report {
+                told.add(own, *group, &found);
+            }
+        }
+        Some(told)
+    }
+
+    /// Asks other brokers for their replicas' terms concurrently, omitting those that do not respond in time.
+    pub(crate) async fn terms_on(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Vec<(NodeId, Result<ReplicaTerms, Status>)> {
+        let mut asked = JoinSet::new();
+        for node in nodes {
+            let forwarder = Arc::clone(&self.forwarder);
+            let told = async move {
+                Some((node, forwarder.connection(node).await.ok()?.read_terms(Index::ZERO).await))
+            };
+            asked.spawn(timeout(TERMS_WAIT, told));
+        }
+        asked.join_all().await.into_iter().flatten().flatten().collect()
+    }
+
+    /// Returns the high watermarks of the partitions that have an open replica on this broker.
+    pub async fn ends_here(&self, partitions: impl Iterator<Item = GroupId>) -> Vec<(GroupId, Offset)> {
+        let (partitions, mut ends): (Vec<GroupId>, _) = (partitions.collect(), Vec::new());
+        for report in self.reports(&partitions).await {
+            if let ReplicaReport::Open(found) = report {
+                ends.push((found.group, found.high_watermark));
+            }
+        }
+        ends
+    }
+
+    /// Returns the high watermarks of partitions on any broker, omitting those that are not reported in time.
+    pub async fn ends(&self, partitions: HashSet<GroupId>) -> HashMap<GroupId, Offset> {
+        let mut ends: HashMap<GroupId, Offset> =
+            self.ends_here(partitions.iter().copied()).await.into_iter().collect();
+        let mut elsewhere: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
+        for partition in partitions.into_iter().filter(|partition| !ends.contains_key(partition)) {
+            let leader = self.view.leader(partition).and_then(|known| known.leader);
+            if let Some(leader) = leader.filter(|leader| self.view.is_alive(*leader)) {
+                elsewhere.entry(leader).or_default().push(partition);
+            }
+        }
+        for (node, partitions) in elsewhere {
+            let asked =
+                async { self.forwarder.connection(node).await.ok()?.read_ends(&partitions).await.ok() };
+            if let Ok(Some(told)) = tokio::time::timeout(limits::ENDS_WAIT, asked).await {
+                ends.extend(told);
+            }
+        }
+        ends
+    }
+}
+
+/// Classifies a partition's replicas as seen by broker `own`, which hears the `alive` peers. The leader counts as in
+/// sync even if it is unreachable.
+pub fn replicas(
+    view: &NodeView,
+    (own, alive): (NodeId, &BTreeSet<NodeId>),
+    record: &PartitionRecord,
+    leader: Option<NodeId>,
+) -> Replicas {
+    let is_open = |node: &NodeId| match *node == own {
+        true => view.failure(record.group).is_none(),
+        false => alive.contains(node) && !view.is_closed_on(*node, record.group),
+    };
+    let leads = |node: &NodeId| Some(*node) == leader;
+    let (mut in_sync, mut offline): (Vec<NodeId>, Vec<NodeId>) =
+        record.replicas.iter().partition(|node| leads(node) || is_open(node));
+    offline.extend(record.awaited());
+    // Until a leader has reported its in-sync replicas, every open replica counts as in sync.
+    if let Some(caught_up) = view.in_sync(record.group) {
+        in_sync.retain(|node| leads(node) || caught_up.contains(node));
+    }
+    Replicas { in_sync, offline }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::Term;
+
+    #[test]
+    fn the_leader_and_open_caught_up_replicas_are_in_sync() {
+        let (view, group) = (NodeView::default(), GroupId(3));
+        let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
+        let record = PartitionRecord { group, replicas: nodes(&[4, 1, 2, 3]), changes: None };
+        let alive = nodes(&[2, 3]).into_iter().collect();
+        let known = |leader| {
+            let Replicas { in_sync, offline } = replicas(&view, (NodeId(1), &alive), &record, leader);
+            (in_sync, offline)
+        };
+        assert_eq!(known(None), (nodes(&[1, 2, 3]), nodes(&[4])), "no leader has reported yet");
+        view.set_in_sync(group, Term(1), nodes(&[1, 2]));
+        assert_eq!(known(Some(NodeId(1))), (nodes(&[1, 2]), nodes(&[4])));
+        assert_eq!(
+            known(Some(NodeId(4))),
+            (nodes(&[4, 1, 2]), nodes(&[])),
+            "an unreachable leader is in sync"
+        );
+        view.heard_of_closed(NodeId(2), vec![group]);
+        view.set_closed(group, "damaged".to_owned());
+        assert_eq!(known(None), (nodes(&[]), nodes(&[4, 1, 2])));
+    }
+}

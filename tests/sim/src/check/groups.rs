@@ -1,0 +1,264 @@
+//! Consumer groups: a committed offset is never lost and never moves back, no partition is with two members, epochs only grow,
+//! and a classic group has one live generation: a member of an older one commits nothing. Judged by what the coordinator of
+//! the latest term takes for committed.
+
+use std::collections::BTreeMap;
+
+use raftline_machines::consumer_groups::record::{CurrentValue, GroupRecord};
+use raftline_proto::ids::{GroupId, Term};
+use raftline_shard::types::RequestId;
+
+use super::{Check, Ledger};
+use crate::facts::{Fact, Life};
+
+#[derive(Debug, Default)]
+pub(super) struct GroupsKept {
+    /// The latest term in which each partition's coordinator has led.
+    terms: BTreeMap<GroupId, Term>,
+    /// By group and partition: the furthest that a coordinator has shown, or acknowledged.
+    offsets: BTreeMap<(String, i32), i64>,
+    /// Of each question for offsets: by partition, what was committed when it came.
+    fetches: BTreeMap<RequestId, BTreeMap<i32, i64>>,
+    /// Generations and epochs.
+    epochs: BTreeMap<String, i32>,
+    /// Of the classic groups: their generation.
+    generations: BTreeMap<String, i32>,
+    /// Commits that were asked for by members of a generation (the first number) when a later one was known.
+    outdated: BTreeMap<RequestId, (i32, i32)>,
+}
+
+impl Check for GroupsKept {
+    fn name(&self) -> &'static str {
+        "consumer groups go on"
+    }
+
+    fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
+        match fact {
+            Fact::GroupFetchAsked { request, group } => {
+                let known = self.offsets.iter().filter(|((of, _), _)| of == group);
+                self.fetches.insert(*request, known.map(|((_, partition), at)| (*partition, *at)).collect());
+                Ok(())
+            }
+            Fact::GroupFetched { life, request, offsets } => {
+                let known = self.fetches.remove(request).unwrap_or_default();
+                offsets.iter().try_for_each(|(partition, told)| match known.get(partition) {
+                    Some(known) if told < known => Err(format!(
+                        "{life} tells offset {told} of partition {partition}; {known} was committed before it was asked"
+                    )),
+                    _ => Ok(()),
+                })
+            }
+            Fact::GroupCommitAsked { request, group, generation } => {
+                if let Some(live) = self.generations.get(*group).filter(|live| generation < live) {
+                    self.outdated.insert(*request, (*generation, *live));
+                }
+                Ok(())
+            }
+            Fact::GroupCommitted { life, request, group, partition, offset } => {
+                if let Some((generation, live)) = self.outdated.remove(request) {
+                    return Err(format!(
+                        "{life} lets a member of generation {generation} commit for group {group}, which had come to \
+                         generation {live}"
+                    ));
+                }
+                let known = self.offsets.entry(((*group).to_owned(), *partition)).or_insert(*offset);
+                if offset < known {
+                    return Err(format!(
+                        "{life} acknowledged offset {offset} of partition {partition} to a member of group \
+                         {group}, which had come to {known}"
+                    ));
+                }
+                *known = *offset;
+                Ok(())
+            }
+            Fact::Groups { life, of, term, records } => {
+                let latest = self.terms.entry(*of).or_default();
+                // One that was deposed and does not know it: what it plans is never committed.
+                if *term < *latest {
+                    return Ok(());
+                }
+                *latest = *term;
+                one_owner_each(*life, records)?;
+                self.offsets_stay(*life, records)?;
+                self.epochs_grow(*life, records)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl GroupsKept {
+    fn offsets_stay(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
+        let mut shown = BTreeMap::new();
+        for record in records {
+            if let GroupRecord::Offset { group, partition, value: Some(value), .. } = record {
+                shown.insert((group.clone(), *partition), value.offset);
+            }
+        }
+        for ((group, partition), known) in &self.offsets {
+            let found = shown.get(&(group.clone(), *partition));
+            if found.is_none_or(|found| found < known) {
+                return Err(format!(
+                    "{life} has {found:?} as what group {group} committed of partition {partition}; it was {known}"
+                ));
+            }
+        }
+        self.offsets = shown;
+        Ok(())
+    }
+
+    fn epochs_grow(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
+        for record in records {
+            let epoch = match record {
+                GroupRecord::Classic { value: Some(value), .. } => value.generation,
+                GroupRecord::Consumer { value: Some(value), .. } => value.epoch,
+                _ => continue,
+            };
+            if matches!(record, GroupRecord::Classic { .. }) {
+                self.generations.insert(record.group().to_owned(), epoch);
+            }
+            let known = self.epochs.insert(record.group().to_owned(), epoch).unwrap_or(epoch);
+            if epoch < known {
+                let group = record.group();
+                return Err(format!("{life} has group {group} in epoch {epoch}; it was in {known}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn one_owner_each(life: Life, records: &[GroupRecord]) -> Result<(), String> {
+    let mut owners = BTreeMap::new();
+    let mut own = |group: &str, partition: String, member: &str| {
+        let of = format!("{partition} of group {group}");
+        match owners.insert(of.clone(), member.to_owned()) {
+            Some(other) => Err(format!("{life} has {of} with {other} and {member}")),
+            None => Ok(()),
+        }
+    };
+    for record in records {
+        match record {
+            GroupRecord::Classic { group, value: Some(value) } => {
+                for member in &value.members {
+                    // As the simulated leaders write it: a byte for each partition.
+                    for partition in &member.assignment {
+                        own(group, partition.to_string(), &member.member_id)?;
+                    }
+                }
+            }
+            GroupRecord::ConsumerCurrent { group, member_id, value: Some(value) } => {
+                let CurrentValue { assigned, revoking, .. } = value;
+                for (topic, partitions) in assigned.iter().chain(revoking) {
+                    for partition in partitions {
+                        own(group, format!("{topic}/{partition}"), member_id)?;
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::hand_made::*;
+    use super::*;
+    use raftline_machines::consumer_groups::record::{
+        ClassicMemberValue, ClassicValue, ConsumerValue, OffsetValue,
+    };
+    use raftline_proto::time::Timestamp;
+
+    fn offset(offset: i64) -> GroupRecord {
+        let (metadata, commit_timestamp) = (String::new(), Timestamp(1));
+        let value = Some(OffsetValue { offset, leader_epoch: -1, metadata, commit_timestamp });
+        GroupRecord::Offset { group: "g".to_owned(), topic: "t".to_owned(), partition: 0, value }
+    }
+
+    fn epoch(epoch: i32) -> GroupRecord {
+        let value = Some(ConsumerValue { epoch, topics_digest: 1, epoch_timestamp: Timestamp(1) });
+        GroupRecord::Consumer { group: "g".to_owned(), value }
+    }
+
+    fn owner(member: &str, partition: i32) -> GroupRecord {
+        let assigned = [("t".to_owned(), [partition].into())].into();
+        let value = Some(CurrentValue { assigned, ..CurrentValue::default() });
+        GroupRecord::ConsumerCurrent { group: "g".to_owned(), member_id: member.to_owned(), value }
+    }
+
+    fn groups(node: u32, term: u64, records: &[GroupRecord]) -> Fact<'_> {
+        Fact::Groups { life: life(node), of: GROUP, term: Term(term), records }
+    }
+
+    const fn committed(offset: i64) -> Fact<'static> {
+        Fact::GroupCommitted { life: LIFE, request: RequestId(1), group: "g", partition: 0, offset }
+    }
+
+    const fn asked(generation: i32) -> Fact<'static> {
+        Fact::GroupCommitAsked { request: RequestId(1), group: "g", generation }
+    }
+
+    /// A classic group, and the partitions of its members.
+    fn classic(generation: i32, assignments: [&[u8]; 2]) -> GroupRecord {
+        let member = |(nth, assignment): (usize, &&[u8])| ClassicMemberValue {
+            member_id: format!("m{nth}"),
+            instance_id: None,
+            client_id: String::new(),
+            client_host: String::new(),
+            session_timeout_ms: 1,
+            rebalance_timeout_ms: 1,
+            subscription: Vec::new(),
+            assignment: assignment.to_vec(),
+        };
+        let value = ClassicValue {
+            generation,
+            protocol_type: "consumer".to_owned(),
+            protocol: None,
+            leader: None,
+            state_timestamp: Timestamp(1),
+            members: assignments.iter().enumerate().map(member).collect(),
+        };
+        GroupRecord::Classic { group: "g".to_owned(), value: Some(value) }
+    }
+
+    const LIFE: Life = Life { node: raftline_proto::ids::NodeId(1), start: 0 };
+
+    #[test]
+    fn an_offset_that_goes_back_or_is_gone_trips() {
+        let (five, seven) = ([offset(5)], [offset(7)]);
+        let check = GroupsKept::default;
+        must_trip(check(), &[committed(7), committed(5)], "acknowledged offset 5");
+        must_trip(check(), &[groups(1, 1, &seven), committed(7), groups(2, 2, &five)], "has Some(5)");
+        must_trip(check(), &[groups(1, 1, &seven), groups(2, 2, &[])], "has None");
+        must_pass(check(), &[groups(2, 2, &seven), groups(1, 1, &five), committed(7), committed(8)]);
+    }
+
+    #[test]
+    fn an_offset_that_was_out_of_date_when_it_was_asked_for_trips() {
+        let asked = || Fact::GroupFetchAsked { request: RequestId(2), group: "g" };
+        let told = || Fact::GroupFetched { life: LIFE, request: RequestId(2), offsets: &[(0, 10)] };
+        must_trip(GroupsKept::default(), &[committed(40), asked(), told()], "tells offset 10");
+        must_pass(GroupsKept::default(), &[committed(10), asked(), committed(40), told()]);
+    }
+
+    #[test]
+    fn two_owners_and_older_epochs_trip() {
+        let two = [owner("a", 1), owner("b", 1)];
+        must_trip(GroupsKept::default(), &[groups(1, 1, &two)], "t/1 of group g with a and b");
+        let two = [classic(1, [&[1, 2], &[3, 2]])];
+        must_trip(GroupsKept::default(), &[groups(1, 1, &two)], "2 of group g with m0 and m1");
+        must_pass(GroupsKept::default(), &[groups(1, 1, &[owner("a", 1), owner("b", 2)])]);
+        let (four, three) = ([epoch(4)], [epoch(3)]);
+        must_trip(GroupsKept::default(), &[groups(1, 1, &four), groups(1, 1, &three)], "in epoch 3");
+    }
+
+    #[test]
+    fn a_commit_of_an_older_generation_trips() {
+        let (four, five) = ([classic(4, [&[1], &[]])], [classic(5, [&[], &[1]]), offset(7)]);
+        let (first, second) = (groups(1, 1, &four), groups(1, 1, &five));
+        must_trip(GroupsKept::default(), &[second, asked(4), committed(7)], "generation 4 commit");
+        // Asked for in time, answered later.
+        let second = groups(1, 1, &five);
+        must_pass(GroupsKept::default(), &[first, asked(4), committed(7), second, asked(5)]);
+    }
+}

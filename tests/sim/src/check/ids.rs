@@ -1,0 +1,54 @@
+//! ONCE-GIVEN: no producer id is given twice. Two producers with one id would take each other's batches for their own. Who
+//! is given one gives that and those after it away, as many as a block has.
+
+use std::collections::BTreeSet;
+
+use raftline_proto::ids::ProducerId;
+use raftline_shard::limits::PRODUCER_IDS_BLOCK;
+
+use super::{Check, Ledger};
+use crate::facts::Fact;
+
+#[derive(Debug, Default)]
+pub(super) struct GivenOnce {
+    given: BTreeSet<ProducerId>,
+}
+
+impl Check for GivenOnce {
+    fn name(&self) -> &'static str {
+        "a producer id is given once"
+    }
+
+    fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
+        match fact {
+            Fact::IdGiven { life, id } => {
+                let overlaps = |other: &ProducerId| other.0.abs_diff(id.0) < PRODUCER_IDS_BLOCK;
+                let neighbours = [self.given.range(..*id).next_back(), self.given.range(*id..).next()];
+                if let Some(other) = neighbours.into_iter().flatten().find(|other| overlaps(other)) {
+                    return Err(format!(
+                        "{life} gives the producer ids from {id} on, {other} and on are given"
+                    ));
+                }
+                self.given.insert(*id);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::hand_made::*;
+    use super::*;
+
+    #[test]
+    fn an_id_that_is_given_twice_trips() {
+        let given = |node, id| Fact::IdGiven { life: life(node), id: ProducerId(id) };
+        let next = 7 + PRODUCER_IDS_BLOCK;
+        must_pass(GivenOnce::default(), &[given(1, next), given(2, 7)]);
+        must_trip(GivenOnce::default(), &[given(1, 7), given(2, 7)], "ids from 7 on");
+        must_trip(GivenOnce::default(), &[given(1, next), given(2, 8)], "ids from 8 on");
+        must_trip(GivenOnce::default(), &[given(1, 7), given(2, next - 1)], "7 and on are given");
+    }
+}

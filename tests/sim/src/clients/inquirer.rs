@@ -1,0 +1,86 @@
+//! Somebody who asks where a partition begins and ends, and where the part of each leader ends: of the leader, as far as
+//! known, and of others that may believe that they lead. Now and then he reads a little somewhere in the middle, where nobody
+//! else may ever read again. What he is told is judged by the checkers.
+
+use std::time::Duration;
+
+use raftline_executor::payload::OutReply;
+use raftline_proto::batch::BatchHeader;
+use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_shard::types::{FetchError, OffsetQuery, Reply};
+
+use super::{Around, Ask, Call, Wishes};
+use crate::random::Odds;
+
+/// Asks about one partition.
+#[derive(Debug)]
+pub struct Inquirer {
+    group: GroupId,
+    pause: Duration,
+    leader: Option<NodeId>,
+    /// The latest term told of.
+    term: Term,
+    /// The last end told of.
+    end: Offset,
+    /// Where he reads on.
+    reads_on: Option<Offset>,
+    next_tag: u64,
+}
+
+impl Inquirer {
+    /// One that asks every `pause` or so.
+    #[must_use]
+    pub fn new(group: GroupId, pause: Duration) -> Self {
+        Self { group, pause, leader: None, term: Term(1), end: Offset::ZERO, reads_on: None, next_tag: 0 }
+    }
+
+    pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
+        if around.calm {
+            return;
+        }
+        let group = self.group;
+        let about = |query| Ask::Offset { group, query };
+        let reads_on = self.reads_on.take();
+        let ask = match around.rng.between(0, 5) {
+            _ if let Some(from) = reads_on => self.read(from, around),
+            0 => about(OffsetQuery::Earliest),
+            1 => about(OffsetQuery::EndOfTerm(Term(around.rng.between(1, self.term.0 + 1)))),
+            2 | 3 => about(OffsetQuery::Latest),
+            _ => self.read(Offset(around.rng.between(0, self.end.0)), around),
+        };
+        self.next_tag += 1;
+        let known = self.leader.filter(|_| around.rng.hit(Odds::percent(70)));
+        let to = around.node_or_any(known);
+        wishes.calls.push(Call { tag: self.next_tag, to, ask });
+        wishes.wake_at(around.now + around.rng.around(self.pause));
+    }
+
+    fn read(&self, from: Offset, around: &mut Around<'_>) -> Ask {
+        let bytes_max = around.rng.between(1, 4096);
+        Ask::Fetch {
+            group: self.group,
+            from,
+            known_term: None,
+            bytes_min: 0,
+            bytes_max,
+            wait: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn answered(&mut self, reply: Option<OutReply>) {
+        match reply {
+            Some(OutReply::Shard(Reply::Offset(Err(FetchError::NotLeader { leader, term })))) => {
+                self.leader = leader;
+                self.term = self.term.max(term);
+            }
+            Some(OutReply::EndOfTerm { found: Some((term, _)), .. }) => self.term = self.term.max(term),
+            Some(OutReply::Shard(Reply::Offset(Ok(offset)))) => self.end = self.end.max(offset),
+            Some(OutReply::Fetched(found)) => {
+                let last = found.batches.last().and_then(|last| BatchHeader::decode(last).ok());
+                self.reads_on = last.map(|last| last.next_offset()).filter(|next| *next < self.end);
+            }
+            Some(OutReply::EndOfTerm { .. }) => {}
+            _ => self.leader = None,
+        }
+    }
+}

@@ -1,0 +1,401 @@
+//! Members of a consumer group, as client libraries have them: they join, take what they are given, go on from where the group
+//! had come to, and commit how far they are. One speaks the classic protocol, another the new one (KIP-848).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raftline_machines::consumer_groups::record::Assignment;
+use raftline_machines::consumer_groups::types::{
+    Answer, CommitOffset, ConsumerHeartbeat, GroupError, GroupProtocol, GroupRequest, GroupResponse,
+    Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch,
+    SyncGroup, TopicPartition,
+};
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Monotonic;
+
+use super::{Around, Ask, Call, Wishes};
+use crate::plan::Grouping;
+use crate::random::Odds;
+
+/// Which protocol a member speaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// Members choose a leader, which assigns.
+    Classic,
+    /// The coordinator assigns.
+    Consumer,
+}
+
+/// A member of one group, which reads one topic.
+#[derive(Debug)]
+pub struct Member {
+    protocol: Protocol,
+    grouping: Grouping,
+    name: u64,
+    /// How many processes it has been.
+    lives: u64,
+    id: String,
+    /// Its epoch, or its group's generation; `None` while it is not in the group.
+    epoch: Option<i32>,
+    held: BTreeSet<i32>,
+    /// Told, and not carried out yet.
+    told: Option<BTreeSet<i32>>,
+    /// Up to where it has read what it holds.
+    positions: BTreeMap<i32, i64>,
+    /// The next heartbeat says everything: it does not know what the coordinator knows.
+    is_unsure: bool,
+    /// The next heartbeat says what it holds: it has carried out what it was told.
+    reports: bool,
+    /// What it has to bring to its generation.
+    sync: Option<Vec<(String, Vec<u8>)>>,
+    coordinator: Option<NodeId>,
+    under_way: Option<UnderWay>,
+    next_tag: u64,
+    act_at: Monotonic,
+    /// Answers that went well since the faults ended.
+    well: u32,
+    is_done: bool,
+}
+
+/// A request on its way.
+#[derive(Clone, Copy, Debug)]
+struct UnderWay {
+    tag: u64,
+    until: Monotonic,
+}
+
+impl Member {
+    /// Number `name` of all, which joins at `now`.
+    #[must_use]
+    pub fn new(protocol: Protocol, grouping: Grouping, name: u64, now: Monotonic) -> Self {
+        let mut member = Self {
+            protocol,
+            grouping,
+            name,
+            lives: 0,
+            id: String::new(),
+            epoch: None,
+            held: BTreeSet::new(),
+            told: None,
+            positions: BTreeMap::new(),
+            is_unsure: true,
+            reports: false,
+            sync: None,
+            coordinator: None,
+            under_way: None,
+            next_tag: 0,
+            act_at: now,
+            well: 0,
+            is_done: false,
+        };
+        member.begin_anew();
+        member
+    }
+
+    /// Whether it has been served after the faults, and has left.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    /// How it stands, for people.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let (id, epoch, held) = (&self.id, self.epoch, &self.held);
+        format!("member {id} of {} has epoch {epoch:?} and partitions {held:?}", self.group())
+    }
+
+    fn group(&self) -> String {
+        format!("{:?}", self.protocol).to_lowercase()
+    }
+
+    /// Another process in its place: of the one before the coordinator hears no more.
+    fn begin_anew(&mut self) {
+        self.lives += 1;
+        self.id = match self.protocol {
+            Protocol::Classic => String::new(),
+            Protocol::Consumer => format!("member-{}-{}", self.name, self.lives),
+        };
+        self.lose_everything();
+    }
+
+    fn lose_everything(&mut self) {
+        self.epoch = None;
+        self.held.clear();
+        self.positions.clear();
+        (self.told, self.sync) = (None, None);
+        self.is_unsure = true;
+    }
+
+    pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
+        if self.is_done {
+            return;
+        }
+        if self.under_way.is_some_and(|under_way| under_way.until <= around.now) {
+            self.under_way = None;
+            self.coordinator = None;
+            self.be_unsure();
+        }
+        if self.under_way.is_none() && self.act_at <= around.now {
+            if !around.calm && around.rng.hit(Odds::percent(1)) {
+                self.begin_anew();
+            }
+            let patience = around.patience + self.waits_for();
+            let request = self.request(around);
+            let to = around.node_or_any(self.coordinator);
+            self.coordinator = Some(to);
+            self.next_tag += 1;
+            let until = around.now + patience;
+            self.under_way = Some(UnderWay { tag: self.next_tag, until });
+            wishes.calls.push(Call { tag: self.next_tag, to, ask: Ask::Group(Box::new(request)) });
+        }
+        wishes.wake_at(self.under_way.map_or(self.act_at, |under_way| under_way.until));
+    }
+
+    /// How long others may keep an answer back: until all have joined, or are given up.
+    fn waits_for(&self) -> Duration {
+        match self.protocol {
+            Protocol::Classic if self.epoch.is_none() || self.sync.is_some() => self.grouping.session * 2,
+            Protocol::Classic | Protocol::Consumer => Duration::ZERO,
+        }
+    }
+
+    /// An answer was lost: what it was told before may not hold any more.
+    fn be_unsure(&mut self) {
+        self.told = None;
+        self.is_unsure = true;
+        if self.sync.is_some() {
+            self.lose_everything();
+        }
+    }
+
+    fn request(&mut self, around: &mut Around<'_>) -> GroupRequest {
+        if let Some(told) = self.told.take() {
+            self.positions.retain(|partition, _| told.contains(partition));
+            self.held = told;
+            self.reports = true;
+        }
+        let Some(epoch) = self.epoch else { return self.join(around) };
+        if let Some(assignments) = self.sync.clone() {
+            return GroupRequest::Sync(SyncGroup {
+                group: self.group(),
+                member_id: self.id.clone(),
+                instance_id: None,
+                generation: epoch,
+                protocol_type: None,
+                protocol: None,
+                assignments,
+            });
+        }
+        if around.calm && self.well >= WELL {
+            return self.leave();
+        }
+        let unread = self.held.iter().find(|partition| !self.positions.contains_key(partition)).copied();
+        match unread {
+            Some(partition) => self.fetch(epoch, partition),
+            None if around.rng.coin() => self.commit(epoch, around).unwrap_or_else(|| self.beat(epoch)),
+            None => self.beat(epoch),
+        }
+    }
+
+    fn join(&mut self, around: &mut Around<'_>) -> GroupRequest {
+        let millis = |span: Duration| i32::try_from(span.as_millis()).expect("a short time");
+        match self.protocol {
+            Protocol::Consumer => self.beat(0),
+            Protocol::Classic => GroupRequest::Join(JoinGroup {
+                group: self.group(),
+                member_id: self.id.clone(),
+                instance_id: None,
+                client_id: format!("client-{}", self.name),
+                client_host: "/10.0.0.9".to_owned(),
+                session_timeout_ms: millis(self.grouping.session),
+                rebalance_timeout_ms: millis(self.grouping.session),
+                protocol_type: "consumer".to_owned(),
+                protocols: vec![GroupProtocol { name: "range".to_owned(), metadata: vec![0; 10] }],
+                member_id_rule: MemberIdRule::Required,
+                can_skip_assignment: false,
+                fresh_id: u128::from(around.rng.any()),
+            }),
+        }
+    }
+
+    fn beat(&mut self, epoch: i32) -> GroupRequest {
+        let (group, member_id) = (self.group(), self.id.clone());
+        if self.protocol == Protocol::Classic {
+            let (instance_id, generation) = (None, epoch);
+            return GroupRequest::Heartbeat(Heartbeat { group, member_id, instance_id, generation });
+        }
+        let says_all = std::mem::take(&mut self.is_unsure) || epoch == 0;
+        let reports = std::mem::take(&mut self.reports) || says_all;
+        let owned = (!self.held.is_empty()).then(|| (TOPIC.to_owned(), self.held.clone()));
+        let rebalance_ms = i32::try_from(self.grouping.session.as_millis()).expect("a short time");
+        GroupRequest::ConsumerHeartbeat(ConsumerHeartbeat {
+            group,
+            member_id,
+            member_epoch: epoch,
+            instance_id: None,
+            rack_id: None,
+            rebalance_timeout_ms: if says_all { rebalance_ms } else { -1 },
+            subscribed_topics: says_all.then(|| vec![TOPIC.to_owned()]),
+            subscribed_regex: None,
+            topic_filter: None,
+            server_assignor: None,
+            owned: reports.then(|| owned.into_iter().collect::<Assignment>()),
+            client_id: format!("client-{}", self.name),
+            client_host: "/10.0.0.9".to_owned(),
+            fresh_id: 0,
+        })
+    }
+
+    fn leave(&mut self) -> GroupRequest {
+        if self.protocol == Protocol::Consumer {
+            self.held.clear();
+            return self.beat(-1);
+        }
+        let members = vec![LeavingMember { member_id: self.id.clone(), instance_id: None }];
+        GroupRequest::Leave(LeaveGroup { group: self.group(), members })
+    }
+
+    fn fetch(&self, epoch: i32, partition: i32) -> GroupRequest {
+        let is_checked = self.protocol == Protocol::Consumer;
+        GroupRequest::OffsetFetch(OffsetFetch {
+            group: self.group(),
+            member_id: is_checked.then(|| self.id.clone()),
+            member_epoch: if is_checked { epoch } else { -1 },
+            partitions: Some(vec![TopicPartition { topic: TOPIC.to_owned(), partition }]),
+        })
+    }
+
+    /// Says how far it has come in one partition.
+    fn commit(&mut self, epoch: i32, around: &mut Around<'_>) -> Option<GroupRequest> {
+        let partitions: Vec<i32> = self.positions.keys().copied().collect();
+        let partition = *around.rng.pick(&partitions)?;
+        let position = self.positions.get_mut(&partition)?;
+        *position += i64::from(around.rng.coin()) + 1;
+        let commit = CommitOffset {
+            topic_partition: TopicPartition { topic: TOPIC.to_owned(), partition },
+            offset: *position,
+            leader_epoch: -1,
+            metadata: String::new(),
+        };
+        Some(GroupRequest::OffsetCommit(OffsetCommit {
+            group: self.group(),
+            member_id: self.id.clone(),
+            instance_id: None,
+            generation: epoch,
+            offsets: vec![commit],
+        }))
+    }
+
+    pub(super) fn answered(
+        &mut self,
+        tag: u64,
+        answer: Option<Answer>,
+        around: &mut Around<'_>,
+        wishes: &mut Wishes,
+    ) {
+        if self.under_way.is_none_or(|under_way| under_way.tag != tag) {
+            return;
+        }
+        self.under_way = None;
+        self.act_at = around.now + around.rng.around(self.grouping.heartbeats);
+        match answer {
+            Some(Ok(response)) => {
+                self.well += u32::from(around.calm);
+                self.take(response, around);
+            }
+            Some(Err(error)) => self.refused(error, around, wishes),
+            None => {
+                self.coordinator = None;
+                self.be_unsure();
+            }
+        }
+        if !self.is_done {
+            wishes.wake_at(self.act_at);
+        }
+    }
+
+    fn take(&mut self, response: GroupResponse, around: &Around<'_>) {
+        match response {
+            GroupResponse::ConsumerHeartbeat(answer) => {
+                if answer.member_epoch < 0 {
+                    self.is_done = true;
+                    return;
+                }
+                self.epoch = Some(answer.member_epoch);
+                if let Some(assignment) = answer.assignment {
+                    self.told = Some(assignment.get(TOPIC).cloned().unwrap_or_default());
+                }
+            }
+            GroupResponse::Joined(joined) => {
+                self.epoch = Some(joined.generation);
+                self.sync = Some(self.assign(&joined));
+                self.act_at = around.now;
+            }
+            GroupResponse::Synced(synced) => {
+                self.sync = None;
+                self.held = synced.assignment.iter().map(|partition| i32::from(*partition)).collect();
+                self.positions.clear();
+            }
+            GroupResponse::Offsets(offsets) => {
+                let found =
+                    offsets.iter().map(|found| (found.topic_partition.partition, found.offset.max(0)));
+                self.positions.extend(found);
+            }
+            GroupResponse::Left(_) => self.is_done = true,
+            GroupResponse::Partitions(outcomes) => {
+                if outcomes.iter().any(|outcome| outcome.error.is_some()) {
+                    self.be_unsure();
+                }
+            }
+            GroupResponse::Done
+            | GroupResponse::Described(_)
+            | GroupResponse::Listed(_)
+            | GroupResponse::ConsumerDescribed(_) => {}
+        }
+    }
+
+    /// The leader's part: each partition goes to one member. Others bring nothing.
+    fn assign(&self, joined: &Joined) -> Vec<(String, Vec<u8>)> {
+        let members = if joined.leader == self.id { &joined.members[..] } else { &[] };
+        let part = |nth: usize| {
+            let own =
+                (0..self.grouping.partitions).filter(|partition| *partition as usize % members.len() == nth);
+            own.map(|partition| u8::try_from(partition).expect("few partitions")).collect()
+        };
+        members.iter().enumerate().map(|(nth, member)| (member.member_id.clone(), part(nth))).collect()
+    }
+
+    fn refused(&mut self, error: GroupError, around: &mut Around<'_>, wishes: &mut Wishes) {
+        match error {
+            GroupError::MemberIdRequired { member_id } => {
+                self.id = member_id;
+                self.act_at = around.now;
+            }
+            GroupError::NotCoordinator => {
+                self.coordinator = None;
+                self.act_at = around.backoff();
+                self.be_unsure();
+            }
+            GroupError::CoordinatorNotAvailable | GroupError::CoordinatorLoadInProgress => self.be_unsure(),
+            // It has to say first what it knows.
+            GroupError::StaleMemberEpoch => self.is_unsure = true,
+            GroupError::UnknownMemberId
+            | GroupError::FencedMemberEpoch
+            | GroupError::IllegalGeneration
+            | GroupError::RebalanceInProgress => {
+                if error == GroupError::UnknownMemberId && self.protocol == Protocol::Classic {
+                    self.id.clear();
+                }
+                self.lose_everything();
+            }
+            _ => wishes.outrage = Some(format!("{} is told: {error}", self.describe())),
+        }
+    }
+}
+
+/// What all members read.
+const TOPIC: &str = "topic-1";
+
+/// After so many answers since the last fault a member has seen enough.
+const WELL: u32 = 6;

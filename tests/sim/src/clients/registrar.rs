@@ -1,0 +1,154 @@
+//! Somebody who registers schemas, as a broker does for its clients: judges by what is known of a subject, and again if it was
+//! changed meanwhile. Now and then a subject is closed, and opened again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftline_executor::payload::OutReply;
+use raftline_proto::ids::{NodeId, SchemaId};
+use raftline_proto::metadata::Schema;
+use raftline_proto::time::Monotonic;
+use raftline_shard::image::schemas::{Schemas, SubjectImage};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Reply, SchemaChange};
+
+use super::{Around, Ask, Call, Wishes};
+use crate::random::Odds;
+
+/// All of them register in these.
+const SUBJECTS: [&str; 2] = ["one", "two"];
+
+/// How a subject is that takes no version.
+#[must_use]
+pub fn is_closed(subject: &SubjectImage) -> bool {
+    subject.configs.contains_key("closed")
+}
+
+/// Does one thing after the other.
+#[derive(Debug)]
+pub struct Registrar {
+    /// Mean pause between two changes.
+    pause: Duration,
+    leader: Option<NodeId>,
+    under_way: Option<(u64, Monotonic, SchemaChange)>,
+    next_tag: u64,
+    /// What it was told is registered.
+    told: Vec<Registered>,
+}
+
+#[derive(Debug)]
+struct Registered {
+    subject: String,
+    version: u32,
+    id: SchemaId,
+    /// Whether the metadata have said so since.
+    seen: bool,
+}
+
+impl Registered {
+    /// What that version is.
+    fn found(&self, schemas: &Schemas) -> Option<SchemaId> {
+        let subject = schemas.subject(&self.subject)?;
+        subject.versions.get(&self.version).map(|version| version.id)
+    }
+
+    fn describe(&self, found: Option<SchemaId>) -> String {
+        let Self { subject, version, id, .. } = self;
+        format!("version {version} of {subject} was told to be schema {id}, and is {found:?}")
+    }
+}
+
+impl Registrar {
+    #[must_use]
+    pub const fn new(pause: Duration) -> Self {
+        Self { pause, leader: None, under_way: None, next_tag: 0, told: Vec::new() }
+    }
+
+    pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
+        wishes.outrage = self.wrong(&around.schemas);
+        if around.calm {
+            return;
+        }
+        if self.under_way.as_ref().is_none_or(|(_, since, _)| *since + around.patience <= around.now) {
+            let name = (*around.rng.pick(&SUBJECTS).expect("some")).to_owned();
+            let subject =
+                around.schemas.subject(&name).map(|subject| SubjectImage::clone(subject)).unwrap_or_default();
+            let change = change(name.clone(), &subject, around);
+            let to = around.node_or_any(self.leader.take());
+            self.next_tag += 1;
+            self.under_way = Some((self.next_tag, around.now, change.clone()));
+            let judged = BTreeMap::from([(name, subject)]);
+            let ask = Ask::Coordinate(CoordinatorCommand::ChangeSchemas { judged, change });
+            wishes.calls.push(Call { tag: self.next_tag, to, ask });
+        }
+        wishes.wake_at(around.now + around.patience);
+    }
+
+    /// Whatever was told to be there is. The last of it may have been told by a node that died before it published the metadata that
+    /// say so: others do later.
+    fn wrong(&mut self, schemas: &Schemas) -> Option<String> {
+        self.told.iter_mut().find_map(|told| {
+            let found = told.found(schemas);
+            told.seen |= found == Some(told.id);
+            (found != Some(told.id) && (told.seen || found.is_some())).then(|| told.describe(found))
+        })
+    }
+
+    /// The same once all is calm, without exception.
+    #[must_use]
+    pub fn missing(&self, schemas: &Schemas) -> Option<String> {
+        let missing = self.told.iter().find(|told| told.found(schemas) != Some(told.id));
+        missing.map(|told| told.describe(told.found(schemas)))
+    }
+
+    pub(super) fn answered(
+        &mut self,
+        tag: u64,
+        reply: Option<OutReply>,
+        around: &mut Around<'_>,
+        wishes: &mut Wishes,
+    ) {
+        let Some((_, _, change)) = self.under_way.take_if(|(asked, ..)| *asked == tag) else { return };
+        wishes.wake_at(around.now + around.rng.around(self.pause));
+        let Some(OutReply::Shard(Reply::Coordinated(result))) = reply else { return };
+        match (result, change) {
+            (Ok(CoordinatorReply::SchemaRegistered(id)), SchemaChange::Register { subject, version, .. }) => {
+                self.told.push(Registered { subject, version, id, seen: false });
+            }
+            (Ok(CoordinatorReply::Done), SchemaChange::Configure { .. }) => {}
+            (Err(CoordinatorError::NotLeader { leader }), _) => self.leader = leader,
+            // To be judged anew.
+            (
+                Err(
+                    CoordinatorError::SchemasChanged
+                    | CoordinatorError::OutcomeUnknown
+                    | CoordinatorError::Busy,
+                ),
+                _,
+            ) => {}
+            (other, change) => {
+                wishes.outrage = Some(format!("who wants {change:?} is told {other:?}"));
+            }
+        }
+    }
+}
+
+fn change(name: String, subject: &SubjectImage, around: &mut Around<'_>) -> SchemaChange {
+    if is_closed(subject) || around.rng.hit(Odds::percent(15)) {
+        let mut configs = subject.configs.clone();
+        if configs.remove("closed").is_none() {
+            configs.insert("closed".to_owned(), "true".to_owned());
+        }
+        return SchemaChange::Configure { subject: name, configs };
+    }
+    let number = u8::try_from(around.rng.between(0, 30)).expect("small");
+    let schema = Schema {
+        language: "AVRO".to_owned(),
+        text: format!("schema {number}"),
+        references: Vec::new(),
+        details: String::new(),
+        digest: [number; 32],
+    };
+    let version = subject.versions.last_key_value().map_or(1, |(last, _)| last + 1);
+    SchemaChange::Register { subject: name, version, id: None, schema: Arc::new(schema) }
+}

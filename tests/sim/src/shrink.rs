@@ -1,0 +1,58 @@
+//! A smaller plan that fails as a seed does: what can be left out has nothing to do with it.
+
+use super::plan::Plan;
+use super::random::Odds;
+
+/// Leaves out one thing after the other, and keeps each plan that still `fails`.
+pub fn shrink(mut plan: Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
+    // Any change makes another run of it, so what was needed before may not be now.
+    while let Some(smaller) = smaller(&plan).find(&fails) {
+        plan = smaller;
+    }
+    plan
+}
+
+/// The plan with one thing less, in all ways that there are.
+fn smaller(plan: &Plan) -> impl Iterator<Item = Plan> + use<> {
+    let mut plans = Vec::new();
+    let mut without = |change: &dyn Fn(&mut Plan)| {
+        let mut less = plan.clone();
+        change(&mut less);
+        // Not all parts of a plan can be compared otherwise.
+        if format!("{less:?}") != format!("{plan:?}") {
+            plans.push(less);
+        }
+    };
+    for nth in 0..plan.faults.len() {
+        without(&|plan| _ = plan.faults.remove(nth));
+    }
+    without(&|plan| plan.network = plan.network.quiet());
+    without(&|plan| plan.short_reigns = Odds::NEVER);
+    without(&|plan| plan.grouping = None);
+    without(&|plan| plan.upkeep.erasures = None);
+    without(&|plan| plan.upkeep.meddling = None);
+    without(&|plan| plan.upkeep.registering = None);
+    without(&|plan| plan.upkeep.moving = None);
+    without(&|plan| plan.load.plain = 0);
+    without(&|plan| plan.topics.truncate(1));
+    without(&|plan| plan.shards = 1);
+    without(&|plan| (plan.nodes, plan.founders) = (plan.nodes.min(3), plan.founders.min(3)));
+    without(&|plan| plan.safety = (plan.safety / 2).max(plan.grace));
+    plans.into_iter()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Fault;
+
+    #[test]
+    fn what_a_failure_needs_is_all_that_is_left() {
+        let fails = |plan: &Plan| plan.has(Fault::Pause) && plan.grouping.is_some();
+        let plan =
+            (0..1000).map(Plan::draw).find(|plan| fails(plan) && plan.nodes > 3 && plan.faults.len() > 3);
+        let least = shrink(plan.expect("there is such a seed"), fails);
+        assert!(fails(&least));
+        assert_eq!((least.faults.len(), least.nodes, least.topics.len()), (1, 3, 1));
+    }
+}

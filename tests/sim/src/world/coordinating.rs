@@ -1,0 +1,370 @@
+//! The coordinators of consumer groups on each node: the real runtime over the real log. Only the task that carries questions
+//! and answers to and fro is replaced.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftline_executor::machine_log;
+use raftline_executor::payload::{OutReply, Payload};
+use raftline_machines::consumer_groups::Groups;
+use raftline_machines::consumer_groups::limits::GroupsConfig;
+use raftline_machines::consumer_groups::types::{
+    Answer, GroupError, GroupRequest, GroupResponse, OffsetFetch,
+};
+use raftline_machines::limits::GROUP_RESTART_PAUSE;
+use raftline_machines::runtime::{Action, Halt, LogQuestion, Milestone, Runtime};
+use raftline_proto::ids::{GroupId, Term};
+use raftline_proto::time::{Monotonic, Now};
+use raftline_raft::types::Role;
+use raftline_shard::coordinator::internal::GROUPS;
+use raftline_shard::image::{MetadataImage, Topics};
+use raftline_shard::types::{Event, FetchRequest, ProduceError, RequestId};
+
+use super::requests::{Asked, Asker, GroupCommit};
+use super::users::REPORTER;
+use super::{Step, World};
+use crate::clients::{Ask, Call, Response};
+use crate::facts::{Fact, Life};
+use crate::marks::Mark;
+use crate::plan::Grouping;
+use crate::random::Odds;
+use crate::trace::Place;
+
+/// What a process has of them.
+#[derive(Debug, Default)]
+pub struct Coordinators {
+    /// The cluster's metadata, as this process knows it.
+    image: Option<Arc<MetadataImage>>,
+    /// What this process leads, and in which term.
+    led: BTreeMap<GroupId, Term>,
+    at_work: BTreeMap<GroupId, Coordinator>,
+}
+
+/// One partition's coordinator.
+#[derive(Debug)]
+struct Coordinator {
+    /// Another one may follow in its place: what was meant for this one is not for that.
+    number: u64,
+    runtime: Runtime<Groups>,
+    /// The topics that it was last told of.
+    topics: Topics,
+    tick_at: Option<Monotonic>,
+}
+
+/// Something that reaches a coordinator.
+pub enum Brought {
+    /// Its log answers.
+    Reply(Box<OutReply>),
+    /// Its time has come.
+    Tick(Monotonic),
+}
+
+impl World {
+    fn coordinators(&mut self, life: Life) -> Option<&mut Coordinators> {
+        let process = self.nodes.get_mut(&life.node)?.process.as_mut()?;
+        (process.life == life).then_some(&mut process.coordinators)
+    }
+
+    pub(super) fn know_image(&mut self, life: Life, image: &Arc<MetadataImage>) {
+        if let Some(coordinators) = self.coordinators(life) {
+            coordinators.image = Some(image.clone());
+            self.arrange(life);
+        }
+    }
+
+    pub(super) fn know_role(&mut self, life: Life, group: GroupId, term: Term, role: Role) {
+        let Some(coordinators) = self.coordinators(life) else { return };
+        if role == Role::Leader {
+            coordinators.led.insert(group, term);
+        } else {
+            coordinators.led.remove(&group);
+        }
+        self.arrange(life);
+    }
+
+    /// Starts and ends coordinators as leaderships come and go.
+    pub(super) fn arrange(&mut self, life: Life) {
+        let Some(coordinators) = self.coordinators(life) else { return };
+        let Some(image) = coordinators.image.clone() else { return };
+        for group in image.topics.named(GROUPS.name).iter().flat_map(|topic| &topic.partitions) {
+            let group = group.group;
+            let Some(coordinators) = self.coordinators(life) else { return };
+            let led = coordinators.led.get(&group).copied();
+            let at_work = coordinators.at_work.get(&group).map(|coordinator| coordinator.runtime.term());
+            if at_work.is_some() && at_work != led {
+                self.end(life, group);
+            }
+            match led {
+                Some(term) if at_work != led => self.begin(life, group, term, &image.topics),
+                Some(_) | None => self.tell_topics(life, group, &image.topics),
+            }
+        }
+    }
+
+    fn begin(&mut self, life: Life, group: GroupId, term: Term, topics: &Topics) {
+        let Some(grouping) = self.plan.grouping else { return };
+        let Some(now) = self.clocks(life) else { return };
+        let config = config(grouping);
+        let (pace, mut actions) = (config.pace(), Vec::new());
+        let mut runtime = Runtime::new(Groups::new(config), term, pace, now, &mut actions);
+        runtime.topics_changed(now, machine_log::changed_topics(&Topics::default(), topics), &mut actions);
+        let number = self.rng.any();
+        let coordinator = Coordinator { number, runtime, topics: topics.clone(), tick_at: None };
+        if let Some(coordinators) = self.coordinators(life) {
+            coordinators.at_work.insert(group, coordinator);
+        }
+        self.do_all(life, group, actions);
+    }
+
+    fn end(&mut self, life: Life, group: GroupId) {
+        let ended = self.coordinators(life).and_then(|coordinators| coordinators.at_work.remove(&group));
+        if let Some(mut coordinator) = ended {
+            let mut actions = Vec::new();
+            coordinator.runtime.end(&mut actions);
+            for action in actions {
+                if let Action::Respond { request, answer } = action {
+                    self.respond(life, request, answer);
+                }
+            }
+        }
+    }
+
+    fn tell_topics(&mut self, life: Life, group: GroupId, topics: &Topics) {
+        self.with_coordinator(life, group, |coordinator, now, actions| {
+            let before = std::mem::replace(&mut coordinator.topics, topics.clone());
+            let changed = machine_log::changed_topics(&before, topics);
+            if !changed.is_empty() {
+                coordinator.runtime.topics_changed(now, changed, actions);
+            }
+            Ok(())
+        });
+    }
+
+    /// A client asks. Whoever does not coordinate says so.
+    pub(super) fn ask_coordinator(&mut self, life: Life, id: RequestId, request: GroupRequest) {
+        self.trace(Place::on(life.node), "asked", id.0, || format!("{request:?}"));
+        if let GroupRequest::OffsetFetch(fetch) = &request {
+            self.judge.fact(&Fact::GroupFetchAsked { request: id, group: &fetch.group });
+        }
+        let group =
+            self.coordinators(life).and_then(|coordinators| coordinators.at_work.keys().next().copied());
+        let Some(group) = group else {
+            self.respond(life, id, Err(GroupError::NotCoordinator));
+            return;
+        };
+        self.with_coordinator(life, group, |coordinator, now, actions| {
+            let freshness = request.freshness();
+            coordinator.runtime.asked(now, id, request, freshness, actions);
+            Ok(())
+        });
+    }
+
+    /// What was on its way to a coordinator arrives, unless that has ended.
+    pub(super) fn bring(&mut self, life: Life, group: GroupId, number: u64, brought: Brought) {
+        let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) else { return };
+        if node.paused_until > self.heap.now() {
+            let resumed = node.paused_until;
+            self.heap.push(resumed, Step::Bring { life, group, number, brought });
+            return;
+        }
+        let is_doubted = node.process.as_ref().is_some_and(|process| process.pulse.clock_doubt().is_some());
+        self.with_coordinator(life, group, |coordinator, now, actions| {
+            if coordinator.number != number {
+                return Ok(());
+            }
+            match brought {
+                Brought::Reply(reply) => {
+                    machine_log::answered(&mut coordinator.runtime, now, *reply, actions)?
+                }
+                Brought::Tick(at) if coordinator.tick_at == Some(at) => {
+                    coordinator.tick_at = None;
+                    coordinator.runtime.tick(now, is_doubted, actions);
+                }
+                Brought::Tick(_) => {}
+            }
+            Ok(())
+        });
+    }
+
+    fn with_coordinator(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        act: impl FnOnce(&mut Coordinator, Now, &mut Vec<Action<Answer>>) -> Result<(), Halt>,
+    ) {
+        let Some(now) = self.clocks(life) else { return };
+        let found = self.coordinators(life).and_then(|coordinators| coordinators.at_work.get_mut(&group));
+        let Some(coordinator) = found else { return };
+        let mut actions = Vec::new();
+        match act(coordinator, now, &mut actions) {
+            Ok(()) => self.do_all(life, group, actions),
+            Err(halted) => self.halted(life, group, &halted),
+        }
+    }
+
+    /// Another one begins in a while, if this node leads still: until then members wait, and they have to be served in the end.
+    fn halted(&mut self, life: Life, group: GroupId, halted: &Halt) {
+        self.trace(Place::at(life.node, group), "halts", 0, || halted.to_string());
+        self.end(life, group);
+        let at = self.heap.now() + GROUP_RESTART_PAUSE;
+        self.heap.push(at, Step::Arrange(life));
+    }
+
+    fn do_all(&mut self, life: Life, group: GroupId, mut actions: Vec<Action<Answer>>) {
+        while !actions.is_empty() {
+            for action in std::mem::take(&mut actions) {
+                match action {
+                    Action::Ask(question) => self.ask_log(life, group, question, &mut actions),
+                    Action::Respond { request, answer } => self.respond(life, request, answer),
+                    Action::Report(news) => {
+                        self.trace(Place::at(life.node, group), "coordinates", 0, || format!("{news:?}"));
+                        match news {
+                            Milestone::Leads { restored, .. } if restored > 0 => {
+                                self.mark(Mark::GroupsRestored)
+                            }
+                            Milestone::Leads { records, .. } if records > 0 => {
+                                self.mark(Mark::GroupsTakenOver)
+                            }
+                            Milestone::CannotWrite { .. } => self.mark(Mark::GroupsRefused),
+                            Milestone::Leads { .. } | Milestone::Rewrites { .. } | Milestone::WritesAgain => {
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        self.show_groups(life, group);
+        self.plan_tick(life, group);
+    }
+
+    fn plan_tick(&mut self, life: Life, group: GroupId) {
+        let found = self.coordinators(life).and_then(|coordinators| coordinators.at_work.get(&group));
+        let Some(deadline) = found.and_then(|coordinator| coordinator.runtime.next_deadline()) else {
+            return;
+        };
+        let Some(node) = self.nodes.get(&life.node) else { return };
+        let at = node.virtual_time(deadline).max(Monotonic(self.heap.now().0 + 1));
+        let found = self.coordinators(life).and_then(|coordinators| coordinators.at_work.get_mut(&group));
+        if let Some(coordinator) = found.filter(|found| found.tick_at.is_none_or(|planned| at < planned)) {
+            coordinator.tick_at = Some(at);
+            let (number, brought) = (coordinator.number, Brought::Tick(at));
+            self.heap.push(at, Step::Bring { life, group, number, brought });
+        }
+    }
+
+    fn ask_log(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        question: LogQuestion,
+        actions: &mut Vec<Action<Answer>>,
+    ) {
+        let is_append = matches!(question, LogQuestion::Append { .. } | LogQuestion::WriteSnapshot { .. });
+        let is_busy = is_append && self.rng.hit(Odds::per_mille(5));
+        let Some(now) = self.clocks(life) else { return };
+        let found = self.coordinators(life).and_then(|coordinators| coordinators.at_work.get_mut(&group));
+        let Some(coordinator) = found else { return };
+        let place = (group, coordinator.runtime.term());
+        let event = if is_busy { Err(ProduceError::Busy) } else { machine_log::event(question, place, now) };
+        match event {
+            Ok(event) => {
+                let asker = Asker::Coordinator { group, number: coordinator.number };
+                let request = self.next_request();
+                let mut event = event(request);
+                if let Event::Fetch(fetch) = &mut event {
+                    fetch.bytes_max = self.rng.between(1, READ_BYTES_MAX);
+                }
+                let asked = self.asked_by(life, &event);
+                self.pend(request, asker, life, asked);
+                let shard = self.shard_of(group);
+                self.deliver(life.node, shard, event);
+            }
+            Err(error) => {
+                coordinator.runtime.appended(now, Err(error), actions).expect("it was surely not appended");
+            }
+        }
+    }
+
+    fn asked_by(&mut self, life: Life, event: &Event<Payload>) -> Asked {
+        match event {
+            Event::Produce { produce, payload } => {
+                let content = self.announce(life.node, payload.bytes());
+                let (group, durability) = (produce.group, produce.durability);
+                Asked::Produce { group, content, info: produce.batch, durability }
+            }
+            Event::Fetch(FetchRequest { group, from, served_by, .. }) => {
+                Asked::Fetch { group: *group, from: *from, served_by: *served_by }
+            }
+            _ => Asked::Other,
+        }
+    }
+
+    /// Answers a client, if it waits still.
+    fn respond(&mut self, life: Life, request: RequestId, answer: Answer) {
+        let Some(Asker::Client { number, tag, commits }) = self.answered(request) else { return };
+        self.trace(Place::on(life.node), "answered", request.0, || format!("{answer:?}"));
+        if let (Some(commit), Ok(GroupResponse::Partitions(outcomes))) = (&commits, &answer)
+            && outcomes.iter().all(|outcome| outcome.error.is_none())
+        {
+            self.mark(Mark::GroupCommitted);
+            let GroupCommit { group, partition, offset, .. } = commit;
+            let (partition, offset) = (*partition, *offset);
+            self.trace(Place::on(life.node), "committed", offset.cast_unsigned(), || {
+                format!("{offset} of partition {partition} by group {group}")
+            });
+            self.judge.fact(&Fact::GroupCommitted { life, request, group, partition, offset });
+            self.ask_deposed(life, group);
+        }
+        if let Ok(GroupResponse::Offsets(offsets)) = &answer {
+            let offsets: Vec<_> =
+                offsets.iter().map(|it| (it.topic_partition.partition, it.offset)).collect();
+            self.judge.fact(&Fact::GroupFetched { life, request, offsets: &offsets });
+        }
+        self.send_back(number, life.node, tag, Some(Response::Group(answer)));
+    }
+
+    /// Asks for a group's offsets wherever else a coordinator is at work: it has not heard of its successor, which has just committed.
+    fn ask_deposed(&mut self, successor: Life, group: &str) {
+        let others = self.nodes.values().filter_map(|node| node.process.as_ref());
+        for process in others.filter(|it| it.life != successor && !it.coordinators.at_work.is_empty()) {
+            let fetch =
+                OffsetFetch { group: group.to_owned(), member_id: None, member_epoch: -1, partitions: None };
+            let ask = Ask::Group(Box::new(GroupRequest::OffsetFetch(fetch)));
+            let call = Box::new(Call { tag: u64::MAX, to: process.life.node, ask });
+            self.heap.push(self.heap.now(), Step::Request { client: REPORTER, call, straggles: false });
+        }
+    }
+
+    /// Shows the checkers what a coordinator that leads takes for committed.
+    fn show_groups(&mut self, life: Life, of: GroupId) {
+        let found = self.coordinators(life).and_then(|coordinators| coordinators.at_work.get(&of));
+        let Some(runtime) = found.map(|coordinator| &coordinator.runtime).filter(|runtime| runtime.leads())
+        else {
+            return;
+        };
+        let (term, records) = (runtime.term(), runtime.machine().records().collect::<Vec<_>>());
+        self.judge.fact(&Fact::Groups { life, of, term, records: &records });
+    }
+
+    fn clocks(&self, life: Life) -> Option<Now> {
+        let node = self.nodes.get(&life.node).filter(|node| node.life() == Some(life))?;
+        Some(node.clocks(self.heap.now()))
+    }
+}
+
+/// Sessions that fit the length of a run.
+fn config(grouping: Grouping) -> GroupsConfig {
+    GroupsConfig {
+        session_timeout_min: Duration::ZERO,
+        initial_rebalance_delay: Duration::ZERO,
+        commit_timeout: grouping.session / 2,
+        consumer_session_timeout: grouping.session,
+        consumer_heartbeat_interval: grouping.heartbeats,
+        snapshot_after: grouping.snapshot_after,
+        ..GroupsConfig::default()
+    }
+}
+
+/// Small, so that a log takes several reads.
+const READ_BYTES_MAX: u64 = 8 << 10;

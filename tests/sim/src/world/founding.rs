@@ -1,0 +1,74 @@
+//! A partition begins with one replica and gets a second one. Then the first, whose log once named it alone, loses that log and its votes.
+//! Nothing may be committed until an operator recovers the partition from the other one.
+
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_shard::types::{CoordinatorCommand, Pinning};
+
+use super::readmitting::Loss;
+use super::recovering::epoch_of;
+use super::replacing::LOOK;
+use super::{Step, World};
+use crate::marks::Mark;
+use crate::node::Death;
+
+const TOPIC: &str = "topic-1";
+
+impl World {
+    /// The next step, once in a run: the second replica, on `node`; or the loss.
+    pub(super) fn lose_founder(&mut self, node: NodeId) {
+        let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };
+        let partition = &topic.partitions[0];
+        let is_asking = self.users.replacer().is_some_and(|it| it.is_asking());
+        if is_asking
+            || self.stranded.is_some()
+            || self.recovering.is_some()
+            || partition.is_moving()
+            || epoch_of(partition) > 0
+        {
+            return;
+        }
+        let first = partition.changes.as_ref().map_or(&partition.replicas, |changes| &changes.first);
+        let founder = first[0];
+        match partition.replicas.iter().copied().find(|other| *other != founder) {
+            None if node != founder => {
+                let (name, index, replicas) = (TOPIC.to_owned(), PartitionIndex(0), vec![founder, node]);
+                let command = CoordinatorCommand::PlacePartition {
+                    name,
+                    index,
+                    replicas,
+                    witness: None,
+                    pinning: Pinning::Pinned,
+                };
+                self.have_decided(command, Step::Rescue);
+            }
+            Some(other) if self.all_have_votes() && self.is_needed_only_in(founder, partition.group) => {
+                self.voteless = Some((founder, Loss::Log(partition.group)));
+                self.stranded = Some((founder, other));
+                self.die(founder, Death::Kill);
+                self.heap.push(self.heap.now() + LOOK, Step::Rescue);
+            }
+            None | Some(_) => {}
+        }
+    }
+
+    fn is_needed_only_in(&self, node: NodeId, group: GroupId) -> bool {
+        let mut others = self.views.iter().filter(|((_, other), _)| *other != group);
+        others.all(|(_, view)| view.memberships.iter().all(|it| it.is_majority(|voter| voter != node)))
+    }
+
+    /// The operator looks, and acts once the founder's replica is open and has had time to do harm.
+    pub(super) fn rescue(&mut self) {
+        let Some((founder, other)) = self.stranded else { return };
+        let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };
+        let group = topic.partitions[0].group;
+        let is_open = self.voteless.is_none() && self.views.contains_key(&(founder, group));
+        match self.recovery_of(&topic, 0, other).filter(|_| is_open && self.rng.coin()) {
+            Some(command) => {
+                self.stranded = None;
+                self.mark(Mark::FounderLost);
+                self.recover_without(founder, group, command);
+            }
+            None => self.heap.push(self.heap.now() + self.plan.timings.election_max, Step::Rescue),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Long runs: what comes and goes must not add up. Once a virtual second each process and its disk are asked how much they
+//! hold, and each answer has a bound that does not depend on how long the run is.
+
+use std::time::Duration;
+
+use super::{Step, World};
+use crate::facts::Fact;
+use crate::marks::Mark;
+
+/// Between two looks.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// A request takes a place in up to three collections, is given up by its client and sent anew, and waits here until its own
+/// deadline.
+const PLACES_PER_REQUEST: u64 = 3 * 4;
+
+/// Entries whose commit is outstanding while a leader is cut off, for each batch that a client has in flight.
+const PENDING_PER_BATCH: u64 = 16;
+
+/// Plans and pieces of work of each kind that a group may have.
+const PLANS_PER_GROUP: u64 = 12;
+
+/// Files that are open though they have no name any more: a log's last segments, a few for each group.
+const NAMELESS_PER_GROUP: u64 = 8;
+
+/// Segments beyond what a topic keeps: being filled, allocated ahead, let go and not removed yet.
+const SEGMENTS_SPARE: u64 = 8;
+
+/// The cluster's own log and the state files.
+const OTHER_BYTES: u64 = 1 << 20;
+
+impl World {
+    /// Begins to look, if this run is one for it.
+    pub(super) fn watch_growth(&mut self) {
+        if self.plan.is_watched {
+            let at = self.heap.now() + LOOK;
+            self.heap.push(at, Step::Growth);
+        }
+    }
+
+    /// How much everybody holds now.
+    pub(super) fn look_at_growth(&mut self) {
+        if self.calm_since.is_some() {
+            return;
+        }
+        self.watch_growth();
+        self.mark(Mark::GrowthWatched);
+        let groups = u64::from(self.plan.topics.iter().sum::<u32>()) + 1;
+        let requests = self.clients().len() as u64 * (self.plan.load.window + 1);
+        let bytes = self.bytes_max();
+        for node in self.nodes.values() {
+            let Some(process) = &node.process else { continue };
+            let life = process.life;
+            let mut fill = |what, level: usize, bound| {
+                self.judge.fact(&Fact::Filled { life, what, level: level as u64, bound });
+            };
+            for unit in &process.shards {
+                let held = unit.shard.footprint();
+                fill("requests that a shard", held.requests, requests * PLACES_PER_REQUEST);
+                fill("entries to be applied that a shard", held.entries, requests * PENDING_PER_BATCH);
+                fill("plans that a shard", held.plans, groups * PLANS_PER_GROUP);
+                fill("work that an executor", unit.executor.waiting(), groups * PLANS_PER_GROUP);
+            }
+            fill("peers that a pulse waits for", process.pulse.waiting(), u64::from(self.plan.nodes));
+            let nameless = node.disk.descriptors().saturating_sub(node.disk.files());
+            fill("open files without a name", nameless, groups * NAMELESS_PER_GROUP);
+            let used = usize::try_from(node.disk.used_bytes()).expect("it is in memory");
+            fill("bytes on the disk", used, bytes);
+        }
+    }
+
+    fn bytes_max(&self) -> u64 {
+        let keeps = (1..).map(raftline_proto::ids::TopicId).map(|topic| self.plan.upkeep.retention(topic).0);
+        let partitions = self.plan.topics.iter().zip(keeps).map(|(partitions, keeps)| {
+            let keeps = keeps.expect("a watched run keeps so many bytes of each topic");
+            u64::from(*partitions) * (keeps + SEGMENTS_SPARE * self.plan.segment_bytes)
+        });
+        partitions.sum::<u64>() + OTHER_BYTES
+    }
+}

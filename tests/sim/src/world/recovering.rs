@@ -1,0 +1,121 @@
+//! Two of a partition's three replicas go away, and an operator has the third go on alone. Then they come back with their old logs.
+//!
+//! The checkers allow no loss. So the survivor holds all that is committed, and the old replicas never meet each other.
+
+use raftline_executor::readmission::WaitingLog;
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Position};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::image::TopicImage;
+use raftline_shard::types::CoordinatorCommand;
+
+use super::replacing::LOOK;
+use super::{Step, World};
+use crate::marks::Mark;
+use crate::node::{Death, Node};
+use crate::trace::Place;
+
+/// A recovery under way.
+#[derive(Clone)]
+pub(super) struct Recovering {
+    group: GroupId,
+    command: CoordinatorCommand,
+    /// The partition's recoveries before this one.
+    epoch: u64,
+    /// The first comes back at any time, the second once the first has a new replica.
+    away: [NodeId; 2],
+}
+
+impl World {
+    /// The others of one of the survivor's partitions go away.
+    pub(super) fn lose_majority(&mut self, survivor: NodeId) {
+        let Some(mut recovering) = self.recovery_by(survivor).filter(|_| self.recovering.is_none()) else {
+            return;
+        };
+        self.trace(Place::at(survivor, recovering.group), "survives", 0, || {
+            format!("{:?}", recovering.command)
+        });
+        if self.survivor_loses_votes(survivor, self.shard_of(recovering.group))
+            && let CoordinatorCommand::RecoverPartition { term, .. } = &mut recovering.command
+            && let Some(log) = WaitingLog::read(
+                &self.nodes[&survivor].disk,
+                &Node::data_dir(),
+                recovering.group,
+                Some(Position::ZERO),
+            )
+        {
+            // All that the operator is told of it.
+            *term = log.last.term;
+        }
+        for node in recovering.away {
+            self.die(node, Death::Kill);
+        }
+        self.with_node(recovering.away[1], |node| node.is_barred = true);
+        self.have_decided(recovering.command.clone(), Step::Recover);
+        self.recovering = Some(recovering);
+    }
+
+    /// The operator has a partition go on without its founder, which runs.
+    pub(super) fn recover_without(&mut self, founder: NodeId, group: GroupId, command: CoordinatorCommand) {
+        self.have_decided(command.clone(), Step::Recover);
+        self.recovering = Some(Recovering { group, command, epoch: 0, away: [founder; 2] });
+    }
+
+    fn recovery_by(&mut self, survivor: NodeId) -> Option<Recovering> {
+        let topic = self.users.image().topics.named("topic-1")?.clone();
+        let partition = topic.partitions.first().filter(|it| !it.is_moving() && it.replicas.len() == 3)?;
+        let group = partition.group;
+        let others: Vec<NodeId> =
+            partition.replicas.iter().copied().filter(|node| *node != survivor).collect();
+        let command = self.recovery_of(&topic, 0, survivor)?;
+        let recovering =
+            Recovering { group, command, epoch: epoch_of(partition), away: others.try_into().ok()? };
+        self.holds_all_committed(survivor, group).then_some(recovering)
+    }
+
+    pub(super) fn holds_all_committed(&mut self, node: NodeId, group: GroupId) -> bool {
+        let committed = self.judge.checks.ledger().entries(group).last();
+        committed.is_some_and(|last| self.durable.log(&self.nodes[&node], group).has(last.digest.id()))
+    }
+
+    /// What an operator asks for, if the survivor's replica is open.
+    pub(super) fn recovery_of(
+        &mut self,
+        topic: &TopicImage,
+        index: u32,
+        survivor: NodeId,
+    ) -> Option<CoordinatorCommand> {
+        let PartitionRecord { group, changes, .. } = &topic.partitions[index as usize];
+        let life = self.views.get(&(survivor, *group))?.life;
+        Some(CoordinatorCommand::RecoverPartition {
+            name: topic.name.clone(),
+            index: PartitionIndex(index),
+            survivor,
+            term: self.describe(life, self.shard_of(*group), *group)?.term,
+            wish: changes.as_ref().map_or(0, |changes| changes.wish),
+        })
+    }
+
+    /// The operator looks how far it is.
+    pub(super) fn recover(&mut self) {
+        let Some(Recovering { group, command, epoch, away }) = self.recovering.clone() else { return };
+        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let decided = partitions.into_iter().find(|it| it.group == group && epoch_of(it) > epoch);
+        match decided.map(|it| !it.is_moving() && it.replicas.contains(&away[0])) {
+            Some(true) => {
+                self.recovering = None;
+                self.with_node(away[1], |node| node.is_barred = false);
+                self.heap.push(self.heap.now(), Step::Start(away[1]));
+                self.mark(Mark::Recovered);
+            }
+            // The survivor may be down for a moment.
+            None if self.users.replacer().is_some_and(|it| it.take_answer().is_some()) => {
+                self.have_decided(command, Step::Recover)
+            }
+            Some(false) | None => self.heap.push(self.heap.now() + LOOK, Step::Recover),
+        }
+    }
+}
+
+pub(super) fn epoch_of(partition: &PartitionRecord) -> u64 {
+    partition.recovery().map_or(0, |recovery| recovery.epoch.into())
+}

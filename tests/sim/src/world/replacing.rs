@@ -1,0 +1,181 @@
+//! A node loses its disk for good. An operator has the cluster go on without it, and the node comes back with an empty one.
+//!
+//! One node at a time, and only where the others can go on: what nobody else holds is lost.
+
+use raftline_shard::types::Removal;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raftline_proto::ids::{GroupId, Membership, NodeId};
+use raftline_proto::metadata::BrokerRecord;
+use raftline_shard::config::TopicDefaults;
+use raftline_shard::coordinator::brokers::Quorum;
+use raftline_shard::coordinator::plan::{Situation, plan};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
+
+use super::disks::new_node;
+use super::{Step, World};
+use crate::clients::Client;
+use crate::facts::{Fact, Life};
+use crate::marks::Mark;
+use crate::node::Death;
+use crate::trace::Place;
+
+/// Between two looks at what the operator was told.
+pub(super) const LOOK: Duration = Duration::from_millis(10);
+
+impl World {
+    /// A node's disk is lost, unless that would be too much.
+    pub(super) fn lose_disk(&mut self, victim: NodeId) {
+        let command = self.removal(victim);
+        // Who may have lost the end of its log waits for all others to tell where theirs end.
+        let is_settled =
+            self.power_lost.is_none_or(|at| at + self.plan.timings.election_max * 8 < self.heap.now());
+        let all_run = self.nodes.values().all(|node| node.process.is_some());
+        if self.replacing.or(self.retiring).is_some()
+            || !is_settled
+            || !all_run
+            || !self.has_majorities_without(victim)
+            || !self.can_do_without(victim, &command)
+        {
+            return;
+        }
+        let death = if self.rng.coin() { Death::Kill } else { Death::PowerLoss };
+        self.die(victim, death);
+        self.with_node(victim, |node| node.is_barred = true);
+        self.trace(Place::on(victim), "disk lost", 0, String::new);
+        self.replacing = Some(victim);
+        self.have_decided(command, Step::Replace);
+    }
+
+    fn removal(&self, node: NodeId) -> CoordinatorCommand {
+        let incarnation = self.nodes[&node].incarnation;
+        CoordinatorCommand::RemoveBroker { node, incarnation, removal: Removal::Lost }
+    }
+
+    /// Whether no group needs the node's vote, whatever it is on the way to.
+    pub(super) fn has_majorities_without(&self, victim: NodeId) -> bool {
+        self.views.iter().any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
+            && !self.needs_vote_of(victim)
+    }
+
+    /// Whether some group's others are no majority, by the members that one of its open replicas knows.
+    pub(super) fn needs_vote_of(&self, victim: NodeId) -> bool {
+        let decides = |membership: &Membership| {
+            membership.voters.is_empty() || membership.is_majority(|node| node != victim)
+        };
+        // Of those that do not lead, too: one that does may have been replaced, and know of no later change.
+        !self.views.values().all(|view| view.memberships.iter().all(decides))
+    }
+
+    /// As the coordinator would judge it, by all that is known.
+    fn can_do_without(&self, victim: NodeId, command: &CoordinatorCommand) -> bool {
+        let image = self.users.image();
+        let alive: BTreeSet<NodeId> = self.nodes.keys().copied().filter(|node| *node != victim).collect();
+        let founders: Vec<NodeId> = (1..=self.plan.founders).map(NodeId).collect();
+        let quorum = Quorum { founders: &founders, ..Quorum::default() };
+        let (conditions, defaults) = (BTreeMap::new(), TopicDefaults::default());
+        let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
+        image.brokers.len() == self.nodes.len() && plan(situation, command).is_ok()
+    }
+
+    /// Gives the operator a command, and plans the first look at what he is told.
+    pub(super) fn have_decided(&mut self, command: CoordinatorCommand, look: Step) {
+        let Some(number) = self.users.ask_replacer(command) else { return };
+        let at = self.heap.now() + self.users.delay();
+        self.plan_wake(number, at);
+        self.heap.push(at + LOOK, look);
+    }
+
+    /// Looks what the operator was told, and takes the next step.
+    pub(super) fn replace(&mut self) {
+        let Some(node) = self.replacing else { return };
+        match self.users.replacer().and_then(|replacer| replacer.take_answer()) {
+            None => self.heap.push(self.heap.now() + LOOK, Step::Replace),
+            Some(Ok(CoordinatorReply::Admitted(joined))) => {
+                self.with_node(node, |node| (node.joined, node.is_barred) = (joined, false));
+                self.heap.push(self.heap.now(), Step::Start(node));
+                let incarnation = self.nodes[&node].incarnation;
+                self.have_decided(
+                    CoordinatorCommand::RegisterBroker(BrokerRecord {
+                        node,
+                        incarnation,
+                        grpc_address: format!("10.0.1.{node}:9192"),
+                        rack: None,
+                        kafka: [].into(),
+                    }),
+                    Step::Replace,
+                );
+            }
+            Some(Ok(_)) if self.nodes[&node].is_barred => self.admit_empty(node),
+            Some(Ok(_)) => {
+                self.mark(Mark::DiskReplaced);
+                self.replacing = None;
+            }
+            // It was heard until a moment ago, or its replicas were needed since: the disk is found after all, if that goes on.
+            Some(Err(CoordinatorError::InvalidRemoval { .. })) if self.nodes[&node].is_barred => {
+                let command = self.removal(node);
+                if self.can_do_without(node, &command) {
+                    self.have_decided(command, Step::Replace);
+                    return;
+                }
+                self.replacing = None;
+                self.with_node(node, |node| node.is_barred = false);
+                self.heap.push(self.heap.now(), Step::Start(node));
+            }
+            Some(Err(refused)) => {
+                let life = Life { node, start: 0 };
+                let reason = format!("a new disk is refused: {refused}");
+                self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+            }
+        }
+    }
+
+    /// A node whose disk is struck off gets an empty one.
+    pub(super) fn admit_empty(&mut self, node: NodeId) {
+        self.replacing = Some(node);
+        self.wipe(node);
+        self.have_decided(CoordinatorCommand::AdmitBroker { node }, Step::Replace);
+    }
+
+    /// Nothing is left of what the node had, and the others know it.
+    fn wipe(&mut self, id: NodeId) {
+        let fresh = new_node(id, &mut self.rng);
+        self.trace(Place::on(id), "empty disk", 0, String::new);
+        self.with_node(id, |node| {
+            let (starts, lost) = (node.starts, node.disk.durable());
+            *node = fresh;
+            (node.starts, node.is_barred, node.former_image) = (starts, true, Some(lost));
+        });
+        for node in self.nodes.values_mut() {
+            node.papers.peers.remove(&id);
+            node.snapshot = None;
+            if let Some(process) = &mut node.process {
+                process.heard.remove(&id);
+            }
+        }
+        self.durable.forget(id);
+        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let groups: BTreeSet<GroupId> = partitions.map(|partition| partition.group).collect();
+        let groups = groups.into_iter().chain(self.judge.checks.ledger().groups());
+        for group in groups.chain([GroupId::COORDINATOR]).collect::<BTreeSet<_>>() {
+            self.judge.fact(&Fact::Left { node: id, group });
+        }
+    }
+}
+
+impl super::users::Users {
+    pub(super) fn replacer(&mut self) -> Option<&mut crate::clients::replacer::Replacer> {
+        self.clients_mut().iter_mut().find_map(|client| match client {
+            Client::Replacer(replacer) => Some(replacer),
+            _ => None,
+        })
+    }
+
+    /// Gives the operator something to have decided; his number among the clients.
+    fn ask_replacer(&mut self, command: CoordinatorCommand) -> Option<usize> {
+        let number = self.clients().iter().position(|client| matches!(client, Client::Replacer(_)))?;
+        self.replacer()?.ask(command);
+        Some(number)
+    }
+}

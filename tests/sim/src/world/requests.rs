@@ -1,0 +1,151 @@
+//! Requests that nodes hold, and who waits for their answers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftline_machines::consumer_groups::types::GroupRequest;
+use raftline_proto::entry::BatchInfo;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::Monotonic;
+use raftline_shard::types::{Durability, OffsetQuery, RequestId, ServedBy};
+
+use super::users::Way;
+use super::watch::{content_of, records, served};
+use super::{Step, World};
+use crate::clients::Response;
+use crate::facts::{Fact, Life, RecordFact};
+use crate::marks::Mark;
+use crate::trace::{Place, mix};
+
+/// A request that a node holds.
+pub(super) struct Pending {
+    pub(super) asker: Asker,
+    pub(super) life: Life,
+    pub(super) since: Monotonic,
+    pub(super) asked: Asked,
+}
+
+/// Who waits for an answer.
+pub(super) enum Asker {
+    /// A client, by its number and its own name for the request, and what it commits, if it does.
+    Client { number: usize, tag: u64, commits: Option<GroupCommit> },
+    /// The coordinator of this number, over a group's log.
+    Coordinator { group: GroupId, number: u64 },
+}
+
+/// What the checkers need to know of a request.
+pub(super) enum Asked {
+    Produce { group: GroupId, content: u64, info: BatchInfo, durability: Durability },
+    Fetch { group: GroupId, from: raftline_proto::ids::Offset, served_by: ServedBy },
+    Delete { group: GroupId },
+    Offset { group: GroupId, query: OffsetQuery },
+    Other,
+}
+
+impl World {
+    /// A name that no request has had.
+    pub(super) fn next_request(&mut self) -> RequestId {
+        self.users.next_request += 1;
+        RequestId(self.users.next_request)
+    }
+
+    /// Notes who waits for what.
+    pub(super) fn pend(&mut self, request: RequestId, asker: Asker, life: Life, asked: Asked) {
+        let since = self.heap.now();
+        self.users.pending.insert(request, Pending { asker, life, since, asked });
+    }
+
+    /// Who waits for a request that is answered now.
+    pub(super) fn answered(&mut self, request: RequestId) -> Option<Asker> {
+        self.users.pending.remove(&request).map(|pending| pending.asker)
+    }
+
+    /// Shows the checkers a batch that somebody is about to send, once. What stands for it.
+    pub(super) fn announce(&mut self, to: NodeId, batch: &Bytes) -> u64 {
+        let content = content_of(batch);
+        if !self.users.first_asked.contains_key(&content) {
+            let said = records(batch).expect("a batch just built");
+            let said: Vec<RecordFact> = said.into_iter().map(|(_, record)| record).collect();
+            self.judge.fact(&Fact::Batch { content, records: &said });
+        }
+        self.users.first_asked.entry(content).or_insert(to);
+        content
+    }
+
+    pub(super) fn judge_fetch(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        (from, served_by): (raftline_proto::ids::Offset, ServedBy),
+        fetched: &raftline_executor::payload::FetchedBatches,
+        since: Monotonic,
+    ) {
+        let batches = match served(fetched) {
+            Ok(batches) => batches,
+            Err(reason) => {
+                self.judge.fact(&Fact::Failed { life, group, reason: &reason });
+                return;
+            }
+        };
+        let records: u64 = batches.iter().map(|batch| u64::from(batch.record_count)).sum();
+        self.counts.served += records;
+        if self.heap.now().since(since) > Duration::from_millis(2) {
+            self.mark(Mark::FetchParked);
+        }
+        if self.views.get(&(life.node, group)).is_some_and(|view| !view.leads) {
+            self.mark(Mark::FollowerServed);
+        }
+        let high_watermark = fetched.high_watermark;
+        self.trace(Place::at(life.node, group), "served", mix(from.0) ^ records, || {
+            format!("{records} records from {from}, high watermark {high_watermark}")
+        });
+        self.judge.fact(&Fact::Served { life, group, from, high_watermark, batches: &batches, served_by });
+    }
+
+    /// A client is answered, after all that it was answered before; `None`: its connection broke.
+    pub(super) fn send_back(&mut self, client: usize, from: NodeId, tag: u64, reply: Option<Response>) {
+        let delay = self.users.delay();
+        let now = self.heap.now();
+        let at = self.users.arrival(now, client, from, Way::Back, delay);
+        self.heap.push(at, Step::Response { client, tag, reply: reply.map(Box::new) });
+    }
+
+    /// A process died: what it held is lost. Its clients' connections break if the machine lives to tell them.
+    pub(super) fn drop_requests(&mut self, life: Life, told: bool) {
+        let held: Vec<RequestId> = self
+            .users
+            .pending
+            .iter()
+            .filter(|(_, it)| it.life == life)
+            .map(|(request, _)| *request)
+            .collect();
+        for request in held {
+            let Some(pending) = self.users.pending.remove(&request) else { continue };
+            if let (true, Asker::Client { number, tag, .. }) = (told, pending.asker) {
+                self.send_back(number, life.node, tag, None);
+            }
+        }
+    }
+}
+
+/// What a member commits.
+#[derive(Clone, Debug)]
+pub(super) struct GroupCommit {
+    pub(super) group: String,
+    /// The member's own, or its epoch.
+    pub(super) generation: i32,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+}
+
+/// What a request commits, if it does.
+pub(super) fn committed_by(request: &GroupRequest) -> Option<GroupCommit> {
+    let GroupRequest::OffsetCommit(commit) = request else { return None };
+    let first = commit.offsets.first()?;
+    Some(GroupCommit {
+        group: commit.group.clone(),
+        generation: commit.generation,
+        partition: first.topic_partition.partition,
+        offset: first.offset,
+    })
+}

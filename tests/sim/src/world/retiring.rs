@@ -1,0 +1,55 @@
+//! An operator drains a node that runs, and removes it. Then it joins again, with an empty disk.
+
+use super::replacing::LOOK;
+use super::{Step, World};
+use crate::clients::Client;
+use crate::marks::Mark;
+use crate::node::Death;
+use crate::trace::Place;
+use raftline_proto::ids::{NodeId, PartitionIndex};
+use raftline_shard::types::{CoordinatorCommand, Pinning, Removal};
+
+impl World {
+    /// The operator begins, if the others are enough for three copies of everything.
+    pub(super) fn begin_retiring(&mut self, victim: NodeId) {
+        let is_set_up = matches!(&self.users.clients()[0], Client::Admin(admin) if admin.is_done());
+        if is_set_up && self.nodes.len() > 3 && self.replacing.is_none() && self.retiring.is_none() {
+            self.trace(Place::on(victim), "retires", 0, String::new);
+            self.retiring = Some(victim);
+            self.retire();
+        }
+    }
+
+    /// The operator looks at the metadata, and asks for what is next. What he was answered does not matter.
+    pub(super) fn retire(&mut self) {
+        let Some(node) = self.retiring else { return };
+        if self.users.replacer().is_some_and(|replacer| replacer.is_asking()) {
+            return self.heap.push(self.heap.now() + LOOK, Step::Retire);
+        }
+        let incarnation = self.nodes[&node].incarnation;
+        if self.users.image().removed.contains(&(node, incarnation)) {
+            self.mark(Mark::BrokerRetired);
+            self.retiring = None;
+            self.die(node, Death::Kill);
+            return self.admit_empty(node);
+        }
+        let removal = CoordinatorCommand::RemoveBroker { node, incarnation, removal: Removal::Drained };
+        let command = self.move_from(node).unwrap_or(removal);
+        self.have_decided(command, Step::Retire);
+    }
+
+    /// The move of a partition that is still wanted on the node, to the first one that lacks it.
+    fn move_from(&self, node: NodeId) -> Option<CoordinatorCommand> {
+        let image = self.users.image();
+        image.topics.iter().find_map(|topic| {
+            let destinations = topic.partitions.iter().map(|partition| partition.destination());
+            let (index, before) =
+                (0..).map(PartitionIndex).zip(destinations).find(|(_, it)| it.contains(&node))?;
+            let taker = image.brokers.keys().copied().find(|other| !before.contains(other));
+            let replicas =
+                before.iter().filter_map(|on| if *on == node { taker } else { Some(*on) }).collect();
+            let (name, pinning) = (topic.name.clone(), Pinning::Unchanged);
+            Some(CoordinatorCommand::PlacePartition { name, index, replicas, witness: None, pinning })
+        })
+    }
+}

@@ -1,0 +1,79 @@
+//! All nodes but one lose their disks. An operator recovers the metadata, then each partition, and brings the others back empty.
+//!
+//! The checkers allow no loss, so the survivor holds all that is committed. The other faults go on meanwhile.
+
+use raftline_proto::ids::{GroupId, Incarnation, NodeId};
+use raftline_shard::types::CoordinatorCommand;
+
+use super::recovering::epoch_of;
+use super::replacing::LOOK;
+use super::{Step, World};
+use crate::clients::Client;
+use crate::marks::Mark;
+use crate::node::Death;
+use crate::trace::Place;
+
+/// The node that is left, until the others are back.
+#[derive(Clone)]
+pub(super) struct Survivor {
+    node: NodeId,
+    lost: Vec<(NodeId, Incarnation)>,
+}
+
+impl World {
+    /// The others go for good, once in a run. After that, the survivor may lose its votes and its logs.
+    pub(super) fn lose_brokers(&mut self, node: NodeId) {
+        let image = self.users.image().clone();
+        if let Some(former) = self.former_survivor {
+            return self.lose_votes(former);
+        }
+        let is_set_up = matches!(&self.clients()[0], Client::Admin(admin) if admin.is_done())
+            && image.applied == self.judge.checks.ledger().last(GroupId::COORDINATOR);
+        let groups = image.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.group);
+        if self.survivor.is_some()
+            || image.recoveries > 0
+            || !is_set_up
+            || !groups.chain([GroupId::COORDINATOR]).all(|group| self.holds_all_committed(node, group))
+        {
+            return;
+        }
+        self.trace(Place::on(node), "survives", 0, String::new);
+        self.survivor_loses_votes(node, self.shards() - 1);
+        let lost: Vec<_> =
+            self.nodes.values().filter(|it| it.id != node).map(|it| (it.id, it.incarnation)).collect();
+        for (other, _) in &lost {
+            self.die(*other, Death::Kill);
+            self.with_node(*other, |other| other.is_barred = true);
+        }
+        self.survivor = Some(Survivor { node, lost });
+        self.regrow();
+    }
+
+    /// The operator's next step, by what the metadata say, once the last one is answered.
+    pub(super) fn regrow(&mut self) {
+        let Some(Survivor { node, lost }) = self.survivor.clone() else { return };
+        let again = self.heap.now() + LOOK;
+        if self.replacing.is_some() || self.users.replacer().is_some_and(|it| it.is_asking()) {
+            return self.heap.push(again, Step::Regrow);
+        }
+        let image = self.users.image().clone();
+        if image.recoveries == 0 {
+            return self.have_decided(CoordinatorCommand::RecoverCoordinator { lost }, Step::Regrow);
+        }
+        for topic in image.topics.iter() {
+            if let Some((index, _)) = (0..).zip(&topic.partitions).find(|(_, it)| epoch_of(it) == 0) {
+                return match self.recovery_of(topic, index, node) {
+                    Some(command) => self.have_decided(command, Step::Regrow),
+                    None => self.heap.push(again, Step::Regrow),
+                };
+            }
+        }
+        if let Some((other, _)) = lost.iter().find(|(other, disk)| self.nodes[other].incarnation == *disk) {
+            self.admit_empty(*other);
+            self.heap.push(again, Step::Regrow);
+        } else {
+            (self.survivor, self.former_survivor) = (None, Some(node));
+            self.mark(Mark::MetadataRecovered);
+        }
+    }
+}

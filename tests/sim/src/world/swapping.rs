@@ -1,0 +1,259 @@
+//! A node comes back with a disk that is not the right one: set back to what was durable at an earlier moment, or without a
+//! part of it. It has to be refused, by itself or by its peers, and after a while an operator puts the right one in place.
+//!
+//! One node at a time, and a disk is set back only where every other node's own disk knows better: a cluster in which nobody
+//! has met the node since cannot tell (docs/failures.md).
+
+use std::path::{Path, PathBuf};
+
+use raftline_executor::open_journal;
+use raftline_identity::{Outdated, Start};
+use raftline_proto::ids::{GroupId, NodeId, Position};
+use raftline_storage::{Disk, SimDisk, StateFile};
+
+use super::{Step, World};
+use crate::facts::{Fact, Life};
+use crate::marks::Mark;
+use crate::node::{Death, Node, Snapshot, WrongDisk};
+use crate::trace::Place;
+
+impl World {
+    /// All disks are remembered as they are, or a node goes down that is to come back with a wrong one.
+    pub(super) fn swap_disk_soon(&mut self, victim: NodeId) {
+        if self.nodes.values().any(|node| node.wrong.is_some() || node.is_due_a_wrong_disk) {
+            return;
+        }
+        let remembered = self.nodes.values().all(|node| node.snapshot.is_some());
+        if !remembered || self.rng.coin() {
+            for node in self.nodes.values_mut() {
+                let disk = node.disk.durable();
+                disk.set_capacity(None);
+                node.snapshot = Some(Snapshot { disk, papers: node.papers.clone() });
+            }
+            if !remembered {
+                return;
+            }
+        }
+        if self.nodes.get(&victim).is_some_and(|node| node.process.is_some()) {
+            self.with_node(victim, |node| node.is_due_a_wrong_disk = true);
+            self.die(victim, Death::Kill);
+        }
+    }
+
+    /// Before a node starts: its disk may have become a wrong one meanwhile.
+    pub(super) fn swap_disk(&mut self, id: NodeId) {
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_due_a_wrong_disk) else { return };
+        node.is_due_a_wrong_disk = false;
+        let right_image = node.disk.durable();
+        let snapshot = node.snapshot.take();
+        let older = snapshot.filter(|snapshot| self.all_know_better(id, snapshot));
+        let wrong = match older {
+            Some(snapshot) if self.rng.coin() => {
+                let Some(node) = self.nodes.get_mut(&id) else { return };
+                let right = std::mem::replace(&mut node.disk, snapshot.disk);
+                Some(WrongDisk::SetBack {
+                    right,
+                    papers: std::mem::replace(&mut node.papers, snapshot.papers),
+                })
+            }
+            Some(_) | None => self.lose_a_part(id).map(WrongDisk::Lost),
+        };
+        let Some(wrong) = wrong else { return };
+        self.trace(Place::on(id), "wrong disk", 0, || format!("{wrong:?}"));
+        self.with_node(id, |node| {
+            node.wrong = Some(wrong);
+            node.right_image = Some(right_image);
+        });
+        self.durable.forget(id);
+        let at = self.heap.now() + self.spell() * 4;
+        self.heap.push(at, Step::RightDisk(id));
+    }
+
+    /// Whether every other node would refuse the next start on this disk, whatever it forgets until then.
+    fn all_know_better(&self, id: NodeId, snapshot: &Snapshot) -> bool {
+        let recorded = |shard| {
+            let dir = Node::data_dir().join(format!("shard-{shard}"));
+            let state = StateFile::open(snapshot.disk.kill(), &dir, shard);
+            state.expect("it can be read after a power cut").recorded()
+        };
+        let recorded = || (0..self.plan.shards).map(recorded).sum();
+        let recorded = snapshot.papers.alone_with.unwrap_or_else(recorded);
+        let number = snapshot.papers.starts + 1;
+        // As production judges it, in words of our own: else a judgement that is wrong would never be tried.
+        // It may be started a few times before it meets anybody, and each start counts.
+        let is_older = |last: &Start| number + UNSEEN_STARTS <= last.number || recorded < last.recorded;
+        let knows_better = |node: &Node| node.papers.peers.get(&id).is_some_and(is_older);
+        self.nodes.values().filter(|node| node.id != id).all(knows_better)
+    }
+
+    /// Takes folders away that hold something, and says which.
+    fn lose_a_part(&mut self, id: NodeId) -> Option<Vec<PathBuf>> {
+        let node = self.nodes.get(&id)?;
+        let (disk, groups) = (node.disk.clone(), Node::data_dir().join("groups"));
+        let shard_dirs = (0..self.plan.shards).map(|shard| Node::data_dir().join(format!("shard-{shard}")));
+        let shard_dirs: Vec<PathBuf> = shard_dirs.collect();
+        // A group of which nothing is known durable may begin anew: it has vouched for nothing.
+        let mut vouched = Vec::new();
+        for (shard, dir) in (0..).zip(&shard_dirs) {
+            let states = StateFile::inspect(&disk, dir, shard).ok()?;
+            vouched.extend(states.into_iter().filter(|(_, state)| state.floor > Position::ZERO));
+        }
+        let mut vouched: Vec<GroupId> = vouched.into_iter().map(|(group, _)| group).collect();
+        vouched.retain(|group| *group == GroupId::COORDINATOR || self.is_whole(*group));
+        if !vouched.contains(&GroupId::COORDINATOR) {
+            return None;
+        }
+        let lost = match self.rng.between(0, 3) {
+            0 => vec![groups],
+            1 => vec![self.rng.pick(&shard_dirs)?.clone()],
+            2 => shard_dirs.into_iter().chain([groups]).collect(),
+            _ => vec![groups.join(self.rng.pick(&vouched)?.to_string())],
+        };
+        let lost: Vec<PathBuf> = lost.into_iter().filter(|path| disk.list(path).is_ok()).collect();
+        for shard in 0..self.plan.shards {
+            // A start without a log's folder drops what the journal has for it (docs/failures.md).
+            if lost.iter().any(|path| path.starts_with(Node::data_dir().join("groups"))) {
+                open_journal(&disk, &Node::data_dir(), shard, self.nodes[&id].incarnation).ok()?;
+            }
+        }
+        for path in &lost {
+            move_dir(&disk, path, &aside(path)).ok()?;
+        }
+        (!lost.is_empty()).then_some(lost)
+    }
+
+    /// An operator has found the right disk, or the part that was lost.
+    pub(super) fn right_disk(&mut self, id: NodeId) {
+        let Some(wrong) = self.nodes.get_mut(&id).and_then(|node| node.wrong.take()) else { return };
+        self.die(id, Death::Kill);
+        self.trace(Place::on(id), "right disk", 0, String::new);
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        match wrong {
+            WrongDisk::SetBack { right, papers } => {
+                node.disk = right;
+                node.papers = papers;
+                node.disk.set_capacity(None);
+                node.is_full = false;
+            }
+            WrongDisk::Lost(paths) => {
+                for path in paths.into_iter().filter(|path| !was_given_up(&node.disk, path, self.plan.shards))
+                {
+                    // What was made in its place never held anything that counts.
+                    drop(node.disk.remove_dir_all(&path));
+                    if let Err(error) = move_dir(&node.disk, &aside(&path), &path) {
+                        let life = Life { node: id, start: node.starts };
+                        let reason = format!("{} cannot be put back: {error}", path.display());
+                        self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+                        return;
+                    }
+                }
+            }
+        }
+        drop(node.disk.remove_dir_all(Path::new(ASIDE)));
+        node.is_barred = false;
+        node.right_image = None;
+        self.durable.forget(id);
+        let at = self.heap.now() + self.spell();
+        self.heap.push(at, Step::Start(id));
+    }
+
+    /// A process does not start: what it is to do if its disk is a wrong one is to say so, and to stay away.
+    pub(super) fn refuses_wrong_disk(&mut self, id: NodeId, reason: &str) -> bool {
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.wrong.is_some()) else { return false };
+        node.is_barred = true;
+        self.trace(Place::on(id), "no start", 0, || reason.to_owned());
+        self.mark(Mark::LostPartRefused);
+        true
+    }
+
+    /// Whether a replica is closed because its files were taken away. Without the cluster's metadata the process ends.
+    pub(super) fn closed_by_loss(&mut self, life: Life, group: GroupId) -> bool {
+        let dir = Node::data_dir().join("groups").join(group.to_string());
+        let Some(node) = self.nodes.get_mut(&life.node) else { return false };
+        match &node.wrong {
+            Some(WrongDisk::Lost(paths)) if paths.iter().any(|path| dir.starts_with(path)) => {}
+            Some(WrongDisk::Lost(_) | WrongDisk::SetBack { .. }) | None => return false,
+        }
+        if group == GroupId::COORDINATOR {
+            node.is_barred = true;
+            node.dies_after = Some((0, Death::Kill));
+        }
+        self.mark(Mark::LostPartRefused);
+        true
+    }
+
+    /// Two processes shake hands, as production does it: the one that is dialled judges first. Says whether the connection
+    /// stands.
+    pub(super) fn shake_hands(&mut self, from: NodeId, to: NodeId) -> bool {
+        if let Err(outdated) = self.meets(to, from) {
+            self.turned_away(from, outdated);
+            return false;
+        }
+        // Whoever is dialled and refused is not told: it is when it dials itself.
+        let stands = self.meets(from, to).is_ok();
+        if stands {
+            self.with_node(from, |node| node.papers.alone_with = None);
+            // Whoever does not know a caller asks those that it knows who there is by now.
+            for (node, other) in [(from, to), (to, from)] {
+                let process = self.nodes.get_mut(&node).and_then(|node| node.process.as_mut());
+                process.into_iter().for_each(|process| process.pulse.learn([other]));
+            }
+        }
+        stands
+    }
+
+    /// Whether `judge` lets `other` speak; it remembers it then.
+    fn meets(&mut self, judge: NodeId, other: NodeId) -> Result<(), Outdated> {
+        let start = self.nodes.get(&other).and_then(Node::introduces).expect("it runs");
+        let node = self.nodes.get_mut(&judge).expect("one of the nodes");
+        node.keep_heard(other);
+        let last = node.papers.peers.entry(other).or_insert(start);
+        start.follows(last)?;
+        *last = Start { recorded: start.recorded.max(last.recorded), ..start };
+        Ok(())
+    }
+
+    /// A peer knows the node's disk for an older one: its process ends, and none is started on it again.
+    fn turned_away(&mut self, id: NodeId, outdated: Outdated) {
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        let life = Life { node: id, start: node.starts - 1 };
+        if !node.is_set_back() {
+            let reason = format!("its disk is the right one, and was refused as an old copy: {outdated:?}");
+            self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+            return;
+        }
+        node.is_barred = true;
+        self.mark(Mark::OldDiskRefused);
+        self.die(id, Death::Kill);
+    }
+}
+
+/// How often a process may be started on a wrong disk before the right one is there.
+const UNSEEN_STARTS: u64 = 3;
+
+const ASIDE: &str = "/aside";
+
+/// Whether a folder that was taken away is that of a replica which its node misses no more: it was rebuilt, or is about to be.
+fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
+    let group = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
+    let Some(group) = group.filter(|group| *group > 0) else { return false };
+    let shard = group % shards;
+    let states = StateFile::inspect(disk, &Node::data_dir().join(format!("shard-{shard}")), shard);
+    let floor = states.ok().and_then(|states| Some(states.get(&GroupId(group.into()))?.floor));
+    floor.is_none_or(|floor| floor == Position::ZERO) || disk.list(path).is_ok_and(|names| !names.is_empty())
+}
+
+/// Where a folder is kept that was taken away.
+fn aside(path: &Path) -> PathBuf {
+    let name = path.file_name().expect("a folder of the data directory");
+    Path::new(ASIDE).join(name)
+}
+
+/// Moves a folder for good.
+fn move_dir(disk: &SimDisk, from: &Path, to: &Path) -> std::io::Result<()> {
+    let parents = [from, to].map(|path| path.parent().expect("no root").to_owned());
+    disk.create_dir_all(&parents[1])?;
+    disk.rename(from, to)?;
+    disk.sync_dir(Path::new("/"))?;
+    parents.iter().try_for_each(|parent| disk.sync_dir(parent))
+}
