@@ -1,6 +1,6 @@
 //! `raftline acl`: who may do what.
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::table;
 use anyhow::ensure;
 use clap::{Args, Subcommand};

@@ -19,7 +19,7 @@ pub mod report;
 mod timer;
 
 use self::disk::DiskRate;
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::produce::{Acks, Packing};
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand, ValueEnum};

@@ -1,7 +1,7 @@
 //! `raftline cert`: certificates to try TLS with.
 
-use crate::cli::Common;
 use crate::clock;
+use crate::global_options::Common;
 use clap::{Args, Subcommand};
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;

@@ -1,16 +1,11 @@
-//! The command line's grammar, and what all commands share.
+//! The clap definition of the `raftline` command and its subcommands.
 
-use crate::login::LoginArgs;
-use crate::output::{OutputFormat, print, print_json};
+use crate::global_options::Common;
 use crate::{
     acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, log,
-    partition, patience, produce, quota, schema, top, topic, trace, user,
+    partition, produce, quota, schema, top, topic, trace, user,
 };
-use anyhow::anyhow;
-use clap::{Args, Parser, Subcommand};
-use raftline_client::{AdminError, Client, ConnectError, ErrorCode};
-use std::time::Duration;
-use tokio::time::Instant;
+use clap::{Parser, Subcommand};
 
 /// Talks to a Raftline cluster, tries it out, measures it, and reads its files.
 #[derive(Debug, Parser)]
@@ -21,122 +16,6 @@ pub struct Cli {
     pub common: Common,
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// What every command takes.
-#[derive(Clone, Debug, Args)]
-pub struct Common {
-    /// gRPC addresses of the bootstrap brokers.
-    #[arg(
-        long,
-        global = true,
-        help_heading = "Global options",
-        value_name = "HOST:PORT",
-        value_delimiter = ',',
-        env = "RAFTLINE_BROKERS",
-        default_value = "127.0.0.1:9192"
-    )]
-    pub brokers: Vec<String>,
-    /// Use this saved context (see `raftline context`). Connection settings in the environment are then ignored, except
-    /// RAFTLINE_PASSWORD.
-    #[arg(
-        long,
-        global = true,
-        help_heading = "Global options",
-        value_name = "NAME",
-        env = "RAFTLINE_CONTEXT"
-    )]
-    pub context: Option<String>,
-    /// Output format. Diagnostics always go to stderr.
-    #[arg(short, long, global = true, help_heading = "Global options", value_enum, default_value_t)]
-    pub output: OutputFormat,
-    /// Seconds to wait for the cluster. For `produce` it applies to each record. `consume` fails after this long
-    /// without a reachable broker, but waits indefinitely for new records.
-    #[arg(long, global = true, help_heading = "Global options", value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_timeout)]
-    pub timeout: f64,
-    #[command(flatten)]
-    pub login: LoginArgs,
-    /// Start time of the command, from which the timeout is measured.
-    #[arg(skip = Instant::now())]
-    pub began: Instant,
-}
-
-impl Common {
-    /// How long to wait for the cluster.
-    pub fn timeout(&self) -> Duration {
-        Duration::from_secs_f64(self.timeout)
-    }
-
-    /// Until when the cluster has to have answered for the first time.
-    pub fn deadline(&self) -> Instant {
-        self.began + self.timeout()
-    }
-
-    /// What connecting and asking has left of the timeout, and at least half of it: for what goes on for as long as there is
-    /// something to do.
-    pub fn left(&self) -> Duration {
-        self.deadline().saturating_duration_since(Instant::now()).max(self.timeout() / 2)
-    }
-
-    /// Prints a result in the form that was asked for.
-    ///
-    /// # Errors
-    /// Nobody reads it.
-    pub fn tell(&self, text: &str, document: &serde_json::Value) -> anyhow::Result<()> {
-        Ok(match self.output {
-            OutputFormat::Text => print(text),
-            OutputFormat::Json => print_json(document),
-        }?)
-    }
-
-    /// Connects.
-    ///
-    /// # Errors
-    /// No broker answered in time.
-    pub async fn client(&self) -> anyhow::Result<Client> {
-        let timeout = self.timeout();
-        let usual = self.login.client_config()?;
-        let connect_timeout = patience::question(timeout).min(usual.connect_timeout);
-        let config = usual.request_timeout(patience::question(timeout)).connect_timeout(connect_timeout);
-        let problem =
-            || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
-        Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
-            ConnectError::Unreachable { tried } => anyhow!(
-                "no broker answered ({tried}): is the cluster up? Set its address with \
-                    --brokers or RAFTLINE_BROKERS, or start a local broker with `raftline broker --dev`{}",
-                problem()
-            ),
-            ConnectError::NotAuthenticated { tried } => anyhow!(LoginFailed(format!(
-                "{tried}\nSet the trusted CA with --ca-cert. Authenticate with --client-cert, --username or --token-file{}",
-                problem()
-            ))),
-            other => other.into(),
-        })
-    }
-}
-
-/// The error of [`Common::client`] when the brokers answer, but authentication fails.
-#[derive(Debug)]
-struct LoginFailed(String);
-
-impl std::fmt::Display for LoginFailed {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-/// Returns true if a command failed because of its credentials or permissions, which says nothing about the cluster's health.
-pub(crate) fn is_access_error(error: &anyhow::Error) -> bool {
-    error.is::<LoginFailed>()
-        || error.downcast_ref().and_then(AdminError::code) == Some(ErrorCode::NotAuthorized)
-}
-
-fn parse_timeout(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(seconds) if seconds > 0.0 && seconds <= 86_400.0 => Ok(seconds),
-        Ok(_) => Err("expected more than 0 and at most 86400 seconds".into()),
-        Err(_) => Err("expected a number of seconds".into()),
-    }
 }
 
 /// Everything a person types.

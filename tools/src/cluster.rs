@@ -12,7 +12,7 @@ pub mod shifting;
 pub mod upgrade;
 mod watching;
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::{patience, time};
 use clap::Subcommand;

@@ -6,7 +6,7 @@ mod group;
 mod range;
 mod topics;
 
-use crate::cli::Common;
+use crate::global_options::Common;
 
 use crate::format::{self, Format, record_json};
 use crate::output::OutputFormat;

@@ -1,6 +1,7 @@
 //! `raftline context`: clusters by name, each with where it is and how to log in. A context names files, and holds no secret.
 
-use crate::cli::{Cli, Common};
+use crate::cli::Cli;
+use crate::global_options::Common;
 use crate::login::LoginArgs;
 use crate::output::{note, table};
 use anyhow::{Context as _, ensure};

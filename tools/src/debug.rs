@@ -1,8 +1,8 @@
 //! `raftline debug bundle`: what somebody else needs to find out what a cluster does, in one archive. No record is in it.
 
-use crate::cli::Common;
 use crate::cluster::health::Health;
 use crate::cluster::look;
+use crate::global_options::Common;
 use anyhow::Context as _;
 use clap::Subcommand;
 use flate2::write::GzEncoder;

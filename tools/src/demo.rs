@@ -9,9 +9,9 @@ pub mod load;
 pub mod story;
 pub mod verify;
 
-use crate::cli::Common;
 use crate::clock;
 use crate::cluster;
+use crate::global_options::Common;
 use crate::log::diff;
 use crate::output::{OutputFormat, bytes as size, count, print_json};
 use crate::processes::Processes;

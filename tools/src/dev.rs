@@ -1,6 +1,6 @@
 //! `raftline dev`: a cluster of processes on this machine that stays up, and whose brokers may be killed to see what clients do.
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::table;
 use crate::processes::Processes;
 use crate::stops::Stops;

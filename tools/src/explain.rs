@@ -4,9 +4,9 @@ mod lag;
 mod latency;
 mod partition;
 
-use crate::cli::Common;
 use crate::cluster::health::Health;
 use crate::cluster::{Sight, look};
+use crate::global_options::Common;
 use crate::output::printable;
 use crate::partition::PartitionArg;
 use crate::patience;

@@ -3,7 +3,7 @@
 mod offset_file;
 mod offsets;
 
-use crate::cli::Common;
+use crate::global_options::Common;
 
 use crate::cluster::formed;
 use crate::output::{self, OutputFormat, print, print_json, table};

@@ -24,6 +24,7 @@ mod escape;
 pub mod explain;
 pub mod format;
 pub mod generate;
+pub mod global_options;
 pub mod group;
 mod input;
 pub mod lines;
@@ -46,7 +47,8 @@ pub mod user;
 
 use anyhow::Context as _;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
-use cli::{Cli, Command, Common};
+use cli::{Cli, Command};
+use global_options::Common;
 use partition::PartitionCommand;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;

@@ -7,7 +7,7 @@ pub mod disk;
 pub mod place;
 pub mod verify;
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use clap::{Args, Subcommand};
 use place::LogPlace;

@@ -6,9 +6,9 @@ mod stalled;
 pub(crate) use moving::{check_aim, destination, has_arrived, is_moving};
 pub(crate) use stalled::StalledMoves;
 
-use crate::cli::Common;
 use crate::cluster::catching_up::{Backlog, Backlogs, remark};
 use crate::cluster::{Sight, formed, look, place, recovering};
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::topic::is_under_replicated;
 use anyhow::bail;

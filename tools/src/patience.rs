@@ -3,7 +3,7 @@
 //! Commands that ask and answer end within it. Those that go on for as long as there is something to do (`produce`,
 //! `consume`, `bench`) end once the cluster has been out of reach for so long.
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use anyhow::{anyhow, bail};
 
 use raftline_client::{Admin, AdminError, StartAt, TopicPartition};
@@ -11,14 +11,6 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-
-/// What is kept of the time, at most, so that a question that had none of it left can say why.
-const KEPT_MAX: Duration = Duration::from_millis(500);
-
-/// How long one question may take of a command's time.
-pub fn question(timeout: Duration) -> Duration {
-    timeout - (timeout / 5).min(KEPT_MAX)
-}
 
 /// Runs a command that asks and answers.
 ///

@@ -7,8 +7,8 @@ mod shape;
 mod template;
 mod text_lines;
 
-use crate::cli::Common;
 use crate::clock;
+use crate::global_options::Common;
 
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::patience;

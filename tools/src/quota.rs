@@ -1,6 +1,6 @@
 //! `raftline quota`: how much clients may ask of each broker.
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::table;
 use anyhow::ensure;
 use clap::{Args, Subcommand};

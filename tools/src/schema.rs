@@ -5,7 +5,7 @@ mod avro_json;
 pub mod codec;
 mod survey;
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::input;
 use crate::output::{OutputFormat, print, print_json, printable, table};
 use anyhow::bail;

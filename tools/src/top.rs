@@ -2,7 +2,7 @@
 
 mod tables;
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat};
 use crate::readings::{Readings, read_all};
 use crate::stops::Stops;

@@ -1,8 +1,8 @@
 //! `raftline topic`: make, list, describe, change and delete topics.
 
-use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::cluster::{formed, shifting};
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::partition::{destination, is_moving};
 use anyhow::bail;

@@ -1,6 +1,6 @@
 //! `raftline trace`: one record's way through its leader, as a picture.
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{OutputFormat, note, table};
 use crate::{input, patience};
 use anyhow::ensure;

@@ -1,6 +1,6 @@
 //! `raftline user`: those who log in with a password.
 
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::input;
 use crate::output::{note, table};
 use crate::patience::bounded;

@@ -3,8 +3,8 @@
 use super::partitions_of;
 use super::produce::show;
 use super::report::{Measured, print_result};
-use crate::cli::Common;
 use crate::clock;
+use crate::global_options::Common;
 use anyhow::bail;
 use clap::Args;
 use raftline_client::{Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt};

@@ -3,7 +3,7 @@
 use super::costs::Costs;
 use super::disk::DiskRate;
 use super::page;
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{OutputFormat, count, print, print_json};
 use anyhow::{Context as _, bail};
 use hdrhistogram::Histogram;

@@ -1,7 +1,7 @@
 //! `raftline cluster health --broker`: one broker, for whoever is about to stop it or waits for it to come back.
 
 use super::health::{Health, HealthReport};
-use crate::cli::{Common, is_access_error};
+use crate::global_options::{Common, is_access_error};
 
 use crate::patience;
 use raftline_client::AdminError;

@@ -2,7 +2,7 @@
 
 use super::removing::tell;
 use super::{Sight, formed, look};
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;

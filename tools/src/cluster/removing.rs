@@ -3,8 +3,8 @@
 use super::formed;
 use super::recovering::confirm;
 use super::shifting::{drain, find_broker};
-use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
+use crate::global_options::Common;
 use crate::output::{OutputFormat, print, print_json};
 use raftline_client::Removal;
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};

@@ -1,7 +1,7 @@
 //! `raftline cluster restore`: the way back from a backup.
 
 use super::removing::tell;
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::log::disk::ReadOnlyDisk;
 use clap::Args;
 use raftline_broker::restore::{BestLog, Restore, RestoredPartition};

@@ -2,8 +2,8 @@
 
 use super::formed;
 use super::placing::{Layout, Placed};
-use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::{StalledMoves, check_aim, has_arrived};
 use anyhow::{Context as _, bail, ensure};

@@ -4,7 +4,7 @@
 //! upgrade is finalized: then they write what is new.
 
 use super::Sight;
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{OutputFormat, print, print_json, table};
 use crate::patience;
 use clap::Subcommand;

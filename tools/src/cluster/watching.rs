@@ -2,7 +2,7 @@
 
 use super::health::{Health, HealthReport};
 use super::{look, one};
-use crate::cli::{Common, is_access_error};
+use crate::global_options::{Common, is_access_error};
 use crate::{NOT_HEALTHY, clock, patience, time};
 use clap::Args;
 use raftline_proto::ids::NodeId;

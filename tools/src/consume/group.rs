@@ -2,8 +2,8 @@
 
 use super::range::{End, starts};
 use super::{ConsumeArgs, LOOK_AGAIN, Printer};
-use crate::cli::Common;
 use crate::clock;
+use crate::global_options::Common;
 use crate::patience::{self, Source};
 use crate::schema::codec::SchemaReader;
 use anyhow::{Context as _, anyhow};

@@ -1,8 +1,8 @@
 //! A consumer group, looked at twice: what came, and what it has committed.
 
 use super::{Explanation, of_partition, unhealthy};
-use crate::cli::Common;
 use crate::cluster::look;
+use crate::global_options::Common;
 use crate::output::count;
 use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
 use std::cmp::Reverse;

@@ -1,7 +1,7 @@
 //! What a topic's producers wait for: its slowest leader's time, beside what disks, network and threads took meanwhile.
 
 use super::{Explanation, brokers, of_partition};
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::readings::{ReadingInterval, intervals, milliseconds, read_all};
 use anyhow::Context as _;
 use raftline_client::Admin;

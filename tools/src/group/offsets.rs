@@ -1,7 +1,7 @@
 //! `raftline group reset`, `export` and `import`. All of a change is planned and checked before any of it is committed.
 
 use super::offset_file;
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::table;
 use crate::partition::offset_ranges;
 use crate::{input, time};

@@ -6,7 +6,7 @@
 use super::place::OfflineDisk;
 use super::place::{LogPlace, find};
 use super::verify::WHERE;
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! `raftline log verify`: whether logs are what was written.
 
 use super::place::{LogPlace, find, lost_part};
-use crate::cli::Common;
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use raftline_proto::batch::BatchView;
 use raftline_proto::entry::EntryKind;

@@ -1,8 +1,8 @@
 //! `raftline partition move`: replicas on other brokers.
 
 use super::{PartitionArg, lookup};
-use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
+use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json};
 use clap::Args;
 use raftline_client::Pinning;
