@@ -3,12 +3,12 @@
 //! Build a config with its setters or with `Config { field, ..Default::default() }`. The struct syntax needs every field to be
 //! public, so the hook fields are public but hidden. Releases may add fields: always end a literal with `..Default::default()`.
 
-use crate::consumer::StartAt;
 use crate::hooks::{
     ConsumerInterceptor, Hook, Partitioner, ProducerInterceptor, Rebalance, RebalanceListener,
 };
 #[cfg(feature = "security")]
 use crate::security::{Credentials, TlsConfig};
+use crate::start_at::StartAt;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -16,12 +16,10 @@ use crate::error::ConsumeError;
 use crate::limits::CHUNKS_AHEAD_MAX;
 use crate::meters;
 use crate::record::{ConsumedRecord, TopicPartition};
-use crate::wire::Convert;
+use crate::start_at::StartAt;
 use futures_util::Stream;
-use raftline_proto::api::fetch_request::From as WireFrom;
 use raftline_proto::batch::BatchView;
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_proto::time::Timestamp;
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,30 +27,6 @@ use std::task::{Context, Poll, ready};
 use subscription::Subscription;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
-
-/// Where reading a partition starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StartAt {
-    /// At the log start offset.
-    Start,
-    /// At the high watermark when the subscription reaches the broker.
-    End,
-    /// With the record at this offset.
-    Offset(Offset),
-    /// With the first record that has this timestamp or a later one.
-    Timestamp(Timestamp),
-}
-
-impl Convert<WireFrom> for StartAt {
-    fn convert(self) -> WireFrom {
-        match self {
-            Self::Start => WireFrom::Start(true),
-            Self::End => WireFrom::End(true),
-            Self::Offset(offset) => WireFrom::Offset(offset.get()),
-            Self::Timestamp(timestamp) => WireFrom::TimestampMs(timestamp.get()),
-        }
-    }
-}
 
 /// A consumer of manually assigned partitions. It returns each partition's records once and in offset order, across leader
 /// changes and reconnects. It verifies each batch's checksum before returning its records. It is a [`Stream`] that never

@@ -71,6 +71,7 @@ mod record;
 #[cfg(feature = "security")]
 mod security;
 mod session;
+mod start_at;
 mod wire;
 
 pub use admin::{
@@ -81,7 +82,7 @@ pub use config::{
     Assignor, AutoCommit, ClientConfig, Compression, ConsumerConfig, Durability, GroupConsumerConfig,
     Idempotence, MissingTopic, OutOfRange, Processed, ProducerConfig,
 };
-pub use consumer::{Consumer, StartAt};
+pub use consumer::Consumer;
 pub use error::{
     AdminError, Attempt, Attempts, CommitError, ConnectError, ConsumeError, DeliveryError, ErrorCode,
     GroupConsumeError, Outcome, Refusal, SendError,
@@ -95,6 +96,7 @@ pub use raftline_security::{Secret, files::FileError};
 pub use record::{ConsumedRecord, Delivery, Header, Record, TopicPartition};
 #[cfg(feature = "security")]
 pub use security::{Credentials, TlsConfig};
+pub use start_at::StartAt;
 
 pub use raftline_proto::access::{self, ScramMechanism};
 pub use raftline_proto::ids::{NodeId, Offset, PartitionIndex, SchemaId, Term};

@@ -1,11 +1,11 @@
 //! Consumer groups: who is in them, how far they are, and changes from outside.
 
 use super::{Admin, Whom};
-use crate::consumer::StartAt;
 use crate::descriptions::{ConsumerGroupInfo, ConsumerGroupMember, GroupMembers, TopicPartitions};
 use crate::error::AdminError;
 use crate::limits::{GROUP_PATIENCE, OFFSET_PATIENCE, OFFSETS_ASKED_AT_ONCE};
 use crate::record::TopicPartition;
+use crate::start_at::StartAt;
 use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{Offset, PartitionIndex};

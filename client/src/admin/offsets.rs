@@ -2,11 +2,11 @@
 
 use super::groups::by_topic;
 use super::{Admin, Whom};
-use crate::consumer::StartAt;
 use crate::descriptions::CommittedOffset;
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::{OFFSETS_ASKED_AT_ONCE, OFFSETS_PER_REQUEST};
 use crate::record::TopicPartition;
+use crate::start_at::StartAt;
 use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{Offset, PartitionIndex};

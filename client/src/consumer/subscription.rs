@@ -2,13 +2,14 @@
 //! offset. What a broker calls retriable is retried for as long as the partition is assigned.
 
 use super::chunk;
-use super::{Chunk, Message, StartAt};
+use super::{Chunk, Message};
 use crate::clock;
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal};
 use crate::config::{ConsumerConfig, MissingTopic, OutOfRange};
 use crate::connection::{Seat, Stub, describe_status, final_refusal};
 use crate::error::{ConsumeError, ErrorCode};
 use crate::limits::SUBSCRIPTION_MESSAGE_BYTES;
+use crate::start_at::StartAt;
 use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
