@@ -1,4 +1,4 @@
-//! Without `async`.
+//! Produces and consumes with the blocking API, without `async`.
 //!
 //! `cargo run -p raftline-client --example blocking [HOST:PORT]`
 
@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     run(&std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".to_owned()))
 }
 
-/// Makes its own topic, and deletes it at the end.
+/// Runs the example on a topic that it creates and then deletes.
 pub fn run(address: &str) -> Result<(), Box<dyn Error>> {
     let client = blocking::connect([address], ClientConfig::default())?;
     client.admin().call(async |admin| admin.create_topic(&NewTopic::new("notes")).await)?;

@@ -1,4 +1,4 @@
-//! Several services read the same records, each at its own pace; one of them by a pattern.
+//! Reads the same records with two independent consumer groups, one of which subscribes by pattern.
 //!
 //! `cargo run -p raftline-client --example fan_out [HOST:PORT]`
 
@@ -12,7 +12,7 @@ async fn main() -> Result<(), Failure> {
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
-/// Makes its own topic, and deletes it at the end.
+/// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
     client.admin().create_topic(&NewTopic::new("shop.orders").partitions(1)).await?;
     let producer = client.producer(ProducerConfig::default());

@@ -1,4 +1,4 @@
-//! A static member that hears of rebalances, pauses a partition, and goes back in it.
+//! A static group member that observes rebalances, pauses a partition, and seeks back in it.
 //!
 //! `cargo run -p raftline-client --example group_member [HOST:PORT]`
 
@@ -16,7 +16,7 @@ async fn main() -> Result<(), Failure> {
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
-/// Makes its own topic, and deletes it at the end.
+/// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
     client.admin().create_topic(&NewTopic::new("readings").partitions(1)).await?;
     let producer = client.producer(ProducerConfig::default());
@@ -39,7 +39,11 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
 
     member.seek("readings", PartitionIndex(0), StartAt::Start).await?;
     member.close().await?;
-    assert_eq!(client.admin().group_members("dashboards").await?.members.len(), 1, "its place is kept");
+    assert_eq!(
+        client.admin().group_members("dashboards").await?.members.len(),
+        1,
+        "a static member stays in the group"
+    );
     let mut restarted = client.group_consumer("dashboards", ["readings"], config);
     assert_eq!(restarted.next().await?.offset, Offset(0));
     restarted.close().await?;

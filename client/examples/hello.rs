@@ -17,10 +17,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     hello(&address, "greetings").await
 }
 
-/// Makes a topic of one partition, writes to it, and reads back what was acknowledged.
+/// Creates a topic with one partition, writes to it, and reads the acknowledged records back.
 ///
 /// # Errors
-/// Whatever the cluster refuses, in its own words.
+/// Any error that the client returns.
 pub async fn hello(address: &str, topic: &str) -> Result<(), Box<dyn Error>> {
     let client = Client::connect([address], ClientConfig::default()).await?;
     let wanted = NewTopic::new(topic).partitions(1).replication(1);

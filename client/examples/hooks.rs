@@ -1,4 +1,4 @@
-//! A partitioner of one's own, a level of compression, and an interceptor.
+//! Configures a producer with a custom partitioner, a compression level and an interceptor.
 //!
 //! `cargo run -p raftline-client --example hooks [HOST:PORT]`
 
@@ -15,7 +15,7 @@ async fn main() -> Result<(), Failure> {
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
-/// Makes its own topic, and deletes it at the end.
+/// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
     client.admin().create_topic(&NewTopic::new("tickets").partitions(4)).await?;
     let urgent_last = |record: &Record, partitions: u32| {

@@ -1,4 +1,4 @@
-//! Each record takes effect exactly once, though it comes twice: the store keeps the offset with the result.
+//! Applies each record exactly once, even if it is delivered twice, by storing its offset together with the result.
 //!
 //! `cargo run -p raftline-client --example idempotent_writes [HOST:PORT]`
 
@@ -16,7 +16,7 @@ async fn main() -> Result<(), Failure> {
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
-/// Makes its own topic, and deletes it at the end.
+/// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
     client.admin().create_topic(&NewTopic::new("payments").partitions(1)).await?;
     let producer = client.producer(ProducerConfig::default());
@@ -28,7 +28,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     let mut store = Store::default();
     let mut first = client.group_consumer("ledger", ["payments"], GroupConsumerConfig::default());
     store.apply(&first.next().await?);
-    // As in a crash: the payment is booked, and its offset is not committed.
+    // Simulate a crash: the payment is booked, but its offset is not committed.
     drop(first);
 
     let mut second = client.group_consumer("ledger", ["payments"], GroupConsumerConfig::default());

@@ -1,4 +1,4 @@
-//! Reads again what was there at some moment, and then lets the oldest records go.
+//! Replays a partition from a timestamp, and then deletes the older records.
 //!
 //! `cargo run -p raftline-client --example replay [HOST:PORT]`
 
@@ -17,7 +17,7 @@ async fn main() -> Result<(), Failure> {
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
-/// Makes its own topic, and deletes it at the end.
+/// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
     let admin = client.admin();
     admin.create_topic(&NewTopic::new("history").partitions(1).config("retention.ms", "-1")).await?;

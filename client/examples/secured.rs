@@ -1,4 +1,4 @@
-//! TLS with a client certificate, and with a password; the files are those of `raftline cert dev`.
+//! Connects over TLS, first with a client certificate and then with a password. `raftline cert dev` creates the files.
 //!
 //! `cargo run -p raftline-client --example secured HOST:PORT FOLDER`
 
@@ -15,7 +15,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     run(&address, Path::new(&folder)).await
 }
 
-/// The listener is `sasl+tls`, and takes client certificates. Makes a user, and deletes it at the end.
+/// Creates a user, logs in as that user, and deletes it. The listener must use `sasl+tls` and accept client
+/// certificates.
 pub async fn run(address: &str, folder: &Path) -> Result<(), Box<dyn Error>> {
     let [authority, certificate, key] = ["ca.pem", "admin.pem", "admin.key"].map(|name| folder.join(name));
     let tls = TlsConfig::from_files(Some(&authority), Some((&certificate, &key)))?;

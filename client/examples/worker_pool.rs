@@ -1,4 +1,4 @@
-//! At least once, with many records in work at a time: only what is done is committed.
+//! Processes records concurrently with at-least-once delivery: only the offsets of finished jobs are committed.
 //!
 //! `cargo run -p raftline-client --example worker_pool [HOST:PORT]`
 
@@ -16,7 +16,7 @@ async fn main() -> Result<(), Failure> {
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
-/// Makes its own topic, and deletes it at the end.
+/// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
     client.admin().create_topic(&NewTopic::new("jobs").partitions(3)).await?;
     let producer = client.producer(ProducerConfig::default());
@@ -45,7 +45,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     Ok(client.admin().delete_topic("jobs").await?)
 }
 
-/// Later jobs may end sooner.
+/// Simulates work of varying length, so that jobs finish out of order.
 async fn work_on(job: &ConsumedRecord) -> Result<(), Failure> {
     tokio::time::sleep(Duration::from_millis(10 - job.offset.0 % 10)).await;
     Ok(())

@@ -1,5 +1,5 @@
-//! Topics, nodes and leadership, for operators and tools; consumer groups in `groups`, how far they are in `offsets`; the
-//! cluster as all brokers together know it in `overview`; schemas in `schemas`; brokers and replicas that change in `members`.
+//! The admin client: request routing and retries, and the requests for broker status, offsets and leadership. The
+//! submodules add the other requests, one subject each.
 
 mod access;
 mod diagnostics;
@@ -59,15 +59,15 @@ pub struct Admin {
 
 /// A reply that may carry an error.
 trait Reply {
-    /// Whether what it answers may have been done though the answer is lost.
-    const IS_OF_A_CHANGE: bool;
+    /// True if the request changes state, and so may have taken effect even though its response was lost.
+    const CHANGES_STATE: bool;
     fn error(&mut self) -> Option<api::Error>;
 }
 
 macro_rules! replies {
-    ($is_of_a_change:literal: $($reply:ident),*) => {
+    ($changes_state:literal: $($reply:ident),*) => {
         $(impl Reply for api::$reply {
-            const IS_OF_A_CHANGE: bool = $is_of_a_change;
+            const CHANGES_STATE: bool = $changes_state;
             fn error(&mut self) -> Option<api::Error> {
                 self.error.take()
             }
@@ -80,12 +80,12 @@ replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroup
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
     ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply);
 
-/// Who is asked first.
+/// The broker that receives a request first.
 enum Whom<'a> {
     Coordinator,
-    /// Any broker: it passes the question on.
+    /// Any broker, which forwards the request if necessary.
     Anyone,
-    /// This broker and no other.
+    /// Only this broker.
     Node(NodeId),
     Leader {
         topic: &'a str,
@@ -209,7 +209,7 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn node_spent(&self, node: NodeId) -> Result<Option<Spent>, AdminError> {
-        // One group, where none would mean all.
+        // Request only group 0, because an empty list would return every group.
         let request = api::NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
         Ok(self.ask_status(node, request).await?.spent)
     }
@@ -224,7 +224,7 @@ impl Admin {
             .map(Convert::convert)
     }
 
-    /// A node that is down is an answer, too.
+    /// Sends a request to one broker without retries, so that the caller learns promptly that the broker is down.
     async fn ask_once<R, F: Future<Output = Result<tonic::Response<R>, tonic::Status>>>(
         &self,
         node: NodeId,
@@ -236,7 +236,7 @@ impl Admin {
             Ok(Err(status)) => Err(unanswered(node, &status)),
             Err(_) => Err(AdminError::NodeSilent {
                 node: node.get(),
-                reason: format!("nothing within {}", shown(waited)),
+                reason: format!("no response within {}", shown(waited)),
             }),
         }
     }
@@ -267,13 +267,13 @@ impl Admin {
         Ok(Timestamp(asked.await?.wall_time_ms))
     }
 
-    /// The way to one broker, which may have joined since the brokers were learnt.
+    /// Returns the stub for a broker. Refreshes the metadata if the broker is unknown, since it may have just joined.
     async fn node_stub(&self, node: NodeId, at_most: Duration) -> Result<Stub, AdminError> {
         if let Some(stub) = self.cluster.node_stub(Use::Requests, node) {
             return Ok(stub);
         }
         let refreshed = self.cluster.refresh(self.cluster.view().version, MissingTopic::Refuse);
-        // Whoever does not answer now knows no more brokers either.
+        // If the refresh fails, the lookup below reports the broker as unknown.
         let _ = tokio::time::timeout(at_most, refreshed).await;
         self.cluster.node_stub(Use::Requests, node).ok_or_else(|| {
             let known = self.cluster.view().brokers.keys().map(|node| node.get()).collect();
@@ -281,7 +281,8 @@ impl Admin {
         })
     }
 
-    /// Asks until there is an answer that repeating would not change.
+    /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or reaches the request
+    /// timeout.
     async fn ask<R, F>(
         &self,
         question: &str,
@@ -295,7 +296,7 @@ impl Admin {
         self.ask_within(self.cluster.config.request_timeout, question, whom, call).await
     }
 
-    /// The same, with a time of its own.
+    /// Like `ask`, with `waited` as the timeout.
     async fn ask_within<R, F>(
         &self,
         waited: Duration,
@@ -318,7 +319,7 @@ impl Admin {
         }
         loop {
             let Some(left) = left(deadline) else {
-                let (question, may_be_done) = (question.to_owned(), R::IS_OF_A_CHANGE);
+                let (question, may_be_done) = (question.to_owned(), R::CHANGES_STATE);
                 return Err(AdminError::TimedOut { question, waited, last_failure, may_be_done });
             };
             match self.target(&whom, hint.take(), silent.as_deref()) {
@@ -330,7 +331,7 @@ impl Admin {
                     )
                     .await
                     {
-                        // It had only what was left of the time: the last refusal says more.
+                        // This attempt had only the remaining time, so the previous error is more informative.
                         Err(_) if was_refused => {}
                         Err(_) => last_failure = format!("no answer from {address}"),
                         Ok(None) => {
@@ -367,7 +368,8 @@ impl Admin {
         }
     }
 
-    /// A partition that does not exist has no leader to wait for.
+    /// Fails if the target partition does not exist or is not authorised, because waiting for its leader would be
+    /// futile.
     fn refuse_unknown(&self, whom: &Whom<'_>) -> Result<(), AdminError> {
         let Whom::Leader { topic, partition } = whom else { return Ok(()) };
         let view = self.cluster.view();
@@ -389,7 +391,7 @@ impl Admin {
         Err(Refusal { code: ErrorCode::UnknownTopicOrPartition, message }.into())
     }
 
-    /// The call's answer; `None` if its broker keeps silent and there is another one to ask by now.
+    /// Waits for the response. Returns `None` if the broker stops responding and another broker can take the request.
     async fn unless_silent<T>(
         &self,
         whom: &Whom<'_>,
@@ -401,7 +403,7 @@ impl Admin {
             let seen = self.cluster.view().version;
             let look_again = async {
                 self.cluster.silence(address).await;
-                // Without news there is nobody else, either.
+                // If the refresh fails, the target stays the same.
                 let _ = self.cluster.refresh(seen, MissingTopic::Refuse).await;
             };
             tokio::select! {
@@ -414,8 +416,8 @@ impl Admin {
         }
     }
 
-    /// The hinted node, else the one that the view says is right, else (any broker passes coordinators' questions on
-    /// or tells whom to ask) one at random, the `silent` one last.
+    /// Chooses the broker for the next attempt: the hinted one, or else the one in the cached metadata. Requests that
+    /// any broker can forward or redirect fall back to a random broker, with the `silent` one last.
     fn target(&self, whom: &Whom<'_>, hint: Option<NodeId>, silent: Option<&str>) -> Option<(String, Stub)> {
         let view = self.cluster.view();
         let node = hint.filter(|_| !matches!(whom, Whom::Node(_))).or_else(|| match whom {
@@ -438,7 +440,8 @@ impl Admin {
     }
 }
 
-/// A broker that refuses this client is not silent: nobody is to take it for lost.
+/// Converts a failed call into an error. An authorisation failure stays distinct, so that callers do not consider the
+/// broker lost.
 fn unanswered(node: NodeId, status: &tonic::Status) -> AdminError {
     let denial = final_refusal(status).filter(|refusal| refusal.code == ErrorCode::NotAuthorized);
     denial.map_or_else(
@@ -456,7 +459,7 @@ fn is_retriable(code: ErrorCode) -> bool {
             | ErrorCode::Stopping
             | ErrorCode::LeadershipLost
             | ErrorCode::TimedOut
-            // One replica is damaged, and closes: the next leader knows.
+            // The corrupt replica closes, and the next leader can answer.
             | ErrorCode::StorageError
     )
 }

@@ -1,4 +1,4 @@
-//! Asking brokers for metadata: whoever answers first, and for leaders that it does not know, those who do.
+//! Fetches metadata from the first broker that responds, and asks other brokers for the leaders that it does not know.
 
 use crate::cluster::{Cluster, NO_TOPIC};
 use crate::connection::{Use, describe_status};
@@ -11,8 +11,8 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 impl Cluster {
-    /// What the first broker that answers knows, completed by what the others know of leaders that it does not: a
-    /// broker is sure only about partitions of which it holds a replica. Tells who answered first.
+    /// Returns the first responding broker's metadata and address. Fills in unknown leaders from other brokers, because
+    /// a broker is certain only about the partitions that it hosts.
     pub(crate) async fn ask_metadata_of(
         self: &Arc<Self>,
         request: api::MetadataRequest,
@@ -22,7 +22,7 @@ impl Cluster {
         let mut asked = JoinSet::new();
         for address in knowing_more(&reply) {
             let cluster = self.clone();
-            // What is missing may not be made by this question.
+            // This follow-up request must not create topics.
             let request =
                 api::MetadataRequest { topics: request.topics.clone(), auto_create: false, consistency: 0 };
             asked.spawn(async move { cluster.ask(&address, request).await });
@@ -35,7 +35,7 @@ impl Cluster {
                 }
             }
         };
-        // Those who take longer are done without: what they know comes with the next refresh.
+        // Slower brokers are left for the next refresh.
         let _ = tokio::time::timeout(METADATA_PATIENCE, complete).await;
         Ok((reply, address))
     }
@@ -53,7 +53,7 @@ impl Cluster {
         if !first.0.cluster_id.is_empty() {
             return Ok(first);
         }
-        // Its copy of the metadata may be damaged, or still on its way.
+        // No cluster id: this broker's metadata may be corrupt or still catching up, so try the others.
         let others = self.candidates(None).into_iter().filter(|address| *address != first.1).collect();
         let knowing = first_answer(others, |address| {
             let reply = ask(address);
@@ -75,8 +75,8 @@ impl Cluster {
         }
     }
 
-    /// Ends once this broker has kept silent for a second: it answers no question, however small. For as long as it answers,
-    /// this does not end. A broker that was stopped in its tracks keeps its connections, and nothing else tells.
+    /// Probes a broker repeatedly, and returns once a probe gets no response within `SILENCE_MAX`. This is the only way
+    /// to detect a frozen broker, whose connections stay open.
     pub(crate) async fn silence(&self, address: &str) {
         let mut pause = METADATA_PATIENCE;
         loop {
@@ -87,7 +87,7 @@ impl Cluster {
                 consistency: 0,
             };
             let Ok(mut stub) = self.connections.stub(Use::Requests, address) else { return };
-            // An error is an answer, too: whoever waits for this broker gets it as well.
+            // An error counts as a response: the caller's own request will get that error too.
             if tokio::time::timeout(SILENCE_MAX, stub.metadata(request)).await.is_err() {
                 return;
             }
@@ -95,8 +95,8 @@ impl Cluster {
         }
     }
 
-    /// Every known address once: the preferred one, the brokers in random order, those given at the start. Those that are
-    /// said to be down come last.
+    /// Returns each known address once: the preferred one, the brokers in random order, then the bootstrap addresses.
+    /// Brokers that are reported as down come last.
     pub(crate) fn candidates(&self, preferred: Option<&str>) -> Vec<String> {
         use rand::seq::SliceRandom;
         let mut brokers: Vec<String> = self.view().brokers.values().cloned().collect();
@@ -113,8 +113,8 @@ impl Cluster {
     }
 }
 
-/// Asks one broker after another, the next one as soon as the one before has failed or kept silent for a moment; the first
-/// answer counts. Tells whose it is.
+/// Tries the candidates in order, starting the next as soon as one fails or is slow. Returns the first successful
+/// response and its address.
 pub(crate) async fn first_answer<T: Send + 'static, F>(
     candidates: Vec<String>,
     ask: impl Fn(String) -> F,
@@ -139,7 +139,7 @@ where
                     tracing::debug!(address, reason, "no answer from this broker");
                     attempts.0.push(Attempt { address, reason });
                 }
-                // Aborted: the runtime is shutting down.
+                // The task was aborted because the runtime is shutting down.
                 Err(error) => attempts.0.push(Attempt { address: "?".into(), reason: error.to_string() }),
             },
             () = tokio::time::sleep(METADATA_PATIENCE), if candidates.len() > 0 => {}
@@ -147,8 +147,8 @@ where
     }
 }
 
-/// The brokers that hold replicas of partitions whose leader is not known; all, if the coordinator's is not. Also those that
-/// are down for the one that answered: it may be cut off from a majority that clients still reach.
+/// Returns the other brokers that host a partition with an unknown leader, or all of them if the controller is unknown.
+/// Includes brokers reported as down, since the responding broker may itself be partitioned from the majority.
 fn knowing_more(reply: &api::MetadataReply) -> Vec<String> {
     let partitions = reply.topics.iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.filter(|partition| partition.leader_node.is_none());
@@ -160,7 +160,7 @@ fn knowing_more(reply: &api::MetadataReply) -> Vec<String> {
     reply.brokers.iter().filter(knowing).map(|broker| broker.grpc_address.clone()).collect()
 }
 
-/// Takes over leaders of higher terms, and of the same term where none was known.
+/// Copies the leaders from `other` that have a higher term, or the same term where `reply` has no leader.
 fn learn_leaders(reply: &mut api::MetadataReply, other: api::MetadataReply) {
     let mut known: BTreeMap<u64, api::PartitionInfo> = BTreeMap::new();
     for partition in other.topics.into_iter().flat_map(|topic| topic.partitions) {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_asked_for_leaders_that_are_not_known() {
+    fn replicas_are_queried_for_unknown_leaders() {
         assert_eq!(knowing_more(&reply(1, &[(7, 0, None)])), ["b:2", "b:3"], "3 is down for 1");
         assert!(knowing_more(&reply(1, &[(7, 1, Some(2))])).is_empty());
         assert_eq!(knowing_more(&reply(2, &[(7, 0, None)])), ["b:3"]);

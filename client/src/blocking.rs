@@ -29,7 +29,7 @@ pub fn connect(
     brokers: impl IntoIterator<Item = impl Into<String>>,
     config: ClientConfig,
 ) -> Result<Blocking<Client>, ConnectError> {
-    let driven = Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
+    let driven = Builder::new_current_thread().enable_all().build().expect("a runtime can be created");
     let (runtime, (keeps_running, dropped)) = (driven.handle().clone(), oneshot::channel());
     let thread = std::thread::Builder::new().name("raftline-client".to_owned());
     thread.spawn(move || driven.block_on(dropped)).expect("a thread can be started");

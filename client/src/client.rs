@@ -1,4 +1,4 @@
-//! The entrance: a connection to a cluster, from which producers, consumers and admins are made.
+//! The crate's entry point: a connection to a cluster, which creates producers, consumers and admin clients.
 
 use crate::admin::Admin;
 use crate::clock::{self, shown};

@@ -1,4 +1,4 @@
-//! What the client knows of the cluster, and how it learns more: one view, refreshed when something contradicts it.
+//! The client's cache of cluster metadata, which is refreshed when a response contradicts it, and the retry backoff.
 
 use crate::clock;
 use crate::config::{ClientConfig, MissingTopic};
@@ -13,37 +13,38 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The cluster as last heard. Copied on write: who holds one sees no change.
+/// A snapshot of the cluster's metadata. It is copied on write, so a holder never sees it change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
-    /// Counts refreshes, so that callers who saw the same stale view share one.
+    /// The number of refreshes. Callers that saw the same stale version share one refresh.
     pub(crate) version: u64,
     pub(crate) brokers: BTreeMap<NodeId, String>,
-    /// The addresses of those that are down, as the broker says that told.
+    /// The addresses of the brokers that the responding broker reported as down.
     pub(crate) down: BTreeSet<String>,
     pub(crate) topics: BTreeMap<String, Arc<TopicView>>,
-    /// Topics that were asked for and refused.
+    /// The errors returned for requested topics.
     pub(crate) refused: BTreeMap<String, Refusal>,
     pub(crate) coordinator: Option<NodeId>,
 }
 
 impl View {
-    /// Why this client is not told of the topic, whether or not there is one.
+    /// Returns the authorisation error for a topic, if any. That error does not reveal whether the topic exists.
     pub(crate) fn denial(&self, topic: &str) -> Option<Refusal> {
         self.refused.get(topic).filter(|refusal| refusal.code == ErrorCode::NotAuthorized).cloned()
     }
 }
 
-/// A topic as last heard.
+/// The cached metadata of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicView {
     pub(crate) id: String,
     pub(crate) partitions: Vec<PartitionView>,
-    /// The bound on a batch.
+    /// The topic's `max.message.bytes`.
     pub(crate) message_bytes_max: usize,
 }
 
-/// A partition as last heard. Invariant: within one topic id a known leader gives way to no earlier one.
+/// The cached leader of a partition. Invariant: within one topic id, a known leader is never replaced by one from an
+/// earlier term.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionView {
     pub(crate) leader: Option<NodeId>,
@@ -51,7 +52,7 @@ pub(crate) struct PartitionView {
 }
 
 impl View {
-    /// The leader of a partition and its address, if both are known.
+    /// Returns a partition's leader and its address, if both are known.
     pub(crate) fn leader(&self, topic: &str, partition: u32) -> Option<(NodeId, &str)> {
         let partition = self.topics.get(topic)?.partitions.get(usize::try_from(partition).ok()?)?;
         let leader = partition.leader?;
@@ -59,16 +60,16 @@ impl View {
     }
 }
 
-/// Finds and remembers.
+/// The connections and cached metadata that all handles of one client share.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) connections: Connections,
     pub(crate) config: ClientConfig,
     pub(crate) bootstrap: Vec<String>,
     view: RwLock<Arc<View>>,
-    /// The topics that somebody uses: every refresh asks for all of them, so that it serves everybody.
+    /// The topics in use. Every refresh requests all of them, so that one refresh serves all callers.
     interest: RwLock<BTreeSet<String>>,
-    /// Held during a refresh. The address that answered last is asked first.
+    /// Locked during a refresh. Holds the address that responded last, which is tried first.
     refreshing: tokio::sync::Mutex<Option<String>>,
 }
 
@@ -95,21 +96,22 @@ impl Cluster {
         self.view.read().clone()
     }
 
-    /// Has every refresh from now on ask for `topic`.
+    /// Includes `topic` in all later refreshes.
     pub(crate) fn note_interest(&self, topic: &str) {
         if !self.interest.read().contains(topic) {
             self.interest.write().insert(topic.to_owned());
         }
     }
 
-    /// Asks brokers until one answers. Returns at once if the view is newer than the `seen` one.
+    /// Refreshes the view from the first broker that responds. Returns immediately if the view is newer than version
+    /// `seen`.
     pub(crate) async fn refresh(
         self: &Arc<Self>,
         seen: u64,
         missing: MissingTopic,
     ) -> Result<Arc<View>, Attempts> {
         let mut preferred = self.refreshing.lock().await;
-        // Now and then another one is asked first: the preferred one may be cut off from the cluster itself.
+        // Sometimes try another broker first, in case the preferred one is partitioned from the cluster.
         if rand::random_ratio(1, 4) {
             *preferred = None;
         }
@@ -118,8 +120,7 @@ impl Cluster {
             return Ok(view);
         }
         let topics: Vec<String> = self.interest.read().iter().cloned().collect();
-        // With no topic of interest an empty list would mean "all": brokers alone are asked for by a topic
-        // that cannot exist.
+        // An empty list would request all topics. To get only the brokers, request a topic that cannot exist.
         let topics = if topics.is_empty() { vec![NO_TOPIC.to_owned()] } else { topics };
         let request =
             api::MetadataRequest { topics, auto_create: missing == MissingTopic::Create, consistency: 0 };
@@ -130,7 +131,7 @@ impl Cluster {
         Ok(next)
     }
 
-    /// All there is to know of brokers and the named topics (empty: all), from the first broker that answers.
+    /// Fetches the brokers and the named topics (all if empty) without updating the view.
     pub(crate) async fn ask_metadata(
         self: &Arc<Self>,
         topics: Vec<String>,
@@ -144,7 +145,7 @@ impl Cluster {
         self.connections.stub(purpose, view.brokers.get(&node)?).ok()
     }
 
-    /// Takes over what a refusal told about a partition's leader, unless that broker is unknown.
+    /// Records the leader hint from an error response, unless that broker is unknown.
     pub(crate) fn note_leader(&self, topic: &str, partition: u32, leader: NodeId) {
         let mut view = self.view.write();
         let Some(index) = usize::try_from(partition).ok() else { return };
@@ -160,19 +161,18 @@ impl Cluster {
     }
 }
 
-/// No topic can have this name (Kafka's characters only), so it asks for brokers alone.
+/// An invalid topic name, used to request only the list of brokers.
 pub(crate) const NO_TOPIC: &str = "!";
 
-/// What is said where a partition has no leader, as far as any broker knows.
-pub(crate) const NO_LEADER: &str = "no leader is known: most of the partition's replicas are down or closed, which \
-                                    `raftline cluster health` tells";
+/// The failure reason for a partition whose leader no broker knows.
+pub(crate) const NO_LEADER: &str =
+    "no leader is known: most of the partition's replicas are down or closed; run `raftline cluster health`";
 
-/// The view that follows from an answer. A broker that lags behind may answer with an older leader than known: the
-/// higher term stands.
+/// Builds the next view from a response. A lagging broker may report an old leader, so the higher term wins.
 fn merge(old: &View, reply: api::MetadataReply) -> View {
     let count = reply.brokers.len();
     let down = reply.brokers.iter().filter(|broker| !broker.alive).map(|broker| broker.grpc_address.clone());
-    // To whom most are down is rather cut off itself.
+    // A broker that sees at least half of the cluster as down is probably partitioned itself.
     let down = Some(down.collect::<BTreeSet<_>>()).filter(|down| down.len() * 2 < count).unwrap_or_default();
     let mut next = View {
         version: old.version + 1,
@@ -195,7 +195,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         let partitions = partitions.into_iter().enumerate().map(|(index, heard)| {
             let heard = PartitionView { leader: heard.leader_node.map(NodeId), term: Term(heard.term) };
             match known.and_then(|known| known.partitions.get(index)) {
-                // A term without a leader may be a candidate's alone, and end with it.
+                // A higher term without a leader is not kept: it may belong to a lone candidate that then disappears.
                 Some(known) if known.term > heard.term && known.leader.is_some() => known.clone(),
                 _ => heard,
             }
@@ -214,12 +214,13 @@ fn message_bytes_max(configs: &BTreeMap<String, String>) -> usize {
     configs.get("max.message.bytes").and_then(|value| value.parse().ok()).unwrap_or(MESSAGE_BYTES_DEFAULT)
 }
 
-/// A broker's error as a refusal. Codes of a newer broker count as unspecified; the words stay.
+/// Converts a broker's error. An unknown code from a newer broker becomes `Unspecified` and keeps its message.
 pub(crate) fn refusal(error: api::Error) -> Refusal {
     Refusal { code: error.code().convert(), message: error.message }
 }
 
-/// Pauses between attempts: doubling, bounded, with a third of chance so that clients do not march in step.
+/// Bounded exponential backoff. Each delay is shortened by up to a third at random, so that clients do not retry in
+/// step.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     next: Duration,
@@ -232,20 +233,20 @@ impl Backoff {
         Self { next: config.backoff_min, min: config.backoff_min, max: config.backoff_max }
     }
 
-    /// The next pause.
+    /// Returns the next delay.
     pub(crate) fn pause(&mut self) -> Duration {
         let pause = self.next;
         self.next = (self.next * 2).min(self.max);
         pause.mul_f64(1.0 - rand::random::<f64>() / 3.0)
     }
 
-    /// Something went well: start small again.
+    /// Returns to the minimum delay, after a success.
     pub(crate) fn reset(&mut self) {
         self.next = self.min;
     }
 }
 
-/// Time left until `deadline`; `None` once it has passed.
+/// Returns the time until `deadline`, or `None` once it has passed.
 pub(crate) fn left(deadline: tokio::time::Instant) -> Option<Duration> {
     deadline.checked_duration_since(clock::monotonic()).filter(|left| !left.is_zero())
 }
@@ -271,25 +272,25 @@ mod tests {
     }
 
     #[test]
-    fn an_older_term_does_not_win() {
+    fn older_term_does_not_replace_a_known_leader() {
         let view = merge(&View::default(), reply(5, Some(2), "a"));
         let view = merge(&view, reply(4, Some(1), "a"));
         assert_eq!(view.leader("t", 0), Some((NodeId(2), "b:2")));
         let view = merge(&view, reply(6, None, "a"));
-        assert_eq!(view.leader("t", 0), None, "a newer term without a leader is news");
+        assert_eq!(view.leader("t", 0), None, "a newer term without a leader wins");
         let view = merge(&view, reply(5, Some(2), "a"));
         assert_eq!(view.leader("t", 0), Some((NodeId(2), "b:2")), "its candidate has gone");
     }
 
     #[test]
-    fn a_topic_made_again_starts_over() {
+    fn recreated_topic_forgets_old_terms() {
         let view = merge(&View::default(), reply(5, Some(2), "a"));
         let view = merge(&view, reply(1, Some(1), "b"));
         assert_eq!(view.leader("t", 0), Some((NodeId(1), "b:1")));
     }
 
     #[test]
-    fn those_that_are_down_are_believed_to_be_if_they_are_few() {
+    fn down_brokers_are_trusted_only_as_a_minority() {
         let down_of = |alive: &[bool]| {
             let brokers = alive.iter().zip(1..).map(|(alive, node)| api::BrokerInfo {
                 node,
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_the_bound() {
+    fn backoff_doubles_up_to_the_maximum() {
         let config = ClientConfig::default();
         let mut backoff = Backoff::new(&config);
         for _ in 0..20 {

@@ -1,4 +1,4 @@
-//! What can be set, with defaults that are safe first and fast second.
+//! The settings of clients, producers and consumers. The defaults favour safety over speed.
 //!
 //! Build a config with its setters or with `Config { field, ..Default::default() }`. The struct syntax needs every field to be
 //! public, so the hook fields are public but hidden. Releases may add fields: always end a literal with `..Default::default()`.
@@ -267,8 +267,8 @@ pub struct GroupConsumerConfig {
     /// How long a revoked partition waits for the [`Self::on_rebalance`] hook and for outstanding acknowledgements. Capped
     /// at half of `rebalance_timeout`.
     pub revoke_timeout: Duration,
-    /// Also reads the topics whose whole names match this regular expression (RE2's syntax), now and later.
-    /// Internal ones such as `__audit` are not left out.
+    /// Also subscribes to all current and future topics whose full name matches this regular expression (RE2 syntax).
+    /// Internal topics such as `__audit` can match too.
     pub pattern: Option<String>,
     /// Enables static membership (KIP-345). After a close, the partitions stay reserved for this id until the session times
     /// out. A second consumer with the id is rejected while the first is a member, which after a crash lasts until that
@@ -326,7 +326,7 @@ setters!(GroupConsumerConfig {
 });
 
 impl GroupConsumerConfig {
-    /// Subscribes to topics by a regular expression, beside those that are named.
+    /// Subscribes to the topics that match a regular expression, in addition to the named ones.
     #[must_use]
     pub fn pattern(self, pattern: impl Into<String>) -> Self {
         Self { pattern: Some(pattern.into()), ..self }

@@ -1,5 +1,5 @@
-//! Channels to brokers: one multiplexed HTTP/2 connection per broker and use, and more for many subscriptions, made when first needed and remade by
-//! tonic whenever it breaks.
+//! HTTP/2 connections to brokers: one per broker for requests, and as many as its subscriptions need. Each is opened on
+//! first use, and tonic reconnects it when it breaks.
 
 use crate::config::ClientConfig;
 use crate::error::{ConnectError, Refusal};
@@ -20,16 +20,17 @@ use tonic::transport::Endpoint;
 /// A broker's gRPC stub. Cheap to clone.
 pub(crate) type Stub = BrokerClient<Session>;
 
-/// What a connection is for.
+/// The purpose of a connection, which determines its flow-control windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Use {
-    /// Producing and asking: large windows, as acknowledgements and metadata never pile up.
+    /// Produce and admin requests. The windows are large, because their responses never accumulate.
     Requests,
-    /// Subscriptions: small windows, as brokers push whatever the windows take, read or not. The nth such connection.
+    /// The nth connection for subscriptions. The windows are small, because brokers fill them even if the consumer does
+    /// not read.
     Subscriptions(usize),
 }
 
-/// A subscription's place on a connection, until it is dropped.
+/// A subscription's reserved slot on a connection. Dropping it frees the slot.
 #[derive(Debug)]
 pub(crate) struct Seat {
     _taken: Arc<()>,
@@ -40,7 +41,7 @@ pub(crate) struct Seat {
 pub(crate) struct Connections {
     config: ClientConfig,
     channels: Mutex<HashMap<(Use, String), Session>>,
-    /// By address, for each connection what its [`Seat`]s share.
+    /// For each address, one `Arc` per connection. Its reference count tracks the connection's [`Seat`]s.
     seats: Mutex<HashMap<String, Vec<Arc<()>>>>,
 }
 
@@ -49,7 +50,7 @@ impl Connections {
         Self { config: config.clone(), channels: Mutex::default(), seats: Mutex::default() }
     }
 
-    /// The stub for `address` (`host:port`). Does not dial: the first call does.
+    /// Returns the stub for `address` (`host:port`). The connection opens on the first call.
     pub(crate) fn stub(&self, purpose: Use, address: &str) -> Result<Stub, ConnectError> {
         let mut channels = self.channels.lock();
         let key = (purpose, address.to_owned());
@@ -66,7 +67,8 @@ impl Connections {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// A stub whose connection has room for one more subscription. One that it had no room for would wait for ever, and say nothing.
+    /// Reserves a subscription slot, on a new connection if the others are full. A stream beyond a connection's limit
+    /// would wait forever without an error.
     pub(crate) fn seat(&self, address: &str) -> Result<(Stub, Seat), ConnectError> {
         let mut seats = self.seats.lock();
         let connections = seats.entry(address.to_owned()).or_default();
@@ -104,10 +106,10 @@ impl Connections {
     }
 }
 
-/// How the words begin for a failure that no second try mends.
+/// The prefix of an authentication failure's message. Retrying such a failure does not help.
 pub(crate) const NOT_AUTHENTICATED: &str = "not authenticated: ";
 
-/// What the broker says where it understood a call and will never take it.
+/// Returns the error if the status shows that the broker understood the call and will never accept it.
 pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
     let code = match status.code() {
         tonic::Code::InvalidArgument | tonic::Code::Unimplemented => ErrorCode::InvalidRequest,
@@ -117,7 +119,7 @@ pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
     Some(Refusal { code, message: describe_status(status) })
 }
 
-/// What a failed call says to a person: tonic's own words hide the cause one or two errors down.
+/// Returns a readable message for a failed call. tonic nests the real cause one or two errors deep.
 pub(crate) fn describe_status(status: &tonic::Status) -> String {
     let mut text = status.message().to_owned();
     let mut source = std::error::Error::source(status);
@@ -128,7 +130,7 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
         }
         source = error.source();
     }
-    // The broker's words come within those of two libraries.
+    // Two libraries wrap the broker's message in their own text.
     if let Some(at) = text.find(WRONG_DOOR) {
         return text[at..].trim_end_matches(['"', ')']).to_owned();
     }
@@ -143,7 +145,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn subscriptions_get_another_connection_only_when_all_are_full() {
+    async fn subscriptions_open_another_connection_only_when_all_are_full() {
         let connections = Connections::new(&ClientConfig::default());
         let seat = || connections.seat("127.0.0.1:9192").expect("an address");
         let count = || connections.channels.lock().len();
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_that_are_none_are_named() {
+    async fn invalid_address_is_named_in_the_error() {
         let connections = Connections::new(&ClientConfig::default());
         for address in ["localhost", ":9192", "host:port", "host:70000", "ho st:1"] {
             let error = connections.stub(Use::Requests, address).expect_err(address);

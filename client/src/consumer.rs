@@ -1,10 +1,9 @@
-//! The consumer: assigned partitions in, records out. In reading order: this file (the handle), [`subscription`]
-//! (the task behind each partition), [`chunk`] (bytes to records).
+//! The consumer of manually assigned partitions. This file has the handle, [`subscription`] has the task that reads one
+//! partition, and [`chunk`] decodes batches into records.
 //!
-//! Each partition has its own `Subscribe` stream rather than repeated long-poll fetches: a broker then pushes what is
-//! committed at once instead of waiting to be asked again (half a round trip less for each record at the tail), and
-//! a stream message costs an eighth of a call. Reading ahead is bounded twice: by the connection's HTTP/2 windows
-//! for what has not been received, and by [`ConsumerConfig::prefetch_bytes`] for what has.
+//! Each partition has its own `Subscribe` stream instead of repeated long polls. The broker pushes records as soon as
+//! they commit, which saves half a round trip at the tail, and a stream message costs an eighth of a call. Prefetching
+//! has two limits: the HTTP/2 windows for bytes in transit, and [`ConsumerConfig::prefetch_bytes`] for received bytes.
 
 mod chunk;
 mod subscription;
@@ -53,27 +52,27 @@ pub struct Consumer {
     assigned: HashMap<(Arc<str>, PartitionIndex), Assigned>,
     generation: u64,
     messages: mpsc::Receiver<Message>,
-    /// Given to the subscriptions.
+    /// Cloned for each subscription task.
     sender: mpsc::Sender<Message>,
     budget: Arc<Semaphore>,
     chunk: Option<Chunk>,
     records: std::vec::IntoIter<ConsumedRecord>,
-    /// What ended the last batch early: the next call tells it.
+    /// An error that ended the last `next_batch` early. The next call returns it.
     failure: Option<ConsumeError>,
 }
 
 #[derive(Debug)]
 struct Assigned {
-    /// What comes from an earlier one is stale: somebody has sought since.
+    /// Changes with every seek or pause. Messages from an earlier generation are discarded.
     generation: u64,
-    /// `None` while it is paused.
+    /// The subscription task, or `None` while the partition is paused.
     task: Option<AbortHandle>,
-    /// Where it goes on for as long as there is no position.
+    /// Where reading resumes while there is no position yet.
     start: StartAt,
-    /// The offset after the last record handed out, or after the batch that is being handed out.
+    /// The offset after the last returned record, or after the batch that is being returned.
     position: Option<Offset>,
     high_watermark: Option<Offset>,
-    /// Whose log the position is in. A pause keeps it, a seek does not.
+    /// The Raft group whose log the position refers to. A pause keeps it, and a seek clears it.
     raft_group: Option<u64>,
 }
 
@@ -96,18 +95,18 @@ enum Message {
     Failed { generation: u64, error: ConsumeError },
 }
 
-/// Batches of one partition, in order.
+/// The batches of one subscription response, in offset order.
 #[derive(Debug)]
 struct Chunk {
     topic: Arc<str>,
     partition: PartitionIndex,
     generation: u64,
-    /// Records below are not handed out.
+    /// Records below this offset are skipped.
     next: Offset,
     high_watermark: Offset,
     raft_group: Option<u64>,
     batches: VecDeque<BatchView>,
-    /// Held for as long as the bytes are.
+    /// The chunk's share of the prefetch budget.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -310,7 +309,7 @@ impl Consumer {
         Ok(records)
     }
 
-    /// Ends at a failure, too, which the next call tells.
+    /// Iterates over the prefetched records. Stops at an error, which the next call returns.
     pub(crate) fn read_ahead(&mut self) -> impl Iterator<Item = ConsumedRecord> {
         std::iter::from_fn(|| {
             self.try_next().unwrap_or_else(|failure| {
@@ -380,7 +379,7 @@ impl Consumer {
                     let offset = batch.header().base_offset;
                     if let Some(assigned) = self.assigned.get_mut(&key) {
                         assigned.task.iter().for_each(AbortHandle::abort);
-                        // What was read ahead lies behind the damage.
+                        // Discard the prefetched chunks, which come after the corrupt batch.
                         self.generation += 1;
                         assigned.generation = self.generation;
                     }

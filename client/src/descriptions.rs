@@ -1,6 +1,6 @@
 //! The request and response types of [`Admin`](crate::Admin). Later versions add fields, so build values from `default()`.
 
-/// Structs that have fields of a message, under the same names.
+/// Defines public structs that mirror fields of a protobuf message, with a conversion from that message.
 macro_rules! received {
     ($($(#[$doc:meta])* $name:ident = $message:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })+) => {$(
         $(#[$doc])*
@@ -20,7 +20,7 @@ macro_rules! received {
     )+};
 }
 
-/// The same of those that are sent, too.
+/// Like `received!`, but also defines the conversion to the message.
 macro_rules! exchanged {
     ($($(#[$doc:meta])* $name:ident = $message:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })+) => {$(
         received! { $(#[$doc])* $name = $message { $($(#[$field_doc])* $field: $type,)+ } }

@@ -1,5 +1,5 @@
-//! One enum for each question a caller can ask. Every message names what was asked, what was found and what to do
-//! next; every variant carries the values, so that no program has to read the message.
+//! The client's errors, with one enum per kind of operation. A message states the request, the cause and the next step.
+//! Each variant also carries those values, so that programs need not parse the message.
 
 use crate::clock::shown;
 use raftline_proto::ids::{Offset, PartitionIndex};
@@ -55,9 +55,9 @@ pub enum ConnectError {
         "`{address}` is not a valid broker address ({reason}): write HOST:GRPC_PORT, for example 127.0.0.1:9192"
     )]
     InvalidAddress {
-        /// As given.
+        /// The address as given.
         address: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: String,
     },
     /// None of the brokers answered.
@@ -65,7 +65,7 @@ pub enum ConnectError {
         "no broker answered ({tried}): check that the brokers run and that these are their gRPC addresses"
     )]
     Unreachable {
-        /// All that were tried.
+        /// The brokers that were tried.
         tried: Attempts,
     },
     /// The brokers rejected this client's certificate or credentials, or the client rejected their certificates.
@@ -74,7 +74,7 @@ pub enum ConnectError {
     /// The brokers are running, but the addresses are not their gRPC listeners.
     #[error("{tried}: give the gRPC address")]
     WrongPort {
-        /// All that were tried; each names the right port.
+        /// The brokers that were tried. Each reason names the correct port.
         tried: Attempts,
     },
 }
@@ -104,9 +104,9 @@ pub enum SendError {
     #[error("topic `{topic}` has no partition {asked}: it has {partitions}, numbered from 0")]
     NoSuchPartition {
         topic: String,
-        /// What the record asked for.
+        /// The requested partition.
         asked: PartitionIndex,
-        /// How many there are.
+        /// The topic's partition count.
         partitions: u32,
     },
     /// The record exceeds the maximum batch size.
@@ -126,7 +126,7 @@ pub enum SendError {
         raftline_proto::limits::RECORD_HEADERS_MAX
     )]
     TooManyHeaders {
-        /// How many it has.
+        /// The record's header count.
         found: usize,
     },
     /// No broker returned metadata for the topic.
@@ -258,15 +258,15 @@ pub enum ConsumeError {
     TopicReplaced { topic: String, partition: PartitionIndex },
     /// A received batch is corrupt.
     #[error(
-        "topic `{topic}` partition {partition}: the batch at or after offset {offset} is damaged ({reason}): nothing of \
-         it was handed out; look at the broker's log, or seek past it"
+        "topic `{topic}` partition {partition}: the batch at or after offset {offset} is corrupt ({reason}): none \
+         of its records were returned; check the broker's log, or seek past it"
     )]
     Corrupt {
         topic: String,
         partition: PartitionIndex,
         /// The consumer's position.
         offset: Offset,
-        /// What is wrong.
+        /// The kind of corruption.
         reason: String,
     },
     /// The broker rejected the read.
@@ -346,14 +346,14 @@ pub enum AdminError {
     #[error(
         "{question}: no answer within {} ({last_failure}); ask again{}",
         shown(*waited),
-        if *may_be_done { ": the change may have been made all the same" } else { "" }
+        if *may_be_done { ": the change may have been made anyway" } else { "" }
     )]
     TimedOut {
         /// A description of the request.
         question: String,
         /// The time spent retrying.
         waited: Duration,
-        /// The last thing that went wrong.
+        /// Why the last attempt failed.
         last_failure: String,
         /// True if the request changes state and may have taken effect.
         may_be_done: bool,

@@ -1,10 +1,9 @@
-//! The consumer of a group: topics in, records out, partitions shared with the other members. In reading order: this
-//! file (the handle), [`membership`] (the task that keeps it in the group).
+//! The consumer group member. This file has the handle, and [`membership`] has the task that keeps it in the group.
 //!
-//! The brokers assign (KIP-848). The task heartbeats and is told what to own; the handle, in [`GroupConsumer::next`],
-//! follows: it stops reading what it has to give up, commits how far it got, and only then says that it has given up,
-//! so that whoever gets the partition goes on exactly there. Between two calls of `next` nothing is given up: while a
-//! record is being worked on, nobody else has its partition.
+//! The brokers assign partitions (KIP-848). The task sends heartbeats and receives the assignment, and the handle
+//! applies it inside [`GroupConsumer::next`]. The handle stops reading a revoked partition, commits its position, and
+//! only then releases it, so the next owner resumes exactly there. No partition is released between calls of `next`, so
+//! no other member owns a partition while one of its records is being processed.
 
 mod acknowledger;
 mod announcement;
@@ -32,7 +31,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Next offsets to read, by partition.
+/// The next offset to read in each partition.
 type Positions = BTreeMap<TopicPartition, Offset>;
 
 /// A member of a consumer group. Each partition is assigned to one member at a time, which resumes at the group's committed
@@ -60,21 +59,21 @@ pub struct GroupConsumer {
     told: watch::Receiver<MembershipNews>,
     commands: mpsc::Sender<MemberCommand>,
     membership: JoinHandle<()>,
-    /// What was told last and is followed.
+    /// The round of the last membership update that was applied.
     round: u64,
-    /// Whether the group has ever assigned anything, be it nothing.
+    /// True after the first assignment, even an empty one.
     has_joined: bool,
-    /// Owned: being read.
+    /// The partitions that this member owns.
     reading: BTreeSet<TopicPartition>,
-    /// After the records of the last call, in order: they count as read when more is asked for.
+    /// The offset after each record of the last call, in order. They count as processed at the next call.
     handed_out: Vec<(TopicPartition, Offset)>,
-    /// Holds commits back from `read`. Empty unless records are to be acknowledged.
+    /// Keeps commits below the first unacknowledged record. Empty unless `Processed::WhenAcknowledged` is set.
     acknowledger: Acknowledger,
     announcement: Option<Announcement>,
-    /// After the last record that counts as read. Only of partitions that are owned.
+    /// The offset after the last processed record, for owned partitions only.
     read: Positions,
     committed: Positions,
-    /// A commit under way.
+    /// The background commit in progress, if any.
     committing: Option<(Positions, oneshot::Receiver<Result<(), CommitError>>)>,
     commit_at: Option<Instant>,
 }
@@ -188,11 +187,11 @@ impl GroupConsumer {
         Ok(offset)
     }
 
-    /// What was handed out of the partition counts no more.
+    /// Sets a partition's position, and forgets the records returned from it so far.
     fn restart_count(&mut self, sought: TopicPartition, offset: Offset) {
         self.handed_out.retain(|(partition, _)| *partition != sought);
         self.acknowledger.forget(&sought);
-        // A commit under way may set what is known here aside.
+        // The result of a pending commit would overwrite the new position in `committed`.
         self.committing = None;
         self.committed.remove(&sought);
         self.read.insert(sought, offset);
@@ -214,7 +213,7 @@ impl GroupConsumer {
         self.consumer.resume(topic, partition)
     }
 
-    /// How many more records may be handed out.
+    /// Returns how many more records may be returned before `unacknowledged_max` is reached.
     fn room(&self) -> usize {
         match self.config.processed {
             Processed::WhenNextIsAsked => usize::MAX,
@@ -241,7 +240,7 @@ impl GroupConsumer {
                 return Ok(None);
             }
             if let Err(error) = self.conclude().await {
-                tracing::warn!(group = self.group, %error, "partitions were given up without a commit");
+                tracing::warn!(group = self.group, %error, "partitions were released without committing their offsets");
             }
             self.follow().await?;
             if self.announcement.is_some() {
@@ -250,7 +249,7 @@ impl GroupConsumer {
             self.commit_if_due();
             let (due, has_room) = (at(self.commit_at), self.room() > 0);
             tokio::select! {
-                // What the group told comes first: a record may not be this member's any more.
+                // Check membership updates first, since a prefetched record may belong to a revoked partition.
                 biased;
                 changed = self.told.changed() => {
                     changed.map_err(|_| GroupConsumeError::Stopped { group: self.group.clone() })?;
@@ -270,7 +269,8 @@ impl GroupConsumer {
         }
     }
 
-    /// Whether the hook and the acknowledgements that a rebalance waits for are there, or overdue, before the caller's time is up.
+    /// Waits until a pending rebalance's hook and acknowledgements complete or time out. Returns false if `deadline`
+    /// comes first.
     async fn program_is_done(&mut self, deadline: Option<Instant>) -> bool {
         let Some(announcement) = &mut self.announcement else { return true };
         tokio::select! {
@@ -324,7 +324,7 @@ impl GroupConsumer {
         self.program_is_done(None).await;
         let committed = earlier.and(self.conclude().await);
         drop(self.commands);
-        // It ends by itself; a runtime that shuts down ends it sooner.
+        // The task leaves the group and ends. An error means that the runtime is shutting down.
         let _ = self.membership.await;
         committed
     }
@@ -342,7 +342,8 @@ impl GroupConsumer {
         self.read.extend(self.handed_out.drain(..));
     }
 
-    /// Does what the group told last, up to the next announcement. Begun again after that, or where a dropped future left off.
+    /// Applies the latest membership update, and stops early if that starts a rebalance. Calling it again continues the
+    /// work, also after a cancellation.
     async fn follow(&mut self) -> Result<(), GroupConsumeError> {
         let told = self.told.borrow_and_update().clone();
         match told {
@@ -351,7 +352,7 @@ impl GroupConsumer {
                 self.announce(RebalanceKind::Lost, self.reading.clone());
             }
             MembershipNews::Refused(refusal) => {
-                // It is told for ever: a loop that only logs errors must not spin.
+                // This error repeats on every call, so slow down a caller that only logs it.
                 tokio::time::sleep(HOLD_PAUSE).await;
                 return Err(GroupConsumeError::Refused { group: self.group.clone(), refusal });
             }
@@ -366,7 +367,7 @@ impl GroupConsumer {
                     self.announce(RebalanceKind::Revoking, revoked);
                     return Ok(());
                 }
-                // What was given up may go to others while the rest is looked up.
+                // Release the revoked partitions before the slow lookup of the new offsets.
                 self.own(self.round).await;
                 let added = partitions.difference(&self.reading).cloned().collect();
                 self.begin(added).await?;
@@ -380,7 +381,7 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Stops reading partitions that go, and starts the hook. [`Self::conclude`] has to follow.
+    /// Stops reading revoked or lost partitions, and starts the hook. [`Self::conclude`] must be called afterwards.
     fn announce(&mut self, kind: RebalanceKind, partitions: BTreeSet<TopicPartition>) {
         if partitions.is_empty() {
             return;
@@ -395,7 +396,8 @@ impl GroupConsumer {
         self.announcement = Some(Announcement::begin(&self.config, kind, partitions));
     }
 
-    /// Once the program is done the offsets are committed, and only then the group may know. Another member reads on from there.
+    /// Completes a rebalance after its hook. Commits revoked partitions before they are released, so that the next
+    /// owner resumes there.
     async fn conclude(&mut self) -> Result<(), CommitError> {
         let Some(announcement) = &self.announcement else { return Ok(()) };
         let (kind, moved, set) =
@@ -417,8 +419,8 @@ impl GroupConsumer {
         committed
     }
 
-    /// Goes on in partitions where the group stopped, or begins where it is configured to. A beginning is committed
-    /// as if it had been read up to: "from the end on" means the end as it was when the group first came.
+    /// Starts reading new partitions at their committed offsets, or else at the configured start. That start is
+    /// committed too, so `StartAt::End` means the end at the time when the group first got the partition.
     async fn begin(&mut self, added: BTreeSet<TopicPartition>) -> Result<(), GroupConsumeError> {
         if added.is_empty() {
             return Ok(());
@@ -448,8 +450,8 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Where to begin in partitions of which the group has read nothing yet. They are of different length: one that does
-    /// not have the configured offset begins at the nearest that it has.
+    /// Returns the start offsets of partitions without a commit. A configured offset is clamped to each partition's
+    /// range.
     async fn starts(&self, new: &[TopicPartition]) -> Result<Vec<Offset>, AdminError> {
         let StartAt::Offset(asked) = self.config.start else {
             return self.admin.list_offsets(new, self.config.start).await;
@@ -461,7 +463,7 @@ impl GroupConsumer {
 
     fn stop_reading(&mut self, partitions: &BTreeSet<TopicPartition>) {
         for partition in partitions {
-            // All that is owned is assigned. It stays so for the last commit, which names the log that was read.
+            // Cannot fail for an owned partition. Pausing keeps its Raft group, which the final commit needs.
             let _ = self.consumer.pause(&partition.topic, partition.partition);
         }
     }
@@ -476,15 +478,15 @@ impl GroupConsumer {
         }
     }
 
-    /// Says what is owned, in answer to this round.
+    /// Reports the owned partitions to the membership task, in response to `round`.
     async fn own(&mut self, round: u64) {
         let command = MemberCommand::Own { round, partitions: self.reading.clone() };
-        // If the task has ended, `next` says so.
+        // If the task has ended, `next` reports that.
         let _ = self.commands.send(command).await;
         self.round = round;
     }
 
-    /// Begins a commit in the background, if it is time and there is anything new.
+    /// Starts a background commit if the interval has passed and an offset has changed.
     fn commit_if_due(&mut self) {
         if self.commit_at.is_none_or(|at| at > clock::monotonic()) {
             return;
@@ -492,10 +494,10 @@ impl GroupConsumer {
         self.commit_at = next_commit(&self.config);
         if let Some((offsets, answer)) = &mut self.committing {
             match answer.try_recv() {
-                // It takes its time; what has come since goes with the next one.
+                // The previous commit is still pending. Newer offsets go with the next one.
                 Err(oneshot::error::TryRecvError::Empty) => return,
                 Ok(Ok(())) => self.committed.extend(std::mem::take(offsets)),
-                // Said by the task. The same offsets go with the next one.
+                // The task has logged the failure. The next commit retries these offsets.
                 Ok(Err(_)) | Err(oneshot::error::TryRecvError::Closed) => {}
             }
         }
@@ -511,7 +513,7 @@ impl GroupConsumer {
     }
 
     async fn commit_now(&mut self, of: impl Fn(&TopicPartition) -> bool) -> Result<(), CommitError> {
-        // One under way is ahead of this one in the task's queue.
+        // A pending commit is ahead of this one in the task's queue, so its result is not needed.
         self.committing = None;
         let offsets = self.uncommitted(of);
         if offsets.is_empty() {

@@ -1,4 +1,4 @@
-//! Where a program has a say: partitioners, interceptors, and news of a rebalance.
+//! Extension points for applications: partitioners, interceptors and the rebalance hook.
 
 use crate::error::DeliveryError;
 use crate::record::{ConsumedRecord, Delivery, Record, TopicPartition};

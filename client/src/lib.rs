@@ -31,11 +31,11 @@
 //! Cargo features, all enabled by default: `security` (TLS, SASL, client certificates), `metrics` (reports to the `metrics`
 //! crate) and `blocking` (a synchronous API). See docs/client.md for a guide with examples.
 //!
-//! In reading order: `client` (the entrance), `config`, `error`, `record`; `cluster` (what is known of the cluster),
-//! `ask` and `connection`; `producer`, `partitioner`, `consumer`, `group_consumer`, `admin`.
+//! To read the source, start with `client`, `config`, `error` and `record`. Continue with `cluster` (the metadata cache),
+//! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer` and `admin`.
 #![forbid(unsafe_code)]
 
-/// Methods that set one field each, so that a struct can be built and still get more fields.
+/// Defines a builder method for each field, so that callers keep compiling when a struct gains fields.
 macro_rules! setters {
     ($name:ident { $($field:ident: $type:ty),+ $(,)? }) => {
         impl $name {$(

@@ -1,4 +1,4 @@
-//! What the `metrics` facade is told, once a batch. docs/client.md lists it.
+//! Reports the client's metrics to the `metrics` crate, once per batch. docs/client.md lists them.
 #![cfg_attr(not(feature = "metrics"), allow(unused_variables))]
 
 use crate::hooks::RebalanceKind;

@@ -1,5 +1,5 @@
-//! Which partition a record goes to: Kafka's murmur2 for keys, so that clients of both kinds agree; by bytes in
-//! turns without a key.
+//! The default partitioning. Keys are hashed with murmur2, as in Kafka's clients. Keyless records rotate among the
+//! partitions by bytes.
 
 use crate::limits::STICKY_BYTES;
 use raftline_proto::ids::PartitionIndex;
@@ -20,7 +20,7 @@ pub fn partition_of_key(key: &[u8], partitions: u32) -> PartitionIndex {
 pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const MULTIPLIER: u32 = 0x5bd1_e995;
-    // Kafka's lengths are Java ints; a longer key cannot come from there.
+    // Kafka's lengths are Java ints, so a longer key has no Kafka hash to match.
     let length = u32::try_from(data.len() & 0xffff_ffff).unwrap_or(u32::MAX);
     let mut hash = SEED ^ length;
     let (words, tail) = data.as_chunks::<4>();
@@ -40,8 +40,8 @@ pub fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// Takes turns over a topic's partitions for records without a key, staying with one until it has got
-/// some bytes: few full batches instead of many small ones (KIP-794).
+/// The partitioner for keyless records. It stays on one partition for `STICKY_BYTES`, which yields a few full batches
+/// instead of many small ones (KIP-794).
 #[derive(Debug, Default)]
 pub(crate) struct StickyTurns {
     current: AtomicU32,
@@ -49,13 +49,13 @@ pub(crate) struct StickyTurns {
 }
 
 impl StickyTurns {
-    /// Starts with a partition of the caller's choice, so that many short-lived producers spread.
+    /// Starts at `partition`. Callers choose it at random, so that short-lived producers spread their records.
     pub(crate) fn starting_at(partition: u32) -> Self {
         Self { current: AtomicU32::new(partition), given_bytes: AtomicUsize::new(0) }
     }
 
-    /// The partition for a record of `bytes`. `usable` says whether a partition has a leader; if none has, turns
-    /// are taken over all of them.
+    /// Returns the partition for a record of `bytes`. Skips partitions that are not `usable` (have no leader), unless
+    /// none is.
     pub(crate) fn next(&self, bytes: usize, partitions: u32, usable: impl Fn(u32) -> bool) -> PartitionIndex {
         let current = self.current.load(Ordering::Relaxed) % partitions;
         let given_bytes = self.given_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -75,7 +75,7 @@ impl StickyTurns {
 mod tests {
     use super::*;
 
-    /// The known answers of Kafka's own UtilsTest.testMurmur2.
+    /// The vectors are from Kafka's `UtilsTest.testMurmur2`.
     #[test]
     fn murmur2_agrees_with_kafka() {
         let known: [(&[u8], i32); 7] = [
@@ -93,14 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn keys_go_where_kafka_sends_them() {
+    fn keys_map_to_the_same_partitions_as_in_kafka() {
         // toPositive(hash) % partitions, from the known hashes above.
         assert_eq!(partition_of_key(b"21", 10), PartitionIndex(1_173_551_340 % 10));
         assert_eq!(partition_of_key(b"abc", 3), PartitionIndex(479_470_107 % 3));
     }
 
     #[test]
-    fn turns_stay_until_enough_bytes_then_move_on() {
+    fn sticky_partitioner_switches_after_enough_bytes() {
         let turns = StickyTurns::default();
         let first = turns.next(STICKY_BYTES, 3, |_| true);
         let second = turns.next(1, 3, |_| true);
@@ -110,9 +110,9 @@ mod tests {
     }
 
     #[test]
-    fn turns_pass_over_partitions_without_a_leader() {
+    fn sticky_partitioner_skips_partitions_without_a_leader() {
         let turns = StickyTurns::default();
         assert_eq!(turns.next(1, 3, |partition| partition == 2), PartitionIndex(2));
-        assert_eq!(turns.next(1, 3, |_| false), PartitionIndex(0), "all without: turns all the same");
+        assert_eq!(turns.next(1, 3, |_| false), PartitionIndex(0), "rotates even if none has a leader");
     }
 }

@@ -1,5 +1,6 @@
-//! The producer: records in, tickets out. In reading order: this file (the handle), [`ticket`], [`queue`] (where
-//! records gather), [`batch`], [`lane`] (order and retries, pure), [`sender`] (the task), [`stream`] (the wire).
+//! The producer. This file has the handle, which returns a [`ticket`] per record. Records accumulate in a [`queue`] as
+//! a [`batch`]. A [`lane`] orders and retries one partition's batches, and the [`sender`] task writes them to a
+//! [`stream`].
 
 mod backlog;
 mod batch;
@@ -64,7 +65,7 @@ pub struct Producer {
     handle: Arc<Handle>,
 }
 
-/// What all clones share; the last one's end is the sender's cue.
+/// The state that all clones share. Dropping it tells the sender task to finish.
 #[derive(Debug)]
 struct Handle {
     shared: Arc<Shared>,
@@ -72,16 +73,16 @@ struct Handle {
     events: mpsc::UnboundedSender<Event>,
 }
 
-/// What the handle and the sender task share.
+/// The state that the handle shares with the sender task.
 #[derive(Debug)]
 pub(crate) struct Shared {
     config: ProducerConfig,
     in_flight_batches: usize,
-    /// Bytes that may still be handed over.
+    /// The remaining in-flight budget, in bytes.
     budget: Arc<Semaphore>,
     budget_bytes: usize,
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
-    /// Every partition's queue; a queue's place is its lane's number.
+    /// Every partition's queue. A queue's index is the number of its lane.
     queues: Mutex<Vec<Arc<Queue>>>,
     closed: AtomicBool,
 }
@@ -151,7 +152,7 @@ impl Producer {
         };
         let (ticket, wake) = queue.push(&record, &terms);
         if wake == Wake::Sender {
-            // A sender that is gone has dropped the queues' batches, and so settled the ticket.
+            // If the sender task is gone, it has dropped the queued batches, which resolves the ticket.
             let _ = self.handle.events.send(Event::Ready { lane: queue.lane });
         }
         Ok(ticket)
@@ -183,7 +184,7 @@ impl Producer {
         self.flush().await
     }
 
-    /// Learns about a topic that was not used before.
+    /// Fetches the metadata of a topic on its first use, and creates its queues.
     async fn find_topic(&self, name: &Arc<str>) -> Result<Arc<Topic>, SendError> {
         let (cluster, shared) = (&self.handle.cluster, &self.handle.shared);
         cluster.note_interest(name);
@@ -198,7 +199,7 @@ impl Producer {
             }
             let waited = cluster.config.request_timeout;
             let limit = match view.refused.get(&**name).filter(|_| failure.is_none()) {
-                // A broker that may make topics has made it before it answers: even then, this is a refusal.
+                // A broker that auto-creates topics does so before it responds, so this error is real even then.
                 Some(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition => MISSING_TOPIC_PATIENCE,
                 Some(refusal) if !is_passing(refusal.code) => {
                     return Err(SendError::Refused { topic: name.to_string(), refusal: refusal.clone() });
@@ -225,7 +226,7 @@ impl Producer {
         }
     }
 
-    /// Looks once more if the record asks for a partition that was not there.
+    /// Checks the record's explicit partition, and refreshes the metadata once if that partition is unknown.
     async fn with_partition(&self, topic: Arc<Topic>, record: &Record) -> Result<Arc<Topic>, SendError> {
         let Some(asked) = record.partition.filter(|asked| asked.0 >= topic.partition_count()) else {
             return Ok(topic);
@@ -245,13 +246,13 @@ impl Producer {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        // A sender that is gone needs no cue.
+        // The sender task may have ended already.
         let _ = self.events.send(Event::Close);
     }
 }
 
 impl Shared {
-    /// Takes over what a view says about the topics in use: partitions that were added.
+    /// Applies added partitions and new size limits from `view` to the topics in use.
     pub(crate) fn adopt(&self, view: &View) {
         let known: Vec<Arc<str>> = self.topics.read().keys().cloned().collect();
         for name in known {
@@ -266,7 +267,7 @@ impl Shared {
         let message_bytes_max = view.message_bytes_max.min(BATCH_BYTES_MAX as usize);
         let known = topics.get(name);
         let known_count = known.map_or(0, |known| known.partitions.len());
-        // Partitions never go away; a view with fewer is an old one.
+        // Partitions are never removed, so a view with fewer is stale.
         let count = known_count.max(view.partitions.len());
         if known.is_some_and(|known| count == known_count && known.message_bytes_max == message_bytes_max) {
             return;
@@ -289,7 +290,7 @@ impl Topic {
         u32::try_from(self.partitions.len()).expect("partition numbers have 32 bits")
     }
 
-    /// The place of the record's partition.
+    /// Returns the index of the record's partition.
     fn choose(&self, record: &Record, record_bytes: usize) -> usize {
         let usable = |partition: u32| self.partitions[partition as usize].usable.load(Ordering::Relaxed);
         let partition = match (record.partition, &record.key) {
@@ -301,7 +302,7 @@ impl Topic {
     }
 }
 
-/// Whether asking again may bring another answer.
+/// Returns true if a retry may succeed after this error.
 fn is_passing(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -314,10 +315,10 @@ fn is_passing(code: ErrorCode) -> bool {
     )
 }
 
-/// How long a topic may be unknown before sending to it fails: a topic made a moment ago is not on all brokers yet.
+/// How long a topic may be unknown before a send fails. A new topic takes a moment to reach all brokers.
 const MISSING_TOPIC_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The most that the record takes in a batch, if it can be in one.
+/// Returns an upper bound on the record's encoded size. Fails if the record is too large or has too many headers.
 fn check_size(record: &Record, bytes_max: usize) -> Result<usize, SendError> {
     if record.headers.len() > RECORD_HEADERS_MAX as usize {
         return Err(SendError::TooManyHeaders { found: record.headers.len() });

@@ -1,4 +1,4 @@
-//! Records: what a producer sends and what a consumer gets.
+//! The records that producers send and consumers receive.
 
 use crate::wire::Durability;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// The partition of this topic.
+    /// Creates a topic-partition pair.
     #[must_use]
     pub fn new(topic: impl Into<Arc<str>>, partition: PartitionIndex) -> Self {
         Self { topic: topic.into(), partition }
@@ -141,15 +141,15 @@ pub struct Delivery {
 pub struct ConsumedRecord {
     pub topic: Arc<str>,
     pub partition: PartitionIndex,
-    /// The record's place in the partition.
+    /// The record's offset in its partition.
     pub offset: Offset,
-    /// As the producer set it.
+    /// The timestamp that the producer set.
     pub timestamp: Timestamp,
     /// The key, if any.
     pub key: Option<Bytes>,
     /// The value; `None` is Kafka's tombstone.
     pub value: Option<Bytes>,
-    /// In the producer's order.
+    /// The headers, in the producer's order.
     pub headers: Vec<Header>,
 }
 

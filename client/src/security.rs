@@ -1,4 +1,4 @@
-//! TLS, and who this client says it is in each call.
+//! TLS connections, and the authentication of each call with SCRAM or a token.
 
 use crate::clock;
 use crate::connection::NOT_AUTHENTICATED;
@@ -87,12 +87,12 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Who this client is to one broker.
+/// A channel to one broker that adds the client's credentials to each call.
 #[derive(Debug)]
 pub(crate) struct Login {
     channel: Channel,
     credentials: Option<Credentials>,
-    /// The header for the last exchange, and when the next one is due.
+    /// The authorization header from the last SCRAM exchange, and the time at which to renew it.
     ticket: Mutex<Option<(HeaderValue, Instant)>>,
 }
 
@@ -110,7 +110,7 @@ impl Login {
             && Status::from_header_map(response.headers())
                 .is_some_and(|status| status.code() == Code::Unauthenticated)
         {
-            // The broker has restarted, as a rule. If the password has changed, the next exchange says so.
+            // Usually the broker has restarted. If the password has changed, the next exchange reports that.
             self.ticket.lock().await.take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
             return Err(Status::unavailable("the broker requires a new login").into());
         }
@@ -193,7 +193,7 @@ async fn connect(
 
 fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
     let mut value = HeaderValue::try_from(format!("{scheme} {secret}"))
-        .map_err(|_| Status::unauthenticated("a token is one line of ASCII"))?;
+        .map_err(|_| Status::unauthenticated("a token must be one line of ASCII"))?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -201,7 +201,8 @@ fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
 fn explained(error: io::Error) -> io::Error {
     match error.kind() {
         _ if raftline_security::tls::is_unspoken(&error) => io::Error::other(
-            "it does not answer in TLS, which its listener may not have, or it takes no more connections from here",
+            "the broker does not answer in TLS: its listener may be plaintext, or may accept no more connections \
+             from this host",
         ),
         io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
         _ => error,

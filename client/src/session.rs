@@ -1,4 +1,4 @@
-//! A channel to one broker that names this client in each call.
+//! The channel to one broker, which adds the client id and credentials to each call.
 
 use crate::config::ClientConfig;
 use raftline_proto::CLIENT_ID_HEADER;
@@ -9,7 +9,7 @@ use tonic::codegen::{BoxFuture, StdError};
 use tonic::transport::Endpoint;
 use tower::Service;
 
-/// Connects, and logs in, when it has to. Cheap to clone.
+/// A channel that connects and logs in on demand. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     #[cfg(feature = "security")]

@@ -1,4 +1,5 @@
-//! Between the messages of the wire and the types that programs see. The trait is private, so no message is part of the public API.
+//! Conversions between protobuf messages and the public types. The trait is private, which keeps the messages out of
+//! the public API.
 
 use crate::error::Refusal;
 use raftline_proto::api;
@@ -38,7 +39,7 @@ impl Convert<Refusal> for api::Error {
     }
 }
 
-/// Enums with the cases of the wire's. A case that is added there does not compile until it is added here.
+/// Defines public enums that mirror wire enums. A new wire variant fails to compile until it is added here.
 macro_rules! mirrored {
     ($($(#[$doc:meta])* $name:ident = $wire:ty { $($(#[$case_doc:meta])* $case:ident,)+ })+) => {$(
         $(#[$doc])*
@@ -63,20 +64,20 @@ macro_rules! mirrored {
 }
 
 mirrored! {
-    /// When a record counts as delivered.
+    /// The condition under which a record is acknowledged.
     Durability = api::Durability {
-        /// A majority has it on stable storage: the default.
+        /// A majority of the replicas has fsynced the record. This is the default.
         #[default]
         Quorum,
-        /// A majority has it in memory. A power cut of a majority may lose what was acknowledged last.
+        /// A majority has the record in memory. If a majority loses power, the latest acknowledged records may be lost.
         Memory,
-        /// The leader has it on stable storage.
+        /// The leader has fsynced the record.
         Leader,
-        /// It has an offset. May be lost with the leader's process.
+        /// The leader has assigned an offset. The record may be lost if the leader's process crashes.
         None,
     }
 
-    /// How the records of a batch are packed. Brokers keep them so, and every Kafka client unpacks them.
+    /// The compression codec of a batch. Brokers store batches compressed, and every Kafka client can decompress them.
     Compression = raftline_proto::batch::Codec {
         #[default]
         None,
@@ -88,62 +89,63 @@ mirrored! {
 
     /// Who chooses the preferred leader after a move.
     Pinning = api::Pinning {
-        /// It stays the first of the replicas that were named.
+        /// The first of the given replicas stays the preferred leader.
         #[default]
         Pinned,
-        /// The cluster may choose another, to spread leaders.
+        /// The controller may choose another replica, to balance the leaders.
         Unpinned,
-        /// Whoever did before.
+        /// The partition keeps its current setting.
         Unchanged,
     }
 
-    /// Why a broker has refused. What passes by itself, the client has retried already.
+    /// The reason why a broker rejected a request. The client has already retried transient errors.
     ErrorCode = api::ErrorCode {
-        /// A newer broker's, which this version does not know.
+        /// A code from a newer broker, which this version does not know.
         #[default]
         Unspecified,
-        /// Another broker leads the partition, or none at the moment.
+        /// Another broker leads the partition, or it has no leader at the moment.
         NotLeader,
-        /// Another broker has to decide, or none can at the moment: of changes of metadata the leader of the coordinator group, of a
-        /// consumer group its group coordinator. Or this broker cannot say yet whether there is such a topic.
+        /// The broker is not the controller or the consumer group's coordinator, or there is none at the moment. Also
+        /// returned if the broker cannot yet determine whether a topic exists.
         NotCoordinator,
-        /// Unknown here: misspelt, deleted, or made a moment ago.
+        /// The broker does not know the topic or partition. It may be misspelt, deleted, or just created.
         UnknownTopicOrPartition,
-        /// Too much is waiting at this broker.
+        /// The broker has too many pending requests.
         Busy,
-        /// The disk is at its reserve: reads go on.
+        /// The free disk space is down to the reserve. Reads still work.
         DiskFull,
-        /// The broker is shutting down: another will lead.
+        /// The broker is shutting down, and another broker will take over.
         Stopping,
         LeadershipLost,
         TimedOut,
-        /// Below the first record still there, or above the high watermark.
+        /// The offset is below the log start offset or above the high watermark.
         OffsetOutOfRange,
-        /// The batch was damaged on its way: cut short or a checksum mismatch. Sending it again may help.
+        /// The batch was truncated or corrupted in transit. A retry may succeed.
         CorruptBatch,
-        /// The batch says something that is not taken.
+        /// The batch is intact, but has contents that the broker does not accept.
         InvalidBatch,
-        /// Over the topic's max.message.bytes.
+        /// The batch exceeds the topic's max.message.bytes.
         BatchTooLarge,
         /// The producer's sequence numbers have a gap, or repeat more than its last five batches.
         OutOfOrderSequence,
         /// A later instance of the producer has taken over.
         ProducerFenced,
         TopicExists,
-        /// Empty, over 249 bytes, "." or "..", or other than letters, digits, '.', '_' and '-'.
+        /// The name is empty, over 249 bytes, "." or "..", or has characters other than letters, digits, '.', '_' and
+        /// '-'.
         InvalidTopicName,
-        /// None, over 10000, or fewer than there are.
+        /// The partition count is zero, over 10000, or below the current count.
         InvalidPartitions,
-        /// None, or more than brokers.
+        /// The replication factor is zero or exceeds the number of brokers.
         InvalidReplication,
         /// An unknown config, or a value out of its range.
         InvalidConfig,
-        /// A field that makes no sense; the message says which.
+        /// A field of the request is invalid. The message names it.
         InvalidRequest,
-        /// The replica's log failed and it is closed; the broker's log says how. If it led, another one takes over: ask for
-        /// metadata and try again.
+        /// The replica closed after a storage error, which the broker's log describes. If it was the leader, another
+        /// replica takes over: refresh the metadata and retry.
         StorageError,
-        /// The cluster has too many of something.
+        /// The request would exceed one of the cluster's limits.
         LimitExceeded,
         /// No such consumer group.
         GroupNotFound,
@@ -153,19 +155,21 @@ mirrored! {
         GroupSubscribedToTopic,
         /// The consumer group has members that speak another protocol.
         GroupTypeMismatch,
-        /// The consumer group has no such member (any more): join again.
+        /// The member is not, or no longer, in the consumer group. It must rejoin.
         UnknownMember,
-        /// The member's epoch is not one that the coordinator knows: join again.
+        /// The coordinator does not recognise the member's epoch. The member must rejoin.
         FencedMemberEpoch,
-        /// The member's epoch is an old one: heartbeat, then try again.
+        /// The member's epoch is outdated. Send a heartbeat, then retry.
         StaleMemberEpoch,
-        /// The brokers keep the topic for themselves: clients may read it.
+        /// The topic is internal, and clients may only read it.
         InternalTopic,
-        /// The client may not do this. Where a whole call is refused for that, its status is PERMISSION_DENIED instead. Since level 4.
+        /// The client lacks a permission. If that rejects a whole call, the gRPC status is PERMISSION_DENIED instead.
+        /// Since feature level 4.
         NotAuthorized,
         /// No such subject, version or schema.
         SchemaNotFound,
-        /// It is no schema, does not fit the versions before it, or the subject does not take the change: the message says why.
+        /// The schema is invalid or incompatible with earlier versions, or the subject does not allow the change. The
+        /// message gives the reason.
         SchemaRefused,
     }
 }

@@ -1,4 +1,4 @@
-//! The consumer and the admin against the mock.
+//! Tests the consumer and the admin client against a mock cluster.
 
 mod mock;
 
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const ZERO: PartitionIndex = PartitionIndex(0);
 
-/// A mock whose partition 0 holds values 0 to 99, in batches of ten.
+/// Starts a mock whose partition 0 holds the values 0 to 99, in batches of ten.
 async fn filled(nodes: u32) -> (Mock, Client) {
     let mock = Mock::start(nodes, 1).await;
     let client = mock.client().await;
@@ -43,7 +43,7 @@ async fn check_next(consumer: &mut Consumer, values: std::ops::Range<usize>) {
 }
 
 #[tokio::test]
-async fn reading_starts_within_a_batch_and_seeks() {
+async fn starts_and_seeks_inside_a_batch() {
     let (_mock, client) = filled(1).await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("t", ZERO, StartAt::Offset(Offset(37)));
@@ -55,7 +55,7 @@ async fn reading_starts_within_a_batch_and_seeks() {
 }
 
 #[tokio::test]
-async fn the_end_is_what_comes_later() {
+async fn receives_records_appended_after_reaching_the_end() {
     let (_mock, client) = filled(1).await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("t", ZERO, StartAt::Start);
@@ -65,7 +65,7 @@ async fn the_end_is_what_comes_later() {
 }
 
 #[tokio::test]
-async fn leader_changes_lose_and_repeat_nothing() {
+async fn leader_changes_neither_lose_nor_repeat_records() {
     let (mock, client) = filled(3).await;
     let mut consumer = client.consumer(ConsumerConfig::default().prefetch_bytes(300));
     assert_eq!(consumer.assign_topic("t", StartAt::Start).await, Ok(1));
@@ -80,7 +80,7 @@ async fn leader_changes_lose_and_repeat_nothing() {
 }
 
 #[tokio::test]
-async fn an_offset_that_is_not_there_is_named_or_replaced() {
+async fn out_of_range_offset_fails_or_resets_as_configured() {
     let (mock, client) = filled(1).await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("t", ZERO, StartAt::Offset(Offset(101)));
@@ -100,7 +100,7 @@ async fn an_offset_that_is_not_there_is_named_or_replaced() {
 }
 
 #[tokio::test]
-async fn damage_is_named_and_nothing_of_it_handed_out() {
+async fn corrupt_batch_returns_an_error_and_no_records() {
     let (mock, client) = filled(1).await;
     {
         let mut state = mock.shared.state.lock();
@@ -117,7 +117,7 @@ async fn damage_is_named_and_nothing_of_it_handed_out() {
 }
 
 #[tokio::test]
-async fn a_partition_that_does_not_exist_is_named() {
+async fn unknown_partition_returns_an_error() {
     let (_mock, client) = filled(1).await;
     let config = ConsumerConfig::default().unknown_timeout(Duration::from_millis(100));
     let mut consumer = client.consumer(config);
@@ -128,7 +128,7 @@ async fn a_partition_that_does_not_exist_is_named() {
 }
 
 #[tokio::test]
-async fn admin_questions_find_the_coordinator() {
+async fn admin_requests_reach_the_controller_or_leader() {
     let (_mock, client) = filled(3).await;
     let admin = client.admin();
     let topic = NewTopic::new("new").partitions(4);
@@ -143,9 +143,9 @@ async fn admin_questions_find_the_coordinator() {
 }
 
 #[tokio::test]
-async fn connecting_names_every_broker_that_was_tried() {
+async fn connect_error_names_the_brokers_tried() {
     let config = ClientConfig::default().connect_timeout(Duration::from_millis(200));
-    // A port that was free a moment ago: nothing listens there.
+    // Use a port that was just released, so that nothing listens on it.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     drop(listener);
@@ -159,7 +159,7 @@ async fn connecting_names_every_broker_that_was_tried() {
 }
 
 #[tokio::test]
-async fn a_member_without_its_right_asks_no_more_often_than_any_other() {
+async fn unauthorized_member_keeps_the_heartbeat_interval() {
     const INTERVAL: Duration = Duration::from_millis(50);
     let mock = Mock::start(1, 1).await;
     let client = mock.client().await;
@@ -175,7 +175,7 @@ async fn a_member_without_its_right_asks_no_more_often_than_any_other() {
             changed.await;
         }
     };
-    let heartbeats = tokio::time::timeout(Duration::from_secs(30), heard).await.expect("it goes on");
+    let heartbeats = tokio::time::timeout(Duration::from_secs(30), heard).await.expect("heartbeats continue");
     let shortest = heartbeats.windows(2).map(|pair| pair[1] - pair[0]).min();
     assert!(shortest >= Some(INTERVAL), "{shortest:?} between two heartbeats");
 }

@@ -1,4 +1,4 @@
-//! A broker that stands still keeps its connections and answers nothing: whoever can be served by another one is, soon.
+//! Tests that clients quickly switch away from a frozen broker, which keeps its connections open but never responds.
 
 mod mock;
 
@@ -7,10 +7,10 @@ use raftline_client::PartitionIndex;
 use raftline_client::{Client, ClientConfig, NewTopic, ProducerConfig, Record};
 use std::time::Duration;
 
-/// Well below any time after which a question or a connection is given up for good, and well above what this takes.
+/// Well above the expected duration, and well below the final request and connection timeouts.
 const SOON: Duration = Duration::from_secs(5);
 
-/// Each would meet the silent broker every other time.
+/// The number of repetitions. Each one picks the frozen broker with a probability of one half.
 const TIMES: usize = 12;
 
 async fn send(client: &Client, value: usize) {
@@ -19,9 +19,9 @@ async fn send(client: &Client, value: usize) {
     producer.send(record).await.expect("taken").await.expect("stored");
 }
 
-/// One question alone may wait for two seconds.
+/// The connect timeout must cut short a metadata request, whose own timeout is two seconds.
 #[tokio::test]
-async fn connecting_takes_no_longer_than_it_may() {
+async fn connect_respects_its_timeout() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let config = ClientConfig::default().connect_timeout(Duration::from_millis(100));
@@ -32,7 +32,7 @@ async fn connecting_takes_no_longer_than_it_may() {
 }
 
 #[tokio::test]
-async fn others_are_asked_beside_a_silent_broker() {
+async fn requests_bypass_a_frozen_broker() {
     let mock = Mock::start(2, 1).await;
     let client = mock.client().await;
     mock.pause(2);
@@ -44,22 +44,22 @@ async fn others_are_asked_beside_a_silent_broker() {
             offsets.await.expect("joined").expect("answered");
         }
     };
-    tokio::time::timeout(SOON * 4, all).await.expect("nobody waits for the silent one");
+    tokio::time::timeout(SOON * 4, all).await.expect("no request waits for the frozen broker");
     assert_eq!(mock.values(0).len(), TIMES);
 }
 
 #[tokio::test]
-async fn a_producer_id_is_not_waited_for_where_nobody_answers() {
+async fn producer_id_request_does_not_wait_for_a_frozen_broker() {
     let mock = Mock::start(2, 1).await;
     let client = mock.client().await;
     mock.pause(2);
-    // As while another coordinator is elected.
+    // Reject the first request, as during a controller election.
     mock.shared.state.lock().identity_refusals = 1;
     tokio::time::timeout(SOON, send(&client, 0)).await.expect("the other one is asked again");
 }
 
 #[tokio::test]
-async fn a_leader_that_stands_still_is_left_once_another_leads() {
+async fn clients_switch_from_a_frozen_leader_to_the_new_one() {
     let mock = Mock::start(2, 1).await;
     let client = mock.client().await;
     let producer = client.producer(ProducerConfig::default());
@@ -69,7 +69,7 @@ async fn a_leader_that_stands_still_is_left_once_another_leads() {
     consumer.assign("t", PartitionIndex(0), raftline_client::StartAt::Start);
     consumer.next().await.expect("readable");
     mock.pause(1);
-    // One on the stream that there is, and one of a producer that has none yet.
+    // Send one record on the existing stream, and one from a producer that has no stream yet.
     let under_way = producer.send(record(1)).await.expect("taken");
     let late = tokio::spawn(async move { send(&client, 2).await });
     mock.lead(0, 2);
@@ -87,7 +87,7 @@ async fn a_leader_that_stands_still_is_left_once_another_leads() {
 }
 
 #[tokio::test]
-async fn a_question_without_an_answer_speaks_of_no_change() {
+async fn only_a_timed_out_write_says_that_it_may_have_taken_effect() {
     let mock = Mock::start(1, 1).await;
     let config = ClientConfig::default().request_timeout(Duration::from_millis(100));
     let addresses: Vec<String> = mock.shared.state.lock().brokers.values().cloned().collect();

@@ -1,4 +1,5 @@
-//! The producer against the mock: once, in order, bounded, and honest about what is not known.
+//! Tests the producer against a mock cluster: no duplicates, ordering, memory limits, and the reporting of unknown
+//! outcomes.
 
 mod mock;
 
@@ -15,7 +16,7 @@ fn record(value: usize) -> Record {
     Record::to("t").partition(PartitionIndex(0)).value(value.to_string())
 }
 
-/// Small batches, so that several are under way.
+/// Returns a config with small batches, so that several are in flight.
 fn small() -> ProducerConfig {
     ProducerConfig::default().batch_bytes(256).delivery_timeout(Duration::from_secs(20))
 }
@@ -28,7 +29,7 @@ async fn send(producer: &Producer, values: std::ops::Range<usize>) -> Vec<Ticket
     tickets
 }
 
-/// Everything is acknowledged at its own place: stored once, in the order of sending.
+/// Asserts that every record is acknowledged and stored exactly once, in the order of sending.
 async fn check_all_stored_once(mock: &Mock, tickets: Vec<Ticket>) {
     let mut offset = 0;
     for ticket in tickets {
@@ -39,7 +40,7 @@ async fn check_all_stored_once(mock: &Mock, tickets: Vec<Ticket>) {
     assert_eq!(mock.values(0), expected);
 }
 
-/// Sends 400 records while the requests after the first meet `faults`.
+/// Sends 400 records, injects `faults` after the first request, and checks the stored records.
 async fn check_faults(faults: impl IntoIterator<Item = Fault>) -> Mock {
     let mock = Mock::start(2, 1).await;
     let producer = mock.client().await.producer(small());
@@ -52,24 +53,24 @@ async fn check_faults(faults: impl IntoIterator<Item = Fault>) -> Mock {
 }
 
 #[tokio::test]
-async fn records_are_batched_by_what_is_waiting() {
+async fn waiting_records_are_batched() {
     let mock = check_faults([]).await;
     assert!(mock.batch_count(0) < 100, "{} batches for 400 records", mock.batch_count(0));
 }
 
 #[tokio::test]
-async fn a_connection_lost_after_the_append_stores_nothing_twice() {
+async fn connection_lost_after_the_append_causes_no_duplicates() {
     check_faults([Fault::None, Fault::BreakAfter]).await;
     check_faults([Fault::BreakAfter, Fault::BreakAfter, Fault::None, Fault::BreakAfter]).await;
 }
 
 #[tokio::test]
-async fn a_connection_lost_before_the_append_loses_nothing() {
+async fn connection_lost_before_the_append_loses_no_records() {
     check_faults([Fault::BreakBefore, Fault::None, Fault::BreakBefore]).await;
 }
 
 #[tokio::test]
-async fn a_refused_batch_is_not_overtaken_by_those_behind_it() {
+async fn rejected_batch_is_not_overtaken_by_later_batches() {
     for code in
         [api::ErrorCode::Busy, api::ErrorCode::NotLeader, api::ErrorCode::Stopping, api::ErrorCode::DiskFull]
     {
@@ -78,15 +79,15 @@ async fn a_refused_batch_is_not_overtaken_by_those_behind_it() {
 }
 
 #[tokio::test]
-async fn an_unknown_outcome_is_settled_by_asking_again() {
+async fn retry_resolves_an_unknown_outcome() {
     for code in [api::ErrorCode::TimedOut, api::ErrorCode::LeadershipLost] {
         check_faults([Fault::AppendThen(code), Fault::Refuse(code), Fault::AppendThen(code)]).await;
     }
 }
 
 #[tokio::test]
-async fn the_first_batch_travels_alone() {
-    // A broker that does not know the producer takes any sequence number: were a second batch under way, it would be
+async fn first_batch_is_sent_alone() {
+    // A broker accepts any sequence number from an unknown producer. If a second batch were in flight, it would be
     // stored before the first.
     let mock = Mock::start(1, 1).await;
     mock.order([Fault::Refuse(api::ErrorCode::Busy)]);
@@ -96,7 +97,7 @@ async fn the_first_batch_travels_alone() {
 }
 
 #[tokio::test]
-async fn a_silent_broker_is_left_when_another_leads() {
+async fn switches_from_a_silent_broker_to_the_new_leader() {
     let mock = Mock::start(2, 1).await;
     let producer = mock.client().await.producer(small());
     let mut tickets = send(&producer, 0..1).await;
@@ -109,7 +110,7 @@ async fn a_silent_broker_is_left_when_another_leads() {
 }
 
 #[tokio::test]
-async fn a_killed_leader_is_followed_by_the_next() {
+async fn switches_from_a_killed_leader_to_the_new_one() {
     let mock = Mock::start(3, 1).await;
     let producer = mock.client().await.producer(small());
     let mut tickets = send(&producer, 0..50).await;
@@ -122,7 +123,7 @@ async fn a_killed_leader_is_followed_by_the_next() {
 }
 
 #[tokio::test]
-async fn a_batch_refused_for_good_fails_alone() {
+async fn permanently_rejected_batch_does_not_fail_later_batches() {
     let mock = Mock::start(1, 1).await;
     let producer = mock.client().await.producer(small());
     send(&producer, 0..1).await.pop().expect("one").await.expect("stored");
@@ -143,11 +144,11 @@ async fn a_batch_refused_for_good_fails_alone() {
         }
     }
     assert!(!refused.is_empty() && refused.len() < 199);
-    assert_eq!(mock.values(0), stored, "those behind the refused batch are stored once and in order");
+    assert_eq!(mock.values(0), stored, "records after the rejected batch are stored once and in order");
 }
 
 #[tokio::test]
-async fn sending_waits_while_the_bytes_in_flight_are_used_up() {
+async fn send_waits_at_the_in_flight_limit() {
     let mock = Mock::start(1, 1).await;
     let config = ProducerConfig::default().in_flight_bytes(1000);
     let producer = mock.client().await.producer(config);
@@ -173,7 +174,7 @@ async fn held(mock: &Mock, count: usize) {
 }
 
 #[tokio::test]
-async fn closing_flushes_what_lingers() {
+async fn close_flushes_lingering_records() {
     let mock = Mock::start(1, 1).await;
     let config = ProducerConfig::default().linger(Duration::from_secs(3600));
     let producer = mock.client().await.producer(config);
@@ -181,13 +182,13 @@ async fn closing_flushes_what_lingers() {
     assert!(tickets.iter().all(|ticket| ticket.outcome_now().is_none()));
     let clone = producer.clone();
     producer.close().await.expect("all stored");
-    assert_eq!(mock.batch_count(0), 1, "they lingered for each other");
+    assert_eq!(mock.batch_count(0), 1, "the lingering records share a batch");
     check_all_stored_once(&mock, tickets).await;
     assert_eq!(clone.send(record(0)).await.expect_err("closed"), SendError::Closed);
 }
 
 #[tokio::test]
-async fn dropping_the_producer_delivers_what_it_was_given() {
+async fn dropping_the_producer_still_delivers_queued_records() {
     let mock = Mock::start(1, 1).await;
     let producer = mock.client().await.producer(small());
     let tickets = send(&producer, 0..100).await;
@@ -196,7 +197,7 @@ async fn dropping_the_producer_delivers_what_it_was_given() {
 }
 
 #[tokio::test]
-async fn a_delivery_that_takes_too_long_says_what_is_known() {
+async fn delivery_timeout_reports_whether_the_record_may_be_stored() {
     let mock = Mock::start(1, 1).await;
     let config = small().delivery_timeout(Duration::from_millis(300));
     let producer = mock.client().await.producer(config);
@@ -207,7 +208,7 @@ async fn a_delivery_that_takes_too_long_says_what_is_known() {
     let not_sent = producer.send(record(1)).await.expect("taken").await.expect_err("no leader");
     assert_eq!(not_sent.outcome(), Outcome::NotStored, "{not_sent}");
     mock.lead(0, 1);
-    producer.send(record(2)).await.expect("taken").await.expect("a later record is none the worse");
+    producer.send(record(2)).await.expect("taken").await.expect("a later record succeeds");
     assert_eq!(mock.values(0), ["0", "2"]);
 }
 
@@ -219,12 +220,12 @@ async fn without_idempotence_an_unknown_outcome_is_final() {
     let error = producer.send(record(0)).await.expect("taken").await.expect_err("no answer");
     assert!(matches!(error, DeliveryError::OutcomeUnknown { .. }), "{error}");
     mock.order([Fault::Refuse(api::ErrorCode::Busy)]);
-    producer.send(record(1)).await.expect("taken").await.expect("what was refused is sent again");
+    producer.send(record(1)).await.expect("taken").await.expect("a rejected batch is retried");
     assert_eq!(mock.values(0), ["0", "1"]);
 }
 
 #[tokio::test]
-async fn what_cannot_be_sent_is_refused_at_once() {
+async fn send_rejects_unknown_targets_and_oversized_records() {
     let mock = Mock::start(1, 2).await;
     let producer = mock.client().await.producer(small());
     let error = producer.send(Record::to("nowhere").value("x")).await.expect_err("no such topic");
@@ -236,7 +237,7 @@ async fn what_cannot_be_sent_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_missing_topic_is_made_where_that_is_asked_for() {
+async fn missing_topic_is_created_if_configured() {
     let mock = Mock::start(1, 1).await;
     let config = small().missing_topic(MissingTopic::Create);
     let producer = mock.client().await.producer(config);
@@ -244,7 +245,7 @@ async fn a_missing_topic_is_made_where_that_is_asked_for() {
 }
 
 #[tokio::test]
-async fn keyless_records_take_turns_and_keyed_ones_stay() {
+async fn keyless_records_rotate_and_keyed_records_share_a_partition() {
     let mock = Mock::start(1, 3).await;
     let producer = mock.client().await.producer(ProducerConfig::default());
     for _ in 0..12 {

@@ -1,4 +1,4 @@
-//! Users, ACLs and quotas. Every change can be made twice, so none is lost to an answer that is.
+//! Admin requests for users, ACLs and quotas. Every change is idempotent, so it can be retried after a lost response.
 
 use super::{Admin, Whom};
 use crate::descriptions::{AclListing, AclVerdict, Quota, UserInfo};

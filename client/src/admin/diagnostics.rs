@@ -1,4 +1,4 @@
-//! What a broker does, and why: its metrics, its log, and the way of one record.
+//! Admin requests for diagnosis: a broker's metrics and log, and the trace of one produced record.
 
 use super::{Admin, Whom};
 use crate::clock;

@@ -1,4 +1,4 @@
-//! Consumer groups: who is in them, how far they are, and changes from outside.
+//! Admin requests for consumer groups: listing, describing and deleting them, and the heartbeats of their members.
 
 use super::{Admin, Whom};
 use crate::descriptions::{ConsumerGroupInfo, ConsumerGroupMember, GroupMembers, TopicPartitions};
@@ -17,13 +17,13 @@ use tokio::task::JoinSet;
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct GroupDescription {
-    /// Its name, state and coordinator.
+    /// The group's name, state and coordinator.
     pub group: ConsumerGroupInfo,
     /// The name of the partition assignor.
     pub assignor: String,
     /// Increases with every change of members or subscriptions. Always 0 for a classic group.
     pub group_epoch: i32,
-    /// By member id.
+    /// The members, sorted by member id.
     pub members: Vec<ConsumerGroupMember>,
     /// Every partition that is assigned or has a committed offset, sorted by topic and partition.
     pub partitions: Vec<GroupPartition>,
@@ -130,7 +130,7 @@ impl Admin {
         })
     }
 
-    /// Where these partitions begin and end; those that have no leader to ask are left out.
+    /// Returns the start and end offsets of the partitions. Omits a partition whose leader does not respond.
     async fn ranges(
         &self,
         partitions: impl Iterator<Item = TopicPartition>,
@@ -154,7 +154,7 @@ impl Admin {
         ranges
     }
 
-    /// A member's heartbeat.
+    /// Sends a group member's heartbeat, retrying for at most `patience`.
     pub(crate) async fn heartbeat(
         &self,
         patience: Duration,
@@ -168,7 +168,7 @@ impl Admin {
         .await
     }
 
-    /// Ends once the member's next heartbeat would bring news; never, if the brokers cannot tell.
+    /// Waits until the member's next heartbeat would return a change. Never returns if the request fails.
     pub(crate) async fn hold_heartbeat(&self, request: &api::HoldHeartbeatRequest) {
         loop {
             let held = self.ask("hold a heartbeat", Whom::Anyone, |mut stub| async move {
@@ -198,7 +198,7 @@ impl Admin {
     }
 }
 
-/// The partitions one by one.
+/// Flattens per-topic lists into single partitions.
 pub(crate) fn each(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
     topics.iter().flat_map(|topic| {
         let name: std::sync::Arc<str> = topic.topic.as_str().into();
@@ -209,7 +209,7 @@ pub(crate) fn each(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPart
     })
 }
 
-/// Neighbours of one topic put together; the order stays.
+/// Groups consecutive partitions of the same topic, preserving their order.
 pub(crate) fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> Vec<api::TopicPartitions> {
@@ -242,17 +242,17 @@ mod tests {
     }
 
     #[test]
-    fn lag_counts_what_can_still_be_read() {
+    fn lag_counts_only_retained_records() {
         assert_eq!(partition(Some(3), Some(0), Some(10)).lag(), Some(7));
-        assert_eq!(partition(Some(3), Some(5), Some(10)).lag(), Some(5), "retention took some");
+        assert_eq!(partition(Some(3), Some(5), Some(10)).lag(), Some(5), "retention deleted records");
         assert_eq!(partition(Some(10), Some(0), Some(10)).lag(), Some(0));
-        assert_eq!(partition(Some(12), Some(0), Some(10)).lag(), Some(0), "the topic was made anew");
+        assert_eq!(partition(Some(12), Some(0), Some(10)).lag(), Some(0), "the topic was recreated");
         assert_eq!(partition(None, Some(0), Some(10)).lag(), None);
         assert_eq!(partition(Some(3), None, None).lag(), None);
     }
 
     #[test]
-    fn partitions_keep_their_order() {
+    fn grouping_by_topic_preserves_order() {
         let all = [("a", 2), ("a", 0), ("b", 1), ("a", 1)];
         let all = all.map(|(topic, partition)| TopicPartition::new(topic, PartitionIndex(partition)));
         let topics = by_topic(&all);

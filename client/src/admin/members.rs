@@ -1,4 +1,4 @@
-//! Brokers and replicas that come and go.
+//! Admin requests that change membership: reassigning replicas, removing and cordoning brokers, and unsafe recovery.
 
 use super::{Admin, Whom};
 use crate::descriptions::{BrokerInfo, PartitionRecovery};

@@ -1,4 +1,4 @@
-//! Offsets that consumer groups commit, read and changed from outside, and by members.
+//! Admin requests that read, commit, delete and reset the offsets of consumer groups.
 
 use super::groups::by_topic;
 use super::{Admin, Whom};
@@ -37,7 +37,7 @@ impl Admin {
     ) -> Result<Vec<CommittedOffset>, AdminError> {
         let question = format!("committed offsets of group `{group}`");
         let mut offsets = Vec::new();
-        // One question for all, if none is named.
+        // An empty list requests all offsets at once.
         let parts = partitions.chunks(OFFSETS_PER_REQUEST).map(by_topic);
         let parts = if partitions.is_empty() { vec![Vec::new()] } else { parts.collect() };
         for partitions in parts {
@@ -66,7 +66,7 @@ impl Admin {
         self.commit_as(patience, group, None, offsets, &BTreeMap::new()).await
     }
 
-    /// Commits offsets, as a member in an epoch or from outside.
+    /// Commits offsets as `member` (its id and epoch), or without membership if that is `None`.
     pub(crate) async fn commit_as(
         &self,
         patience: Duration,
@@ -160,7 +160,8 @@ impl Admin {
         Ok(resets.collect())
     }
 
-    /// The offset for each, if all have it or have it next.
+    /// Returns `asked` once per partition. Fails unless it lies between every partition's start and end offsets,
+    /// inclusive.
     pub(crate) async fn within(
         &self,
         partitions: &[TopicPartition],
@@ -205,12 +206,12 @@ impl Admin {
     }
 }
 
-/// Takes one answer.
+/// Waits for one lookup and stores its result in `offsets`.
 async fn answered(
     asked: &mut JoinSet<Result<(usize, Offset), AdminError>>,
     offsets: &mut [Offset],
 ) -> Result<(), AdminError> {
-    // A task that was aborted has no answer: its runtime is shutting down, and nobody will read this one.
+    // A task is aborted only when the runtime shuts down, and then the result is never read.
     if let Some(Ok(answer)) = asked.join_next().await {
         let (position, offset) = answer?;
         offsets[position] = offset;

@@ -1,4 +1,5 @@
-//! The cluster as all its brokers together know it: one alone may be cut off from others that clients still reach.
+//! Merges the metadata of all brokers into one overview. A single broker's view is not enough, because it may be
+//! partitioned from brokers that clients can still reach.
 
 use super::Admin;
 use crate::descriptions::{ClusterMetadata, PartitionInfo};
@@ -32,13 +33,13 @@ impl Admin {
                 answers.extend(answer.ok().and_then(Result::ok).map(Convert::convert));
             }
         };
-        // Whoever takes longer is done without.
+        // Ignore the brokers that respond later.
         let _ = tokio::time::timeout(OVERVIEW_PATIENCE, gather).await;
         Ok(put_together(answers))
     }
 }
 
-/// Whether every leader has spoken for itself.
+/// Returns true if the controller and every partition's leader have themselves confirmed their leadership.
 fn is_settled(answers: &[ClusterMetadata]) -> bool {
     let base = base(answers);
     let known = best(answers);
@@ -59,8 +60,8 @@ fn put_together(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
         .flat_map(|answer| answer.topics.iter().map(move |topic| (answer.answering_node, topic)))
         .flat_map(|(node, topic)| topic.partitions.iter().map(move |told| ((node, told.group), told.term)))
         .collect();
-    // Hearsay: one that has answered would have said itself that it leads, unless it has begun to since; one that has not
-    // has to be up.
+    // Decides whether to trust a leader that another broker reported. A leader that responded without claiming the
+    // partition is trusted only if the report has a later term. A leader that did not respond must be up.
     let leads = |leader: u32, told: &PartitionInfo| match own_terms.get(&(leader, told.group)) {
         Some(term) => *term < told.term,
         None => alive.contains(&leader),
@@ -76,7 +77,7 @@ fn put_together(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
     base
 }
 
-/// The answer of the coordinator's leader, or else the first one.
+/// Returns the controller's response, or else the first one.
 fn base(answers: &[ClusterMetadata]) -> &ClusterMetadata {
     answers.iter().find(|answer| leads_coordinator(answer)).unwrap_or(&answers[0])
 }
@@ -87,11 +88,12 @@ fn leads_coordinator(answer: &ClusterMetadata) -> bool {
 
 struct Best<'a> {
     told: &'a PartitionInfo,
-    /// The leader itself has told it.
+    /// True if the report comes from the partition's leader.
     by_leader: bool,
 }
 
-/// What to believe of each group: the latest term, and within it the leader itself, then whoever knows of one.
+/// Picks the most reliable report for each Raft group: the highest term, then the leader's own report, then one that
+/// names a leader.
 fn best(answers: &[ClusterMetadata]) -> BTreeMap<u64, Best<'_>> {
     let mut best: BTreeMap<u64, Best<'_>> = BTreeMap::new();
     for answer in answers {
@@ -112,7 +114,7 @@ mod tests {
     use super::*;
     use crate::descriptions::{BrokerInfo, TopicInfo};
 
-    /// What a broker says: the coordinator's leader, and of each group its term and leader.
+    /// Builds a broker's response from the controller's id and each Raft group's id, term and leader.
     fn said(node: u32, coordinator: Option<u32>, groups: &[(u64, u64, Option<u32>)]) -> ClusterMetadata {
         let partitions = groups.iter().map(|(group, term, leader_node)| PartitionInfo {
             group: *group,
@@ -135,8 +137,8 @@ mod tests {
     }
 
     #[test]
-    fn leaders_speak_for_themselves_on_both_sides_of_a_cut() {
-        // 1 is cut off from 3, which leads the coordinator: neither knows what the other leads.
+    fn merges_leaders_from_both_sides_of_a_network_partition() {
+        // Broker 1 is partitioned from broker 3, the controller. Neither knows which partitions the other leads.
         let cut_off = said(1, None, &[(7, 5, Some(1)), (8, 5, Some(3))]);
         let rest = said(3, Some(3), &[(7, 5, None), (8, 6, Some(3))]);
         assert!(!is_settled(std::slice::from_ref(&rest)));
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_believed_to_lead_while_it_is_up_and_does_not_deny_it() {
+    fn reported_leader_is_trusted_if_it_is_up_and_does_not_deny_it() {
         let mut other = said(1, Some(1), &[(7, 5, Some(2))]);
         assert_eq!(leaders(&put_together(vec![other.clone()]))[0].0, None, "it is down");
         other.brokers = vec![BrokerInfo { node: 2, alive: true, ..BrokerInfo::default() }];
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_term_without_a_leader_is_believed() {
+    fn later_term_without_a_leader_wins() {
         let deposed = said(1, Some(1), &[(7, 5, Some(1))]);
         let later = said(2, Some(1), &[(7, 6, None)]);
         assert_eq!(leaders(&put_together(vec![deposed, later])), [(None, vec![2])]);

@@ -1,4 +1,4 @@
-//! The schemas that the cluster holds, by the subjects whose versions they are.
+//! Admin requests for the schema registry.
 
 use super::{Admin, Whom};
 use crate::descriptions::{RegisteredSchema, SchemaText, SubjectChange, SubjectInfo, SubjectSettings};
@@ -83,7 +83,7 @@ impl Admin {
             }
             SchemaName::Version(subject, version) => {
                 let shown = format!("version {version} of subject `{subject}`");
-                // One that is marked as deleted is still named by others.
+                // Include soft-deleted versions, since other schemas may still reference them.
                 (api::GetSchemaRequest { subject, version, deleted: true, id: 0 }, shown)
             }
         };

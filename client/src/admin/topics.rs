@@ -1,4 +1,4 @@
-//! Topics: made, listed, described, changed and deleted.
+//! Admin requests that create, list, describe, alter and delete topics.
 
 use super::{Admin, Whom};
 use crate::descriptions::{ConfigEntry, TopicDescription, TopicInfo};

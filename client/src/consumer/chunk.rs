@@ -1,4 +1,4 @@
-//! What a broker sent in one message, verified and unpacked; records are made of it batch by batch.
+//! Verifies and decompresses the batches of a subscription response, and decodes them into records one batch at a time.
 
 use crate::record::{ConsumedRecord, Header};
 use bytes::Bytes;
@@ -6,10 +6,10 @@ use raftline_proto::batch::{self, BatchView};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use std::sync::Arc;
 
-/// The batches of one message from `next` on.
+/// Returns the batches of a response that end after offset `next`.
 ///
 /// # Errors
-/// What is wrong with them. Nothing of the message is used then.
+/// A batch is corrupt or overlaps the previous one. The whole response is then discarded.
 pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String> {
     let mut rest = bytes.clone();
     let mut views = Vec::new();
@@ -22,9 +22,9 @@ pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String
         if header.next_offset() <= expected {
             continue;
         }
-        // Offsets between two batches may be missing: the log may be compacted. But none comes twice.
+        // Compaction can leave gaps between batches, but no offset may repeat.
         if header.base_offset < expected && !views.is_empty() {
-            return Err(format!("offset {} comes again", header.base_offset));
+            return Err(format!("offset {} is repeated", header.base_offset));
         }
         expected = header.next_offset();
         views.push(view);
@@ -32,10 +32,10 @@ pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String
     Ok(views)
 }
 
-/// The records of a batch from `next` on.
+/// Decodes the records of a batch from offset `next` on.
 ///
 /// # Errors
-/// What is wrong with one of them.
+/// A record is malformed.
 pub(crate) fn records(
     view: &BatchView,
     next: Offset,
@@ -73,7 +73,7 @@ mod tests {
     use raftline_proto::ids::Term;
     use raftline_proto::time::Timestamp;
 
-    /// A batch of `count` records at `base`, as a broker stores it.
+    /// Builds a batch of `count` records at offset `base`, as a broker stores it.
     fn stored(base: u64, count: u8) -> Vec<u8> {
         let mut builder = Builder::new(Codec::None);
         for number in 0..count {
@@ -92,14 +92,14 @@ mod tests {
     }
 
     #[test]
-    fn records_below_the_wanted_offset_are_skipped() {
+    fn skips_records_below_the_requested_offset() {
         let bytes = Bytes::from([stored(10, 5), stored(15, 3)].concat());
         assert_eq!(offsets(&bytes, 12).expect("readable"), [12, 13, 14, 15, 16, 17]);
         assert_eq!(offsets(&bytes, 16).expect("readable"), [16, 17]);
     }
 
     #[test]
-    fn offsets_may_be_missing_but_none_comes_twice() {
+    fn allows_offset_gaps_but_rejects_overlaps() {
         let bytes = Bytes::from([stored(10, 5), stored(16, 3)].concat());
         assert_eq!(offsets(&bytes, 9).expect("readable"), [10, 11, 12, 13, 14, 16, 17, 18]);
         let bytes = Bytes::from([stored(10, 5), stored(14, 3)].concat());
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_compaction_left_is_read() {
+    fn reads_compacted_batches() {
         let whole = Bytes::from(stored(10, 5));
         let view = BatchView::open(&whole).expect("a batch");
         let some = match rewritten(&view, |record| record.offset.get() == 13) {
@@ -128,12 +128,12 @@ mod tests {
         assert_eq!(
             end.last().map(|last| last.header().next_offset()),
             Some(Offset(15)),
-            "reading goes on behind it"
+            "reading resumes after the batch"
         );
     }
 
     #[test]
-    fn a_flipped_bit_is_noticed() {
+    fn detects_a_flipped_bit() {
         let mut bytes = stored(0, 5);
         let last = bytes.len() - 1;
         bytes[last] ^= 1;

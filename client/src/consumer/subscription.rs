@@ -1,5 +1,5 @@
-//! The task behind one assigned partition: subscribes at the leader, follows it when it changes, resumes at the next
-//! offset. What a broker calls retriable is retried for as long as the partition is assigned.
+//! The task that reads one assigned partition. It subscribes at the leader, and resumes at the next offset after a
+//! leader change. It retries retriable errors for as long as the partition is assigned.
 
 use super::chunk;
 use super::{Chunk, Message};
@@ -23,27 +23,27 @@ pub(crate) struct Subscription {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: PartitionIndex,
     pub(crate) generation: u64,
-    /// Where to go on. An offset as soon as one is known.
+    /// Where to resume. Becomes an offset as soon as one is known.
     pub(crate) next: StartAt,
-    /// Whose log that offset is in, once a broker has told.
+    /// The Raft group whose log `next` refers to, once a broker has reported it.
     pub(crate) raft_group: Option<u64>,
     pub(crate) messages: mpsc::Sender<Message>,
     pub(crate) budget: Arc<Semaphore>,
-    /// When the partition was first said not to exist.
+    /// When the partition was first reported as unknown.
     pub(crate) unknown_since: Option<Instant>,
 }
 
 /// Why a stream of records ended.
 enum End {
-    /// Ask who leads, and go on.
+    /// Refresh the metadata, then retry.
     Refresh(String),
-    /// Go on after a pause.
+    /// Retry after a backoff.
     Pause(String),
-    /// Go on at once, from elsewhere.
+    /// Retry immediately from a new position.
     Moved,
-    /// Nobody reads any more.
+    /// The consumer was dropped.
     Dropped,
-    /// It makes no sense to go on.
+    /// Stop, and report this error to the consumer.
     Failed(ConsumeError),
 }
 
@@ -62,7 +62,7 @@ impl Subscription {
                 End::Dropped => return,
                 End::Failed(error) => {
                     let failed = Message::Failed { generation: self.generation, error };
-                    // If nobody reads any more, nobody wants to know.
+                    // The send fails only if the consumer was dropped.
                     let _ = self.messages.send(failed).await;
                     return;
                 }
@@ -80,7 +80,8 @@ impl Subscription {
         tracing::debug!(topic = %self.topic, partition = %self.partition, reason, "subscription interrupted");
     }
 
-    /// A stub for the leader. Asks brokers unless the view is newer than the `stale` one and names a leader.
+    /// Connects to the leader. Refreshes the metadata first, unless the view is newer than version `stale` and names a
+    /// leader.
     async fn find_leader(&mut self, stale: Option<u64>) -> Result<(Stub, Seat), End> {
         let mut view = self.cluster.view();
         let fresh = stale.is_none_or(|stale| view.version > stale);
@@ -109,7 +110,8 @@ impl Subscription {
         }
     }
 
-    /// The partition is said not to exist: believed after a while only, as brokers learn of topics one by one.
+    /// Handles a report that the partition does not exist. Fails only after `unknown_timeout`, since brokers learn of a
+    /// new topic at different times.
     fn unknown(&mut self) -> End {
         let now = clock::monotonic();
         let waited = now.duration_since(*self.unknown_since.get_or_insert(now));
@@ -120,8 +122,7 @@ impl Subscription {
         End::Failed(ConsumeError::UnknownPartition { topic, partition: self.partition, waited })
     }
 
-    /// "The end" is a moment: it is asked for once, so that a connection that breaks before the first record comes
-    /// does not move it.
+    /// Resolves `StartAt::End` to an offset once. Otherwise a reconnect before the first record would skip records.
     async fn settle_end(&mut self, stub: &mut Stub) -> Result<(), End> {
         if self.next != StartAt::End {
             return Ok(());
@@ -141,8 +142,8 @@ impl Subscription {
         Ok(())
     }
 
-    /// The broker cannot be reached, or lets this client read nothing. Whoever does not know the call may only be at its address for
-    /// a moment.
+    /// Classifies a failed call. Only an authorisation failure is final: a server that does not know the call may hold
+    /// the broker's address only briefly.
     fn not_answered(&self, status: &tonic::Status) -> End {
         match final_refusal(status) {
             Some(refusal) if refusal.code == ErrorCode::NotAuthorized => {
@@ -153,7 +154,7 @@ impl Subscription {
         }
     }
 
-    /// Reads from one broker until that ends.
+    /// Subscribes at one broker and forwards its responses until the stream ends.
     async fn read(&mut self, mut stub: Stub, backoff: &mut Backoff) -> End {
         if let Err(end) = self.settle_end(&mut stub).await {
             return end;
@@ -235,12 +236,12 @@ impl Subscription {
         let range = error.start_offset.zip(error.high_watermark);
         let refusal = refusal(error);
         match refusal.code {
-            // The hint is in the view: it is tried before anybody is asked.
+            // The hint is already in the view, so try it without a refresh.
             ErrorCode::NotLeader if hint.is_some() => End::Pause(refusal.message),
             ErrorCode::NotLeader
             | ErrorCode::NotCoordinator
             | ErrorCode::LeadershipLost
-            // The replica is closed; if it led, another one takes over.
+            // The replica is closed. If it was the leader, another replica takes over.
             | ErrorCode::StorageError
             | ErrorCode::Stopping => End::Refresh(refusal.message),
             ErrorCode::UnknownTopicOrPartition => self.unknown(),

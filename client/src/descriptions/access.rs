@@ -1,4 +1,4 @@
-//! Users, ACLs and quotas.
+//! The descriptions of users, ACLs and quotas.
 
 use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ received! {
     }
 }
 
-/// All rules of a cluster.
+/// All ACLs of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AclListing {

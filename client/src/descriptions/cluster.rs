@@ -1,4 +1,4 @@
-//! Brokers, topics and partitions.
+//! The descriptions of brokers, topics and partitions.
 
 use crate::error::Refusal;
 use std::collections::BTreeMap;
@@ -13,29 +13,29 @@ received! {
         topics: Vec<TopicInfo>,
         /// The controller, if known.
         coordinator_node: Option<u32>,
-        /// The broker that answers.
+        /// The broker that responded.
         answering_node: u32,
         /// The topics reflect the metadata log at least up to this index.
         applied: u64,
     }
 
-    /// Where the partitions of a topic are.
+    /// A topic and the placement of its partitions.
     TopicInfo = TopicInfo {
         name: String,
         /// The unique topic id, in hex. A recreated topic gets a new id.
         id: String,
-        /// By partition, from 0.
+        /// The partitions, in order from 0.
         partitions: Vec<PartitionInfo>,
         /// Set if a requested topic is unknown to this broker. Only the name is then valid.
         error: Option<Refusal>,
-        /// Only what differs from the defaults.
+        /// The configs that differ from the defaults.
         configs: BTreeMap<String, String>,
     }
 
     /// A partition's replicas, leader and reassignment state.
     PartitionInfo = PartitionInfo {
         partition: u32,
-        /// Its Raft group.
+        /// The id of the partition's Raft group.
         group: u64,
         /// The replicas' node ids, with the preferred leader first. Brokers that lost their replica and await a rebuild come
         /// last.
@@ -78,10 +78,10 @@ received! {
 }
 
 exchanged! {
-    /// A broker as it has registered.
+    /// A broker's registration and liveness.
     BrokerInfo = BrokerInfo {
         node: u32,
-        /// host:port
+        /// The host:port of its gRPC listener.
         grpc_address: String,
         /// The id of the data directory that the broker registered with, in hex.
         incarnation: String,
@@ -93,9 +93,9 @@ exchanged! {
         kafka_listeners: BTreeMap<String, String>,
         /// The broker's failure domain (--rack).
         rack: Option<String>,
-        /// It gets no new replicas.
+        /// True if the broker receives no new replicas.
         cordoned: bool,
-        /// As `set_leader_priority` has set it.
+        /// The priority set with `set_leader_priority`, if any.
         leader_priority: Option<u32>,
         /// Whether the broker is designated as a voter of the metadata group. NodeStatus reports the actual voters.
         voter: bool,

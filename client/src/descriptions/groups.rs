@@ -1,15 +1,16 @@
-//! Consumer groups.
+//! The descriptions of consumer groups, their members and their offsets.
 
 received! {
     /// A summary of a consumer group.
     ConsumerGroupInfo = ConsumerGroupInfo {
         group: String,
-        /// Kafka's word: "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling".
+        /// Kafka's state name: "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning" or
+        /// "Reconciling".
         state: String,
         /// "consumer" if the brokers assign partitions (KIP-848). "classic" if the members do, or the group never had
         /// members.
         r#type: String,
-        /// What its members are: "consumer", "connect", ...; empty if it never had any.
+        /// The members' protocol type, such as "consumer" or "connect". Empty if the group never had members.
         protocol_type: String,
         /// The broker that coordinates it.
         coordinator_node: u32,
@@ -25,13 +26,13 @@ received! {
         members: Vec<ConsumerGroupMember>,
     }
 
-    /// A consumer, and what it reads.
+    /// A group member, with its subscription and assignment.
     ConsumerGroupMember = ConsumerGroupMember {
         member_id: String,
         /// Set for a static member.
         instance_id: Option<String>,
         client_id: String,
-        /// Where it connects from.
+        /// The address that the member connects from.
         client_host: String,
         /// Always 0 in a classic group.
         member_epoch: i32,
@@ -55,7 +56,7 @@ received! {
     CommittedOffset = CommittedOffset {
         topic: String,
         partition: u32,
-        /// The next offset to read. Absent in an answer: none is committed.
+        /// The next offset to read, or `None` if none is committed.
         offset: Option<u64>,
         /// Application-defined metadata of at most 4096 bytes.
         metadata: String,

@@ -1,4 +1,4 @@
-//! What a broker says of itself.
+//! The status, health and diagnostics that a broker reports about itself.
 
 received! {
     /// A broker's process, disk, replicas and peers.
@@ -10,9 +10,9 @@ received! {
         version: String,
         /// Milliseconds since its process started.
         uptime_ms: u64,
-        /// On the data directory's disk.
+        /// The free space on the data directory's disk.
         disk_free_bytes: u64,
-        /// Below this, produces are refused with DISK_FULL.
+        /// The free space below which produce requests are rejected with DISK_FULL.
         disk_reserve_bytes: u64,
         replicas: Vec<ReplicaStatus>,
         peers: Vec<PeerStatus>,
@@ -22,17 +22,17 @@ received! {
         /// faulty peer or disk.
         alarm_count: u64,
         alarms: Vec<AlarmStatus>,
-        /// Descriptors of its process: how many are open, and how many may be.
+        /// The number of open file descriptors, followed by the limit.
         descriptors_open: u64,
         descriptors_max: u64,
-        /// The longest sync of the last minute, if one took over a second, in milliseconds; else 0.
+        /// The longest fsync of the last minute in milliseconds, or 0 if none took over a second.
         slow_sync_ms: u64,
         /// True if the connection limit closed or delayed a connection within the last minute.
         connections_refused: bool,
         /// The free and total inodes of the disk. Both are zero if the file system does not report them.
         files_free: u64,
         files_max: u64,
-        /// Logs had to wait for a descriptor within the last minute.
+        /// True if a log had to wait for a file descriptor within the last minute.
         descriptors_short: bool,
         /// The cluster's feature level as known to this broker, followed by the highest level that it supports. Since level
         /// 2.
@@ -49,11 +49,11 @@ received! {
     Spent = Spent {
         /// An id that changes with every restart.
         boot: u64,
-        /// Processor time of all its threads.
+        /// The CPU time of all threads, in microseconds.
         cpu_us: u64,
         sync_rounds: u64,
         synced_files: u64,
-        /// To the logs of its replicas.
+        /// The bytes appended to the logs of its replicas.
         appended_bytes: u64,
     }
 
@@ -74,7 +74,7 @@ received! {
     Dropped = Dropped {
         /// Messages for partitions that this broker does not host.
         to_unknown_groups: u64,
-        /// For partitions that are not open.
+        /// Messages for partitions that are not open.
         to_closed_groups: u64,
         /// Messages to peers whose send queue was full.
         to_busy_peers: u64,
@@ -120,7 +120,8 @@ received! {
         /// The voters of the current membership. The next field lists the learners.
         voters: Vec<u32>,
         learners: Vec<u32>,
-        /// The last entry, the last one known committed, and the last one on this broker's stable storage.
+        /// The indexes of the last entry, the last entry known to be committed, and the last entry fsynced on this
+        /// broker.
         last_index: u64,
         commit_index: u64,
         durable_index: u64,
@@ -128,7 +129,7 @@ received! {
         start_offset: u64,
         high_watermark: u64,
         end_offset: u64,
-        /// What a leader knows of its followers; empty elsewhere.
+        /// The followers' progress. Empty unless this replica is the leader.
         followers: Vec<FollowerStatus>,
         /// Why the replica is closed, if it failed.
         failure: String,
@@ -137,29 +138,30 @@ received! {
         /// The previous voters, until this replica knows that a membership change is committed. Their majority may still be
         /// required.
         voters_before: Vec<u32>,
-        /// For how long it has known of no leader, in milliseconds, and who led before, if it has seen one since its start.
+        /// The milliseconds since this replica last knew a leader, followed by the last leader that it has seen since
+        /// startup.
         leaderless_ms: Option<u64>,
         last_leader_node: Option<u32>,
     }
 
-    /// What a leader knows of another replica.
+    /// A follower's progress, as seen by the leader.
     FollowerStatus = FollowerStatus {
         node: u32,
         /// The last index known to be durable on the follower.
         matched_index: u64,
-        /// Whether its node answers.
+        /// Whether the follower's broker is up.
         alive: bool,
         /// The follower's approximate lag in bytes.
         bytes_behind: u64,
-        /// How fast it caught up lately; zero if it does not.
+        /// The recent catch-up rate, or zero if the follower is not catching up.
         bytes_per_second: u64,
     }
 
     /// A broker's configuration and recent log lines.
     Diagnostics = ReadDiagnosticsReply {
-        /// As `raftlined --print-config` has it, without secrets.
+        /// The output of `raftlined --print-config`, without secrets.
         config: String,
-        /// The last lines of its process, up to 1 MiB.
+        /// The most recent log lines, up to 1 MiB.
         log: String,
     }
 
@@ -173,21 +175,21 @@ received! {
         stages: Vec<TraceStage>,
     }
 
-    /// One step on the way; docs/tracing.md explains them.
+    /// One stage of a produce request. See docs/tracing.md for the stages.
     TraceStage = TraceStage {
         name: String,
-        /// The follower of "sync there".
+        /// The follower, for a "sync there" stage.
         node: Option<u32>,
-        /// Microseconds since the request was let in.
+        /// The start, in microseconds since the request was admitted.
         from_us: u64,
-        /// `None`: it had not ended a second after the answer.
+        /// The end, or `None` if the stage was still running a second after the response.
         up_to_us: Option<u64>,
     }
 
     /// The state of the connection to another broker.
     PeerStatus = PeerStatus {
         node: u32,
-        /// host:port
+        /// The peer's host:port.
         address: String,
         /// Whether this broker is connected to the peer.
         connected: bool,

@@ -1,4 +1,4 @@
-//! The schema registry.
+//! The descriptions of schemas and subjects in the schema registry.
 
 exchanged! {
     /// A schema's source text and references.
@@ -10,9 +10,9 @@ exchanged! {
         references: Vec<SchemaReference>,
     }
 
-    /// A version of a subject that a schema uses.
+    /// A schema's reference to a version of another subject.
     SchemaReference = SchemaReference {
-        /// As the schema calls it: the name of an imported file, a URI.
+        /// The name that the referring schema uses, such as an import path or a URI.
         name: String,
         subject: String,
         version: u32,
@@ -35,18 +35,18 @@ exchanged! {
 }
 
 received! {
-    /// A schema with the id that records name it by.
+    /// A registered schema, with its id, subject and version.
     RegisteredSchema = RegisteredSchema {
-        /// Empty where a schema was asked for by its id.
+        /// Empty after a lookup by id.
         subject: String,
-        /// From 1; 0 where a schema was asked for by its id.
+        /// Starts at 1, and is 0 after a lookup by id.
         version: u32,
         /// The id that prefixes serialized records. Starts at 1.
         id: u32,
         schema: Option<SchemaText>,
     }
 
-    /// The versions that a subject has.
+    /// A subject and its versions.
     SubjectInfo = SubjectInfo {
         name: String,
         versions: Vec<u32>,
@@ -54,9 +54,9 @@ received! {
 
     /// A subject's compatibility level and mode.
     SubjectSettings = DescribeSubjectReply {
-        /// As Confluent's registry calls it: BACKWARD, FULL_TRANSITIVE, and so on.
+        /// The level, by Confluent's name, such as BACKWARD or FULL_TRANSITIVE.
         compatibility: String,
-        /// Whether that is set for the subject itself.
+        /// True if the subject overrides the global level.
         own_compatibility: bool,
         /// READWRITE, READONLY, READONLY_OVERRIDE or IMPORT.
         mode: String,

@@ -1,4 +1,4 @@
-//! Which records are still being worked on, so that no commit passes one.
+//! Tracks the records that are still being processed, so that no commit passes one of them.
 
 use crate::record::{ConsumedRecord, TopicPartition};
 use raftline_proto::ids::Offset;
@@ -12,9 +12,9 @@ pub struct Acknowledger(watch::Sender<Unacknowledged>);
 
 #[derive(Debug, Default)]
 struct Unacknowledged {
-    /// By offset and not by range: compaction leaves gaps.
+    /// Individual offsets rather than ranges, because compaction leaves gaps.
     offsets: BTreeMap<TopicPartition, BTreeSet<Offset>>,
-    /// Invariant: the sum of their sizes.
+    /// Invariant: the total number of offsets in `offsets`.
     count: usize,
 }
 
@@ -53,7 +53,7 @@ impl Acknowledger {
     }
 
     pub(super) async fn fewer_than(&self, count: usize) {
-        // The sender is `self`.
+        // Cannot fail, because `self` holds the sender.
         let _ = self.0.subscribe().wait_for(|open| open.count < count).await;
     }
 

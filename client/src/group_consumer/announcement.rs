@@ -1,4 +1,4 @@
-//! The program is told of a rebalance, and has its time for it.
+//! A rebalance in progress: runs the application's hook, and waits for it and for outstanding acknowledgements.
 
 use super::{Acknowledger, Positions};
 use crate::clock;
@@ -10,15 +10,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-/// Kept by the consumer and not by a call of it, so that a call that is dropped neither skips the hook nor runs it twice.
+/// The state of one rebalance. The consumer stores it between calls, so that a cancelled call neither skips the hook
+/// nor runs it twice.
 #[derive(Debug)]
 pub(super) struct Announcement {
     pub(super) kind: RebalanceKind,
     pub(super) partitions: BTreeSet<TopicPartition>,
-    /// What the hook has set.
+    /// The positions that the hook has set.
     pub(super) positions: watch::Sender<Positions>,
     deadline: Instant,
-    /// One task or none; dropped, it is aborted.
+    /// The hook's task, if there is a hook. Dropping the set aborts it.
     hook: JoinSet<()>,
 }
 
@@ -43,7 +44,7 @@ impl Announcement {
         Self { kind, partitions, positions, deadline, hook }
     }
 
-    /// Waits for the hook and for what is unacknowledged in the partitions, until the deadline.
+    /// Waits for the hook and for the partitions' outstanding acknowledgements, until the deadline.
     pub(super) async fn wait(&mut self, acknowledger: &Acknowledger) {
         let done = async {
             self.hook.join_next().await;
@@ -52,7 +53,7 @@ impl Announcement {
             }
         };
         if timeout_at(self.deadline, done).await.is_err() {
-            tracing::warn!(kind = ?self.kind, "a rebalance goes on without its hook or the last acknowledgements");
+            tracing::warn!(kind = ?self.kind, "the rebalance hook or acknowledgements timed out: continuing");
             self.hook.abort_all();
         }
     }

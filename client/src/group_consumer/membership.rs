@@ -1,5 +1,5 @@
-//! The task that keeps a consumer in its group: heartbeats and commits, one after the other, so that no commit is
-//! under way while a heartbeat moves the member's epoch.
+//! The task that keeps a consumer in its group. It sends heartbeats and commits one at a time, so that no commit is in
+//! flight while a heartbeat changes the member's epoch.
 
 use super::Positions;
 use crate::admin::{Admin, by_topic, each};
@@ -17,47 +17,47 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// In which log each offset of a commit was read, where that is known.
+/// The Raft group from whose log each committed offset was read, if known.
 type RaftGroups = BTreeMap<TopicPartition, u64>;
 
-/// What the group told. A round is never told twice; the first is 1.
+/// An update from the task to the handle. Each update has a new round number, starting at 1.
 #[derive(Clone, Debug)]
 pub(super) enum MembershipNews {
-    /// Nothing yet.
+    /// No update has arrived yet.
     Nothing,
-    /// What to own from now on: all else is to be given up.
+    /// The new assignment. The handle must release all other partitions.
     Assigned { round: u64, partitions: Arc<BTreeSet<TopicPartition>> },
-    /// The group has put this member out: everything is to be dropped, and nothing can be committed.
+    /// The member was removed from the group. The handle must drop all partitions without committing.
     Lost { round: u64 },
-    /// The group has not let this member in for too long. It goes on asking.
+    /// The join timeout expired. The task keeps trying.
     NotJoined { round: u64, waited: Duration, last_failure: String },
-    /// The group does not take it. This is the last that is told.
+    /// The group rejected the member. No update follows this one.
     Refused(Refusal),
 }
 
-/// What the handle says.
+/// A command from the handle to the task.
 #[derive(Debug)]
 pub(super) enum MemberCommand {
-    /// What it owns now, in answer to a round.
+    /// Reports the partitions that the handle owns, in response to a round.
     Own { round: u64, partitions: BTreeSet<TopicPartition> },
-    /// How far it has read.
+    /// Commits these offsets.
     Commit { offsets: Positions, raft_groups: RaftGroups, done: oneshot::Sender<Result<(), CommitError>> },
 }
 
-/// Where the member stands.
+/// The member's state in the join protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MemberState {
-    /// To join with the next heartbeat.
+    /// The next heartbeat joins the group.
     Out,
-    /// In the group.
+    /// A current member of the group.
     In { epoch: i32 },
-    /// Put out: the handle has to drop everything in answer to this round before it joins again.
+    /// Removed from the group. The member rejoins once the handle has dropped its partitions in response to this round.
     Lost { round: u64 },
-    /// Not taken by the group.
+    /// Permanently rejected by the group.
     Refused,
 }
 
-/// A member of a group.
+/// The state of the membership task.
 pub(super) struct Membership {
     admin: Admin,
     group: String,
@@ -71,20 +71,21 @@ pub(super) struct Membership {
     rebalance_timeout_ms: u32,
     interval: Duration,
     session_timeout: Option<Duration>,
-    /// When the last heartbeat was sent that was answered well.
+    /// When the last successful heartbeat was sent.
     heard: Instant,
-    /// How long it asks to be let in before the handle is told so; `None`: it never is.
+    /// How long joining may fail before the handle is notified. With `None`, it is never notified.
     join_timeout: Option<Duration>,
-    /// Since when it has asked to be let in, or since the handle was told last that it is not.
+    /// When joining began, or when the handle was last notified that it is failing.
     asking_since: Instant,
     state: MemberState,
     round: u64,
-    /// As told last.
+    /// The last assignment sent to the handle.
     assigned: Option<Arc<BTreeSet<TopicPartition>>>,
-    /// As the handle said last, and whatever it was told since: it may have begun to read that. Were it left out,
-    /// 1. this member is told partition 0, and its handle looks up where to go on;
-    /// 2. the next heartbeat says that it owns nothing, so partition 0 may go to another member at once;
-    /// 3. the handle begins to read: two members have it.
+    /// The partitions that the handle last reported, plus any assigned since, which it may already be reading. Without
+    /// those:
+    /// 1. This member is assigned partition 0, and the handle looks up the committed offset.
+    /// 2. The next heartbeat reports no owned partitions, so partition 0 can move to another member at once.
+    /// 3. The handle starts reading, and two members own the partition.
     owned: BTreeSet<TopicPartition>,
     told: watch::Sender<MembershipNews>,
     commands: mpsc::Receiver<MemberCommand>,
@@ -128,7 +129,7 @@ impl Membership {
         }
     }
 
-    /// Until the handle is gone.
+    /// Runs until the handle is closed or dropped, and then leaves the group.
     pub(super) async fn run(mut self) {
         let (mut next_beat, mut news) = (clock::monotonic(), Box::pin(self.news()));
         loop {
@@ -143,7 +144,7 @@ impl Membership {
                     Some(MemberCommand::Commit { offsets, raft_groups, done }) => {
                         let committed = self.commit(&offsets, &raft_groups).await;
                         self.report(&offsets, &committed);
-                        // Nobody may wait for it.
+                        // The handle may have stopped waiting for the result.
                         let _ = done.send(committed);
                     }
                     None => return self.leave().await,
@@ -157,7 +158,8 @@ impl Membership {
         }
     }
 
-    /// Ends once the coordinator has news for this member. It changes nothing, so commits go on beside it.
+    /// Returns a future that resolves when the coordinator has a change for this member. It is read-only, so commits
+    /// can run concurrently.
     fn news(&self) -> impl Future<Output = ()> + use<> {
         let (admin, state, group, member_id) =
             (self.admin.clone(), self.state, self.group.clone(), self.member_id.clone());
@@ -176,7 +178,7 @@ impl Membership {
         }
     }
 
-    /// What the handle owns. Whether the group is to know at once.
+    /// Records the partitions that the handle owns. Returns true if a heartbeat should be sent immediately.
     fn own(&mut self, round: u64, partitions: BTreeSet<TopicPartition>) -> bool {
         match self.state {
             MemberState::Lost { round: lost } if lost == round => {
@@ -185,7 +187,7 @@ impl Membership {
                 self.asking_since = clock::monotonic();
                 true
             }
-            // It owned that before it was put out.
+            // The report predates the member's removal.
             MemberState::Lost { .. } | MemberState::Out | MemberState::Refused => false,
             MemberState::In { .. } => {
                 let mut owned = partitions;
@@ -199,7 +201,7 @@ impl Membership {
         }
     }
 
-    /// One heartbeat; when to send the next.
+    /// Sends one heartbeat, and returns the delay until the next.
     async fn beat(&mut self) -> Duration {
         let epoch = match self.state {
             MemberState::In { epoch } => epoch,
@@ -212,7 +214,7 @@ impl Membership {
                 self.take(&reply);
                 self.interval.min(Duration::from_millis(u64::from(reply.heartbeat_interval_ms.max(1))))
             }
-            // A member that loses its right for a moment stays one for as long as the group waits for it.
+            // A member that briefly loses its permission stays in the group until its session times out.
             Err(AdminError::Refused(refusal))
                 if refusal.code != ErrorCode::NotAuthorized
                     || !matches!(self.state, MemberState::In { .. }) =>
@@ -221,14 +223,14 @@ impl Membership {
                 Duration::ZERO
             }
             Err(error) => {
-                tracing::warn!(group = self.group, %error, "no heartbeat was answered");
+                tracing::warn!(group = self.group, %error, "the group heartbeat failed");
                 let silent = clock::monotonic().duration_since(self.heard);
                 let over = self.session_timeout.is_some_and(|timeout| silent >= timeout);
                 if over && matches!(self.state, MemberState::In { .. }) {
-                    // The group counts on others by now.
+                    // The session has expired, so the partitions are reassigned.
                     self.lose();
                 }
-                // A refusal comes at once; anything else has taken its time.
+                // A rejection returns immediately and needs a delay. Other failures have already waited.
                 let is_refused = matches!(error, AdminError::Refused(_));
                 self.complain(error);
                 if is_refused { self.interval } else { Duration::ZERO }
@@ -236,7 +238,7 @@ impl Membership {
         }
     }
 
-    /// How long to ask for one heartbeat.
+    /// Returns how long one heartbeat may be retried.
     fn patience(&self) -> Duration {
         match (self.state, self.join_timeout) {
             (MemberState::Out, Some(limit)) => limit.saturating_sub(self.asking_since.elapsed()),
@@ -244,7 +246,7 @@ impl Membership {
         }
     }
 
-    /// Tells the handle why the group does not let this member in, if that has gone on for too long.
+    /// Sends the reason to the handle if joining has failed for longer than the join timeout.
     fn complain(&mut self, error: AdminError) {
         let Some(waited) = self.join_timeout.filter(|limit| self.asking_since.elapsed() >= *limit) else {
             return;
@@ -292,7 +294,7 @@ impl Membership {
     fn take_refusal(&mut self, refusal: Refusal) {
         match refusal.code {
             ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch | ErrorCode::StaleMemberEpoch => {
-                tracing::info!(group = self.group, reason = refusal.message, "put out of the group");
+                tracing::info!(group = self.group, reason = refusal.message, "removed from the group");
                 self.lose();
             }
             _ => {
@@ -315,7 +317,7 @@ impl Membership {
         let Err(error) = self.try_commit(epoch, offsets, raft_groups).await else { return Ok(()) };
         match error.code() {
             Some(ErrorCode::StaleMemberEpoch) => {
-                // The answer that told the new epoch was lost: it is told again.
+                // The response with the new epoch was lost. Another heartbeat returns it again.
                 self.beat().await;
                 let MemberState::In { epoch } = self.state else {
                     return Err(CommitError::NotAMember { group: self.group.clone() });
@@ -342,12 +344,12 @@ impl Membership {
     }
 
     async fn leave(self) {
-        // A join whose answer is not known may have happened.
+        // Leave in the `Out` state too, since a join whose response was lost may have succeeded.
         if matches!(self.state, MemberState::In { .. } | MemberState::Out) {
             let epoch = if self.instance_id.is_some() { LEAVES_FOR_A_WHILE } else { LEAVES };
             let left = self.admin.heartbeat(LEAVE_PATIENCE, &self.request(epoch)).await;
             if let Err(error) = left {
-                tracing::debug!(group = self.group, %error, "the group did not hear the leave");
+                tracing::debug!(group = self.group, %error, "failed to leave the group");
             }
         }
     }
@@ -368,7 +370,7 @@ mod tests {
         numbers.iter().map(|number| TopicPartition::new("t", PartitionIndex(*number))).collect()
     }
 
-    /// A member of a group that is played by the test. Needs a runtime for the connections, which it never makes.
+    /// Creates a member to which the test feeds responses. Its lazy connections need a runtime, but are never opened.
     fn member() -> (Membership, watch::Receiver<MembershipNews>) {
         let cluster = Cluster::new(vec!["127.0.0.1:1".to_owned()], ClientConfig::default());
         let admin = Admin::new(Arc::new(cluster.expect("an address")));
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_told_counts_as_owned_until_the_handle_says_otherwise() {
+    async fn assigned_partitions_count_as_owned_until_the_handle_releases_them() {
         let (mut member, told) = member();
         assert_eq!(member.request(JOINS).owned, []);
         assign(&mut member, 1, &[0, 1]);
@@ -396,11 +398,11 @@ mod tests {
             matches!(&*told.borrow(), MembershipNews::Assigned { round: 1, partitions: of } if **of == partitions(&[0, 1]))
         );
         assert_eq!(member.owned, partitions(&[0, 1]), "the handle may have begun to read");
-        assert!(!member.own(1, partitions(&[0, 1])), "nothing new to the group");
+        assert!(!member.own(1, partitions(&[0, 1])), "the owned set is unchanged");
         assign(&mut member, 1, &[0, 1]);
-        assert_eq!(member.round, 1, "nor to the handle");
+        assert_eq!(member.round, 1, "an unchanged assignment starts no round");
 
-        // It has to give 1 up, and is told of 2 before it has.
+        // Partition 1 is revoked, and partition 2 is assigned before the handle has released 1.
         assign(&mut member, 1, &[0]);
         assign(&mut member, 2, &[0, 2]);
         assert_eq!(member.owned, partitions(&[0, 1, 2]));
@@ -410,18 +412,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_was_put_out_drops_everything_before_it_joins_again() {
+    async fn removed_member_drops_its_partitions_before_rejoining() {
         let (mut member, told) = member();
         assign(&mut member, 1, &[0]);
         member.own(1, partitions(&[0]));
-        let fenced = Refusal { code: ErrorCode::FencedMemberEpoch, message: "put out".to_owned() };
+        let fenced = Refusal { code: ErrorCode::FencedMemberEpoch, message: "fenced".to_owned() };
         member.take_refusal(fenced);
         assert!(matches!(*told.borrow(), MembershipNews::Lost { round: 2 }));
-        assert!(!member.own(1, partitions(&[0])), "that was before");
+        assert!(!member.own(1, partitions(&[0])), "the report predates the removal");
         assert_eq!(member.state, MemberState::Lost { round: 2 });
         assert!(member.own(2, BTreeSet::new()));
         assert_eq!((member.state, member.request(JOINS).owned), (MemberState::Out, vec![]));
-        // The same assignment as before is news again.
+        // After rejoining, an unchanged assignment is sent to the handle again.
         assign(&mut member, 3, &[0]);
         assert!(matches!(*told.borrow(), MembershipNews::Assigned { round: 3, .. }));
         let full = Refusal { code: ErrorCode::LimitExceeded, message: "full".to_owned() };

@@ -1,45 +1,45 @@
-//! The requests that are not answered yet, and what follows from how many a broker has.
+//! Tracks unanswered produce requests, and lengthens the linger when a broker has many of them.
 //!
-//! Each partition has a few batches in flight, so a thousand partitions send thousands of batches of one record each: a broker spends its
-//! time on batches, and the records wait there. They wait as long here, and leave in fewer batches.
+//! Each partition allows a few batches in flight, so a thousand partitions could send thousands of one-record batches,
+//! which would queue at the broker. Waiting in the client instead gives the same latency with fewer, larger batches.
 
 use raftline_proto::ids::NodeId;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-/// With no more requests at its broker, a batch waits for its linger alone.
+/// The number of requests at one broker up to which there is no extra linger.
 const REQUESTS_FREE: u32 = 128;
 
-/// It waits so long for each one beyond,
+/// The extra linger for each request above that number.
 const WAIT_PER_REQUEST: Duration = Duration::from_micros(200);
 
-/// and so long at most.
+/// The limit on the extra linger.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// Who waits for a backlog looks at it again after this: it may be gone by then.
+/// The interval at which a waiting lane checks whether the backlog has cleared.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(25);
 
-/// A batch on its way.
+/// A produce request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) node: NodeId,
     pub(super) lane: usize,
-    /// The batch's, in its lane.
+    /// The batch's number within its lane.
     pub(super) number: u64,
 }
 
-/// By correlation id.
+/// The requests in flight, by correlation id.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     requests: HashMap<u64, Request>,
-    /// Invariant: how many of them each node has.
+    /// Invariant: the number of `requests` at each node.
     counts: HashMap<NodeId, u32>,
-    /// Invariant: the lane and the id of each of them.
+    /// Invariant: the lane and correlation id of every entry in `requests`.
     by_lane: BTreeSet<(usize, u64)>,
 }
 
 impl Backlog {
-    /// `id` is a new one.
+    /// Adds a request. `id` must not be in use.
     pub(super) fn insert(&mut self, id: u64, request: Request) {
         self.requests.insert(id, request);
         self.by_lane.insert((request.lane, id));
@@ -53,14 +53,14 @@ impl Backlog {
         Some(request)
     }
 
-    /// Forgets the requests of a lane without a look at the others: thousands of lanes may leave a broker at once.
+    /// Removes a lane's requests without scanning the others, since thousands of lanes may leave a broker at once.
     pub(super) fn remove_lane(&mut self, lane: usize) {
         while let Some(&(_, id)) = self.by_lane.range((lane, 0)..=(lane, u64::MAX)).next() {
             self.remove(id);
         }
     }
 
-    /// Forgets the other requests.
+    /// Keeps only the requests for which `stays` returns true.
     pub(super) fn retain(&mut self, stays: impl Fn(&Request) -> bool) {
         for (id, request) in self.requests.extract_if(|_, request| !stays(request)) {
             self.by_lane.remove(&(request.lane, id));
@@ -68,7 +68,8 @@ impl Backlog {
         }
     }
 
-    /// How long a batch for this broker that is not full had better gather. One that does not answer holds up nobody else's.
+    /// Returns the extra linger for a partial batch to this broker. A slow broker does not delay batches for other
+    /// brokers.
     pub(super) fn wait(&self, node: NodeId) -> Duration {
         let count = self.counts.get(&node).copied().unwrap_or(0);
         (WAIT_PER_REQUEST * count.saturating_sub(REQUESTS_FREE)).min(WAIT_MAX)
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_gather_by_the_backlog_of_their_own_broker() {
+    fn linger_depends_only_on_the_backlog_of_the_same_broker() {
         let (mut backlog, busy, other) = (Backlog::default(), NodeId(1), NodeId(2));
         let send = |backlog: &mut Backlog, lanes: std::ops::Range<usize>| {
             lanes.for_each(|lane| backlog.insert(lane as u64, Request { node: busy, lane, number: 0 }));

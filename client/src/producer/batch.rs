@@ -1,4 +1,5 @@
-//! Batches in the making, and closed ones that get their producer's stamp when they are first sent.
+//! Open batches, which accept records, and sealed batches, which are stamped with a producer id and sequence number
+//! when first sent.
 
 use crate::config::Compression;
 use crate::record::Record;
@@ -11,7 +12,7 @@ use raftline_proto::ids::ProducerId;
 use raftline_proto::limits::BATCH_RECORDS_MAX;
 use raftline_proto::time::Timestamp;
 
-/// An idempotent producer's name (KIP-98), as a broker gave it.
+/// The id and epoch that a broker assigned to an idempotent producer (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) id: ProducerId,
@@ -29,19 +30,19 @@ impl Identity {
     }
 }
 
-/// The most that a record adds to a batch.
+/// Returns an upper bound on the bytes that a record adds to a batch.
 pub(crate) fn record_bytes_max(record: &Record) -> usize {
     with_headers(record, |headers| {
         Builder::record_bytes_max(record.key.as_deref(), record.value.as_deref(), headers)
     })
 }
 
-/// A batch that holds this one record and nothing else.
+/// Returns the size of a batch that holds only one record of `record_bytes`.
 pub(crate) fn single_batch_bytes(record_bytes: usize) -> usize {
     HEADER_BYTES + record_bytes
 }
 
-/// Takes records until somebody closes it.
+/// A batch that still accepts records.
 #[derive(Debug)]
 pub(crate) struct OpenBatch {
     builder: Builder,
@@ -59,14 +60,14 @@ impl OpenBatch {
         Self { level, ..self }
     }
 
-    /// Whether a record of at most `record_bytes` fits within `batch_bytes`. The first one always does.
+    /// Returns true if a record of at most `record_bytes` fits within `batch_bytes`. The first record always fits.
     pub(crate) fn fits(&self, record_bytes: usize, batch_bytes: usize) -> bool {
         self.builder.is_empty()
             || self.builder.batch_bytes() + record_bytes <= batch_bytes
                 && self.builder.record_count() < BATCH_RECORDS_MAX
     }
 
-    /// Adds a record and tells its place in the batch; `None` if it can be in no batch.
+    /// Adds a record and returns its index in the batch, or `None` if the builder rejects it.
     pub(crate) fn push(&mut self, record: &Record, timestamp: Timestamp) -> Option<u32> {
         let index = self.builder.record_count();
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
@@ -96,12 +97,12 @@ fn with_headers<T>(record: &Record, use_them: impl FnOnce(&[Header<'_>]) -> T) -
     use_them(&headers.collect::<Vec<_>>())
 }
 
-/// A closed batch. It is packed and summed when it is first sent, with the stamp it has by then.
+/// A closed batch. It is compressed and checksummed when first sent, once its stamp is known.
 #[derive(Debug)]
 pub(crate) struct Sealed {
-    /// Until it is first sent.
+    /// The records, until the batch is first encoded.
     gathered: Option<Builder>,
-    /// From then on.
+    /// The encoded batch, after that.
     bytes: Bytes,
     compression: Compression,
     level: Option<i32>,
@@ -122,13 +123,13 @@ impl Sealed {
         self.identity.is_some()
     }
 
-    /// The batch gets a new stamp before it is sent again.
+    /// Clears the stamp, so that the batch gets a new one before it is sent again.
     pub(crate) fn unstamp(&mut self) {
         self.identity = None;
     }
 
-    /// Names the producer and the first record's number. If it had another stamp the bytes are made anew, as the
-    /// stamp is under the checksum.
+    /// Sets the producer id and base sequence, and encodes the batch. A new stamp requires re-encoding, because the
+    /// checksum covers it.
     pub(crate) fn stamp(&mut self, identity: Identity, base_sequence: u32) {
         let gathered = self.gathered.take();
         let mut builder = gathered.unwrap_or_else(|| regathered(&self.bytes, self.compression));
@@ -138,7 +139,7 @@ impl Sealed {
         self.bytes = builder.build();
     }
 
-    /// The bytes for the wire.
+    /// Returns the encoded batch, encoding it if necessary.
     pub(crate) fn bytes(&mut self) -> Bytes {
         if let Some(builder) = self.gathered.take() {
             self.bytes = builder.build();
@@ -147,7 +148,7 @@ impl Sealed {
     }
 }
 
-/// The records of a batch that this client built, in a builder again.
+/// Decodes a batch that this client encoded back into a builder.
 fn regathered(bytes: &Bytes, compression: Compression) -> Builder {
     let view = BatchView::open(bytes).expect("this client built the batch");
     let mut builder = Builder::new(compression.convert());
@@ -165,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_stamp_keeps_the_records() {
+    fn restamping_keeps_the_records() {
         let mut open = OpenBatch::new(Compression::Lz4);
         for number in 0..50_i64 {
             let record = Record::to("t").key(format!("k{number}")).value(vec![7; 100]).header("h", "v");

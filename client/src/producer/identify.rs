@@ -1,4 +1,4 @@
-//! Getting a producer id.
+//! The task that obtains a producer id for an idempotent producer.
 
 use super::batch::Identity;
 use super::sender::Event;
@@ -9,7 +9,8 @@ use raftline_proto::api;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Asks brokers for a producer id until one gives it or the sender is gone. An id more than is used costs nothing.
+/// Requests a producer id until a broker grants or denies it, or the sender task ends. An unused id from a parallel
+/// attempt is harmless.
 pub(super) async fn identify(cluster: Arc<Cluster>, answers: mpsc::UnboundedSender<Event>) {
     let mut backoff = Backoff::new(&cluster.config);
     while !answers.is_closed() {
@@ -18,7 +19,7 @@ pub(super) async fn identify(cluster: Arc<Cluster>, answers: mpsc::UnboundedSend
             async move {
                 let mut stub =
                     cluster.connections.stub(Use::Requests, &address).map_err(|error| error.to_string())?;
-                // One that stands still would hold up the next round, in which the others may know more.
+                // A frozen broker must not block the next round, in which the others may succeed.
                 tokio::select! {
                     answer = stub.init_producer(api::InitProducerRequest::default()) => match answer {
                         Ok(reply) => Identity::of(&reply.into_inner()).map(Event::Identified),
@@ -32,7 +33,7 @@ pub(super) async fn identify(cluster: Arc<Cluster>, answers: mpsc::UnboundedSend
             }
         });
         if let Ok((answer, _)) = identity.await {
-            // The sender may have ended meanwhile.
+            // The sender task may have ended already.
             let _ = answers.send(answer);
             return;
         }

@@ -1,17 +1,17 @@
-//! One partition's batches on their way: what may be sent next, and what an answer means. No I/O and no clock, so
-//! that every rule can be tested alone.
+//! A lane orders and retries one partition's batches: it decides what to send next and interprets the responses. It
+//! uses no I/O and no clock, so that each rule can be tested alone.
 //!
-//! How records stay once and in order although batches are pipelined and retried:
+//! These rules store records once and in order, although batches are pipelined and retried:
 //!
-//! 1. A batch gets the partition's next sequence number when it is sent for the first time and keeps it over
-//!    retries; brokers refuse gaps and recognise the last five batches (KIP-98).
-//! 2. A broker that has never seen the producer takes any sequence number (KIP-360), so the first batch travels
-//!    alone: only after its acknowledgement are up to five under way.
-//! 3. After any failure nothing is sent until every batch under way is answered or its stream is lost; then all that
-//!    are not acknowledged go again, in order.
-//! 4. When a batch is given up, its successors' numbers have a gap before them. Those that certainly are not in the
-//!    log get numbers of a new producer id. One that may be in the log (an attempt ended without an answer) keeps
-//!    its number and fails as "unknown" if the broker refuses it: it is never sent under a second name.
+//! 1. A batch gets the partition's next sequence number when it is first sent, and keeps it across retries.
+//!    Brokers reject gaps and recognise the last five batches (KIP-98).
+//! 2. A broker accepts any sequence number from an unknown producer (KIP-360), so the first batch is sent alone.
+//!    Up to five can be in flight after it is acknowledged.
+//! 3. After a failure, nothing is sent until every batch in flight has a response or has lost its stream.
+//!    Then all unacknowledged batches are sent again, in order.
+//! 4. A batch that fails permanently leaves a gap in the sequence. Later batches that are certainly not in the log are
+//!    restamped with a new producer id. A batch that may be in the log (an attempt got no response) keeps its stamp,
+//!    and fails with an unknown outcome if the broker rejects it. It is never sent under a second producer id.
 
 use super::batch::{Identity, Sealed};
 use super::ticket::{BatchDelivery, Settler};
@@ -23,18 +23,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A batch between its closing and its settlement.
+/// A sealed batch that has not yet been acknowledged or failed.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    /// Counts the lane's batches.
+    /// The batch's number within its lane, from 0.
     number: u64,
     sealed: Sealed,
     settler: Settler,
     durability: Durability,
-    /// Given up after this.
+    /// When the delivery timeout expires.
     deadline: Instant,
     flight: Flight,
-    /// An attempt ended without an answer: the batch may be in the log.
+    /// True if an attempt ended with an unknown outcome, so the batch may be in the log.
     tainted: bool,
     last_failure: String,
 }
@@ -45,11 +45,11 @@ enum Flight {
     UnderWay { stream: StreamId, since: Instant },
 }
 
-/// One produce stream to one broker; a new one after every break.
+/// The id of a produce stream to a broker. Every reconnect gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct StreamId(pub(crate) u64);
 
-/// What to put into a request.
+/// The contents of one produce request.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) number: u64,
@@ -58,18 +58,18 @@ pub(crate) struct Outgoing {
     pub(crate) deadline: Instant,
 }
 
-/// What the lane wants of its sender after a failure.
+/// The action that the sender should take after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Advice {
-    /// Nothing: go on.
+    /// Continue without delay.
     GoOn,
-    /// Learn who leads, then go on after a pause.
+    /// Refresh the metadata, and retry after a backoff.
     Refresh,
-    /// Go on after a pause.
+    /// Retry after a backoff.
     Pause,
 }
 
-/// What does not change over a lane's life.
+/// The fixed settings of a lane.
 #[derive(Clone, Debug)]
 pub(crate) struct LaneConfig {
     pub(crate) topic: Arc<str>,
@@ -79,21 +79,21 @@ pub(crate) struct LaneConfig {
     pub(crate) delivery_timeout: Duration,
 }
 
-/// See the module's documentation.
+/// One partition's pending batches and sequence state. The module's documentation gives the rules.
 #[derive(Debug)]
 pub(crate) struct Lane {
     config: LaneConfig,
-    /// In the order of hand-over. Invariant: numbers ascend.
+    /// The pending batches, in submission order. Invariant: their numbers ascend.
     unsettled: VecDeque<Batch>,
     next_number: u64,
-    /// `None` until the sender has brought one, and again once a gap made it useless.
+    /// The producer id in use. `None` before the first one arrives, and after a sequence gap has invalidated it.
     identity: Option<Identity>,
     next_sequence: u32,
-    /// The broker knows the producer under this identity: batches may be pipelined.
+    /// True once a batch was acknowledged under this identity, which allows pipelining.
     established: bool,
-    /// A failure was seen: nothing is sent until all under way is answered.
+    /// True after a failure. Nothing is sent until no batch is in flight.
     recovering: bool,
-    /// Nothing is sent before this.
+    /// The end of the current backoff.
     resume_at: Option<Instant>,
 }
 
@@ -128,11 +128,11 @@ impl Lane {
             deadline,
             flight: Flight::Waiting,
             tainted: false,
-            last_failure: "the partition had no leader that could be reached".into(),
+            last_failure: "the partition had no reachable leader".into(),
         });
     }
 
-    /// Whether a further batch could be sent soon: if not, records gather for a larger one.
+    /// Returns true if another batch could be sent soon. Otherwise, records should accumulate into a larger batch.
     pub(crate) fn has_room(&self) -> bool {
         self.unsettled.is_empty() || self.unsettled.len() < self.in_flight_allowed() && !self.recovering
     }
@@ -141,8 +141,8 @@ impl Lane {
         self.unsettled.is_empty()
     }
 
-    /// Whether the lane has something to send but no identity to send it under. What is under way is answered
-    /// first: only then is it clear what may change its name.
+    /// Returns true if the lane needs a new identity for its pending batches. Batches in flight must finish first,
+    /// since their outcomes decide which batches can be restamped.
     pub(crate) fn wants_identity(&self) -> bool {
         self.config.idempotent
             && self.identity.is_none()
@@ -150,26 +150,26 @@ impl Lane {
             && self.under_way() == 0
     }
 
-    /// Gives the lane its identity, never used by this lane before.
+    /// Sets a new identity, which this lane must not have used before.
     pub(crate) fn identify(&mut self, identity: Identity) {
         self.identity = Some(identity);
         self.next_sequence = 0;
         self.established = false;
         for batch in &mut self.unsettled {
-            // See rule 4: what may be in the log keeps its name.
+            // Rule 4: a batch that may be in the log keeps its stamp.
             if !batch.tainted {
                 batch.sealed.unstamp();
             }
         }
     }
 
-    /// All tickets that are not settled, for flushing.
+    /// Returns one ticket per pending batch, for a flush.
     pub(crate) fn watch(&self) -> impl Iterator<Item = super::Ticket> + '_ {
         self.unsettled.iter().map(|batch| batch.settler.watch())
     }
 
-    /// The stream that carries what is under way. What follows has to take the same one, or order would be left
-    /// to two connections' race.
+    /// Returns the stream of the batches in flight. Later batches must use the same stream, or they could overtake
+    /// them.
     pub(crate) fn stream(&self) -> Option<StreamId> {
         self.unsettled.iter().find_map(|batch| match batch.flight {
             Flight::UnderWay { stream, .. } => Some(stream),
@@ -177,7 +177,7 @@ impl Lane {
         })
     }
 
-    /// Whether [`Lane::send_next`] would give something.
+    /// Returns true if [`Lane::send_next`] would return a batch.
     pub(crate) fn may_send(&self, now: Instant) -> bool {
         let under_way = self.under_way();
         if self.config.idempotent && self.identity.is_none() || self.resume_at.is_some_and(|at| now < at) {
@@ -187,7 +187,7 @@ impl Lane {
         window_open && under_way < self.unsettled.len()
     }
 
-    /// The next batch for the wire.
+    /// Stamps the next batch, marks it as in flight and returns it, if one may be sent now.
     pub(crate) fn send_next(&mut self, stream: StreamId, now: Instant) -> Option<Outgoing> {
         if !self.may_send(now) {
             return None;
@@ -209,7 +209,7 @@ impl Lane {
         })
     }
 
-    /// The broker has it.
+    /// Resolves a batch that the broker acknowledged.
     pub(crate) fn acknowledged(&mut self, number: u64, delivery: BatchDelivery) {
         let Some(batch) = self.take(number) else { return };
         if batch.sealed.identity() == self.identity {
@@ -218,7 +218,7 @@ impl Lane {
         batch.settler.settle(Ok(delivery));
     }
 
-    /// The broker answered with an error.
+    /// Handles an error response for a batch.
     pub(crate) fn refused(&mut self, number: u64, refusal: Refusal) -> Advice {
         let Some(position) = self.unsettled.iter().position(|batch| batch.number == number) else {
             return Advice::GoOn;
@@ -250,7 +250,7 @@ impl Lane {
         }
     }
 
-    /// The stream broke: what was under way on it may or may not be in the log.
+    /// Handles a broken stream. The batches in flight on it may or may not be in the log.
     pub(crate) fn stream_lost(&mut self, stream: StreamId, reason: &str) -> Advice {
         let mut advice = Advice::GoOn;
         let mut position = 0;
@@ -269,7 +269,7 @@ impl Lane {
         advice
     }
 
-    /// Why the batches that wait do so, for the message in case they wait too long.
+    /// Records why the waiting batches cannot be sent, for the error message if they time out.
     pub(crate) fn note_failure(&mut self, reason: &str) {
         for batch in &mut self.unsettled {
             if batch.flight == Flight::Waiting {
@@ -278,12 +278,12 @@ impl Lane {
         }
     }
 
-    /// Nothing is sent before `at`.
+    /// Sends nothing before `at`.
     pub(crate) fn pause_until(&mut self, at: Instant) {
         self.resume_at = Some(at);
     }
 
-    /// Gives up what is past its deadline.
+    /// Fails the batches whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Instant) {
         while let Some(position) = self.unsettled.iter().position(|batch| batch.deadline <= now) {
             let batch = &self.unsettled[position];
@@ -303,14 +303,15 @@ impl Lane {
         }
     }
 
-    /// Until then the broker was taking batches as fast as a quota lets it: to wait in line for that is no failure.
+    /// Restarts the delivery timeouts at the broker's last throttled acknowledgement. Waiting behind a quota is not a
+    /// failure.
     pub(crate) fn count_time_from(&mut self, throttled_at: Instant) {
         for batch in &mut self.unsettled {
             batch.deadline = batch.deadline.max(throttled_at + self.config.delivery_timeout);
         }
     }
 
-    /// What waits for an identity will not get one.
+    /// Fails the batches that wait for a producer id, after the request for one was denied.
     pub(crate) fn deny_identity(&mut self, refusal: &Refusal) {
         while self.wants_identity() && !self.is_empty() {
             self.refuse_for_good(0, refusal.clone());
@@ -318,7 +319,7 @@ impl Lane {
     }
 
     fn refuse_for_good(&mut self, position: usize, refusal: Refusal) {
-        // It may have been taken when it was sent before: the right, or what the topic takes, was another one then.
+        // An earlier attempt may have succeeded, before the permissions or the topic's config changed.
         if self.unsettled[position].tainted {
             return self.drop_as_unknown(position);
         }
@@ -329,13 +330,13 @@ impl Lane {
         });
     }
 
-    /// When something is due without any event: a pause's end or the first deadline.
+    /// Returns when the lane next needs attention: at the end of the backoff or the earliest deadline.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let deadline = self.unsettled.iter().map(|batch| batch.deadline).min();
         [deadline, self.resume_at.filter(|_| !self.unsettled.is_empty())].into_iter().flatten().min()
     }
 
-    /// Since when the longest waiting request has had no answer, and on which stream.
+    /// Returns the stream and send time of the oldest batch in flight.
     pub(crate) fn unanswered_since(&self) -> Option<(StreamId, Instant)> {
         self.unsettled.iter().find_map(|batch| match batch.flight {
             Flight::UnderWay { stream, since } => Some((stream, since)),
@@ -356,7 +357,7 @@ impl Lane {
         self.unsettled.remove(position)
     }
 
-    /// An attempt ended without an answer.
+    /// Handles an attempt with an unknown outcome. Only an idempotent producer can retry the batch.
     fn lose(&mut self, position: usize) -> Lost {
         let batch = &mut self.unsettled[position];
         if self.config.idempotent {
@@ -368,11 +369,11 @@ impl Lane {
         Lost::Dropped
     }
 
-    /// The broker sees a gap before the batch.
+    /// Handles a sequence gap that the broker reported before this batch.
     fn out_of_order(&mut self, position: usize) -> Advice {
         self.unsettled[position].flight = Flight::Waiting;
         if position > 0 {
-            // The consequence of an earlier batch's failure: it will fit once that one is there.
+            // An earlier batch failed. This one will be in sequence once that one is stored.
             return Advice::GoOn;
         }
         self.forget_identity_of(position);
@@ -391,14 +392,14 @@ impl Lane {
         });
     }
 
-    /// Settles a batch with an error. If it had a number, those after it have a gap before them.
+    /// Fails a batch. If it was stamped, this leaves a sequence gap before the later batches.
     fn give_up(&mut self, position: usize, error: impl FnOnce(&LaneConfig) -> DeliveryError) {
         self.forget_identity_of(position);
         let Some(batch) = self.unsettled.remove(position) else { return };
         batch.settler.settle(Err(error(&self.config)));
     }
 
-    /// The batch will not be stored under its present number: the identity has a gap from there on.
+    /// Discards the current identity if this batch used it, because its sequence now has a gap.
     fn forget_identity_of(&mut self, position: usize) {
         if self.unsettled[position].sealed.identity() == self.identity {
             self.identity = None;
@@ -412,7 +413,7 @@ enum Lost {
     Dropped,
 }
 
-/// Sequence numbers count records from 0 to `i32::MAX` and start again at 0.
+/// Returns the sequence number after `records` more records. Sequence numbers wrap from `i32::MAX` to 0.
 fn sequence_after(sequence: u32, records: u32) -> u32 {
     const MODULUS: u64 = 1 << 31;
     let next = (u64::from(sequence) + u64::from(records)) % MODULUS;

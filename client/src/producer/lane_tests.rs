@@ -1,4 +1,4 @@
-//! The lane's rules one by one. Each batch is one record whose value is its letter.
+//! Tests each of the lane's rules. Every batch holds one record, whose value is a letter.
 
 use super::*;
 use crate::clock;
@@ -32,7 +32,7 @@ impl Bench {
         Self { lane: Lane::new(config), now: clock::monotonic(), tickets: Vec::new(), identities: 0 }
     }
 
-    /// A lane whose batch `a` is acknowledged, so that it pipelines.
+    /// Creates a lane whose batch `a` is acknowledged, so that it pipelines.
     fn established() -> Self {
         let mut bench = Self::new(true);
         bench.accept("a");
@@ -52,7 +52,7 @@ impl Bench {
         }
     }
 
-    /// Sends what may be sent; says each batch's letter, producer and sequence.
+    /// Sends all batches that may be sent, and returns each one's letter, producer id and sequence number.
     fn send_all(&mut self) -> String {
         if self.lane.wants_identity() {
             self.identities += 1;
@@ -85,7 +85,7 @@ impl Bench {
         self.lane.refused(number, Refusal { code, message: "no".into() })
     }
 
-    /// What is known of each batch: `+` acknowledged, `.` pending, `!` certainly not stored, `?` unknown.
+    /// Returns one character per batch: `+` acknowledged, `.` pending, `!` certainly not stored, `?` unknown.
     fn outcomes(&self) -> String {
         let outcome = |ticket: &Ticket| match ticket.outcome_now() {
             None => '.',
@@ -100,7 +100,7 @@ impl Bench {
 }
 
 #[test]
-fn the_first_travels_alone_then_five_are_under_way() {
+fn first_batch_is_sent_alone_then_five_are_pipelined() {
     let mut bench = Bench::new(true);
     bench.accept("abcdefgh");
     assert_eq!(bench.send_all(), "a1.0");
@@ -113,20 +113,20 @@ fn the_first_travels_alone_then_five_are_under_way() {
 }
 
 #[test]
-fn after_a_refusal_all_are_awaited_then_sent_again_in_order() {
+fn error_waits_for_all_responses_then_resends_in_order() {
     let mut bench = Bench::established();
     bench.accept("bcde");
     assert_eq!(bench.send_all(), "b1.1 c1.2 d1.3 e1.4");
     assert_eq!(bench.refuse(2, ErrorCode::Busy), Advice::Pause);
     bench.acknowledge(1);
-    assert_eq!(bench.send_all(), "", "d and e are still under way");
+    assert_eq!(bench.send_all(), "", "d and e are still in flight");
     assert_eq!(bench.refuse(3, ErrorCode::OutOfOrderSequence), Advice::GoOn);
     assert_eq!(bench.refuse(4, ErrorCode::OutOfOrderSequence), Advice::GoOn);
-    assert_eq!(bench.send_all(), "c1.2 d1.3 e1.4", "under the same numbers");
+    assert_eq!(bench.send_all(), "c1.2 d1.3 e1.4", "with the same sequence numbers");
 }
 
 #[test]
-fn what_may_be_stored_is_not_called_refused_once_the_right_to_write_is_gone() {
+fn possibly_stored_batch_fails_as_unknown_after_losing_permission() {
     let mut bench = Bench::established();
     bench.accept("bc");
     bench.send_all();
@@ -138,7 +138,7 @@ fn what_may_be_stored_is_not_called_refused_once_the_right_to_write_is_gone() {
 }
 
 #[test]
-fn a_pause_holds_everything_back() {
+fn nothing_is_sent_during_a_backoff() {
     let mut bench = Bench::established();
     bench.accept("b");
     bench.send_all();
@@ -151,7 +151,7 @@ fn a_pause_holds_everything_back() {
 }
 
 #[test]
-fn a_lost_stream_keeps_names_and_order() {
+fn lost_stream_keeps_stamps_and_order() {
     let mut bench = Bench::established();
     bench.accept("bcd");
     bench.send_all();
@@ -163,15 +163,15 @@ fn a_lost_stream_keeps_names_and_order() {
 }
 
 #[test]
-fn a_batch_refused_for_good_renames_its_successors() {
+fn permanent_failure_restamps_later_batches() {
     let mut bench = Bench::established();
     bench.accept("bcd");
     assert_eq!(bench.send_all(), "b1.1 c1.2 d1.3");
     bench.refuse(1, ErrorCode::BatchTooLarge);
-    assert_eq!(bench.send_all(), "", "c and d are still under way under the old name");
+    assert_eq!(bench.send_all(), "", "c and d are still in flight under the old producer id");
     bench.refuse(2, ErrorCode::OutOfOrderSequence);
     bench.refuse(3, ErrorCode::OutOfOrderSequence);
-    assert_eq!(bench.send_all(), "c2.0", "under a new name, and alone until that is known");
+    assert_eq!(bench.send_all(), "c2.0", "under a new producer id, and alone until acknowledged");
     bench.acknowledge(2);
     assert_eq!(bench.send_all(), "d2.1");
     bench.acknowledge(3);
@@ -179,7 +179,7 @@ fn a_batch_refused_for_good_renames_its_successors() {
 }
 
 #[test]
-fn what_may_be_stored_is_never_sent_under_a_second_name() {
+fn possibly_stored_batch_is_never_restamped() {
     let mut bench = Bench::established();
     bench.accept("bc");
     bench.send_all();
@@ -189,11 +189,11 @@ fn what_may_be_stored_is_never_sent_under_a_second_name() {
     bench.accept("d");
     bench.refuse(2, ErrorCode::OutOfOrderSequence);
     assert_eq!(bench.outcomes(), "+??.");
-    assert_eq!(bench.send_all(), "d2.0", "the gap is the old name's: it is not used again");
+    assert_eq!(bench.send_all(), "d2.0", "the old producer id has a gap and is not reused");
 }
 
 #[test]
-fn expiry_tells_what_is_known() {
+fn timeout_reports_whether_the_batch_may_be_stored() {
     let mut bench = Bench::established();
     bench.accept("b");
     bench.send_all();
@@ -203,14 +203,14 @@ fn expiry_tells_what_is_known() {
     assert_eq!(bench.outcomes(), "+..");
     bench.now += Duration::from_secs(5);
     bench.lane.expire(bench.now);
-    assert_eq!(bench.outcomes(), "+?.", "b was under way");
+    assert_eq!(bench.outcomes(), "+?.", "b was in flight");
     bench.lane.pause_until(bench.now + Duration::from_secs(60));
     bench.lane.expire(bench.now + Duration::from_secs(5));
-    assert_eq!(bench.outcomes(), "+?!", "c never left");
+    assert_eq!(bench.outcomes(), "+?!", "c was never sent");
 }
 
 #[test]
-fn without_idempotence_nothing_unknown_is_repeated() {
+fn unknown_outcome_is_not_retried_without_idempotence() {
     let mut bench = Bench::new(false);
     bench.accept("abc");
     assert_eq!(bench.send_all(), "a b c");

@@ -1,4 +1,5 @@
-//! Where records of one partition gather: filled by whoever sends, emptied by the sender task.
+//! The queue in which one partition's records accumulate into batches. `Producer::send` fills it, and the sender task
+//! drains it.
 
 use super::Ticket;
 use super::batch::OpenBatch;
@@ -23,7 +24,7 @@ pub(crate) struct Gathered {
     pub(crate) batch: OpenBatch,
     pub(crate) settler: Settler,
     pub(crate) durability: Durability,
-    /// When its first record was handed over.
+    /// When the first record was queued.
     pub(crate) since: Instant,
 }
 
@@ -32,9 +33,9 @@ pub(crate) struct Gathered {
 pub(crate) struct Queue {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: PartitionIndex,
-    /// The lane's place in the sender's list.
+    /// The index of the partition's lane in the sender's list.
     pub(crate) lane: usize,
-    /// A leader is known, so keyless records may come here.
+    /// True while a leader is known, so that keyless records may go to this partition.
     pub(crate) usable: AtomicBool,
     state: Mutex<QueueState>,
 }
@@ -43,20 +44,20 @@ pub(crate) struct Queue {
 struct QueueState {
     closed: VecDeque<Gathered>,
     open: Option<Gathered>,
-    /// The sender knows that there is something: it need not be woken for every record.
+    /// True if the sender already knows that the queue is not empty, so further records need not wake it.
     noticed: bool,
 }
 
-/// What [`Queue::push`] needs beside the record.
+/// The parameters of [`Queue::push`], apart from the record.
 #[derive(Debug)]
 pub(crate) struct Terms<'a> {
     pub(crate) durability: Durability,
     pub(crate) config: &'a ProducerConfig,
-    /// The bound on the batch.
+    /// The size limit of a batch.
     pub(crate) batch_bytes: usize,
-    /// The most that the record adds to a batch.
+    /// An upper bound on the record's encoded size.
     pub(crate) record_bytes: usize,
-    /// What it took of the budget.
+    /// The record's share of the in-flight budget.
     pub(crate) charged_bytes: usize,
     pub(crate) budget: &'a Arc<Semaphore>,
     pub(crate) timestamp: Timestamp,
@@ -74,10 +75,10 @@ impl Queue {
         Self { topic, partition, lane, usable: AtomicBool::new(true), state: Mutex::default() }
     }
 
-    /// Adds a record to the open batch, or to a new one where it does not fit.
+    /// Adds a record to the open batch, or to a new batch if it does not fit.
     ///
     /// # Panics
-    /// If the record can be in no batch: the caller has checked its size and its headers.
+    /// If the record fits in no batch. The caller must check its size and header count.
     pub(crate) fn push(&self, record: &Record, terms: &Terms<'_>) -> (Ticket, Wake) {
         let mut state = self.state.lock();
         let fits = |open: &Gathered| {
@@ -85,7 +86,7 @@ impl Queue {
         };
         let mut index = None;
         if let Some(open) = state.open.as_mut().filter(|open| fits(open)) {
-            // Timestamps that lie too far apart for one batch are the one reason to fail here.
+            // This fails only if the timestamps are too far apart for one batch.
             index = open.batch.push(record, terms.timestamp);
         }
         let index = index.unwrap_or_else(|| {
@@ -110,8 +111,8 @@ impl Queue {
         (ticket, wake)
     }
 
-    /// Takes the batches that are closed, and the open one if `take_open` says so of its age. `None` leaves records
-    /// behind only in an open batch; its age is told.
+    /// Takes the closed batches, and the open one if `take_open` accepts its start time. Also returns the start time of
+    /// an open batch that remains.
     pub(crate) fn take(&self, take_open: impl FnOnce(Instant) -> bool) -> (Vec<Gathered>, Option<Instant>) {
         let mut state = self.state.lock();
         let mut taken: Vec<Gathered> = state.closed.drain(..).collect();
@@ -123,7 +124,7 @@ impl Queue {
         (taken, left)
     }
 
-    /// Closes the open batch: whoever flushes does not wait for company.
+    /// Closes the open batch, so that a flush does not wait for the linger.
     pub(crate) fn close_open(&self) {
         let mut state = self.state.lock();
         let open = state.open.take();

@@ -1,5 +1,5 @@
-//! The task behind a producer: takes what has gathered, finds leaders, keeps the streams, and tells the lanes what
-//! came of their batches. Rules of order and retry are the lanes'; this file does the errands.
+//! The producer's background task. It drains the queues, finds leaders, manages the streams, and passes responses to
+//! the lanes, which own the rules for ordering and retries.
 
 use super::Shared;
 use super::backlog::{Backlog, LOOK_AGAIN, Request};
@@ -24,10 +24,10 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// What happens to a sender.
+/// An input to the sender task.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A queue has got its first record since it was emptied.
+    /// An empty queue has received a record.
     Ready {
         lane: usize,
     },
@@ -43,18 +43,18 @@ pub(crate) enum Event {
     Reply(api::ProduceReply),
     Refreshed(Result<Arc<View>, Attempts>),
     Identified(Identity),
-    /// This client may write no topic.
+    /// The producer id was denied, because this client may not write to any topic.
     IdentityDenied(crate::error::Refusal),
-    /// Close what gathers, and hand back a ticket for every batch that is not settled.
+    /// Close the open batches, and return a ticket for every pending batch.
     Flush(oneshot::Sender<Vec<Ticket>>),
-    /// No more records will come: end once all are settled.
+    /// The last handle was dropped. The task ends once no batch is pending.
     Close,
 }
 
-/// Metadata is refreshed this often even if nothing contradicts it: partitions may have been added.
+/// The interval of routine metadata refreshes, which discover added partitions.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// Events handled between two rounds of sending.
+/// The maximum number of additional events handled between two rounds of sending.
 const EVENTS_A_ROUND: usize = 256;
 
 struct Entry {
@@ -63,19 +63,19 @@ struct Entry {
     backoff: Backoff,
     /// The last identity that the lane had.
     identity: Option<Identity>,
-    /// The leader in views up to this version was found wrong.
+    /// Views up to this version have a wrong leader for this partition.
     stale_view: Option<u64>,
-    /// Where its last batch went.
+    /// The broker that received the lane's last batch.
     sent_to: Option<NodeId>,
     stall_check_at: Option<Instant>,
-    /// Where the entry stands in the timers.
+    /// The lane's deadline in `Sender::timers`.
     timer: Option<Instant>,
     dirty: bool,
 }
 
 struct Stream {
     id: StreamId,
-    /// Requests may be given.
+    /// True once the stream is open and accepts requests.
     up: bool,
     dialled_at: Instant,
     requests: mpsc::UnboundedSender<api::ProduceRequest>,
@@ -85,13 +85,13 @@ pub(crate) struct Sender {
     shared: Arc<Shared>,
     cluster: Arc<Cluster>,
     events: mpsc::UnboundedReceiver<Event>,
-    /// Given to the tasks that this one starts.
+    /// Cloned for the tasks that the sender spawns.
     answers: mpsc::UnboundedSender<Event>,
     lanes: Vec<Entry>,
     streams: HashMap<NodeId, Stream>,
     under_way: Backlog,
     stalls: Stalls,
-    /// Correlation ids and stream ids come from here.
+    /// The counter for correlation ids and stream ids.
     next_id: u64,
     identity: Option<Identity>,
     identifying: bool,
@@ -179,14 +179,14 @@ impl Sender {
             }
             Event::Flush(reply) => {
                 let tickets = self.flush();
-                // Whoever flushed may have lost interest.
+                // The flush may have been cancelled.
                 let _ = reply.send(tickets);
             }
             Event::Close => self.closing = true,
         }
     }
 
-    /// Makes lanes for queues that are new.
+    /// Creates a lane for each new queue.
     fn adopt_queues(&mut self) {
         let queues = self.shared.queues.lock();
         for queue in &queues[self.lanes.len()..] {
@@ -217,7 +217,7 @@ impl Sender {
         }
     }
 
-    /// Marks every lane that has something to send.
+    /// Marks every lane with pending batches as dirty.
     fn mark_waiting(&mut self) {
         for lane in 0..self.lanes.len() {
             if !self.lanes[lane].lane.is_empty() {
@@ -258,7 +258,7 @@ impl Sender {
                 let advice = entry.lane.refused(number, refusal(error));
                 self.follow(index, advice);
             }
-            // A oneof that this version does not know: the attempt has no usable answer.
+            // The result is of a kind that this version does not know, so the outcome is unknown.
             None => {
                 let advice = entry.lane.refused(
                     number,
@@ -362,7 +362,7 @@ impl Sender {
         }
     }
 
-    /// Moves one lane on as far as it goes.
+    /// Advances one lane: takes its queued batches, expires old ones, sends what it can, and sets its timer.
     fn pump(&mut self, index: usize, now: Instant) {
         let gathering_since = self.take_gathered(index, now);
         let Entry { lane, queue, .. } = &mut self.lanes[index];
@@ -384,13 +384,13 @@ impl Sender {
             self.send(index, node, outgoing);
         }
         if self.lanes[index].stall_check_at.is_none() {
-            // What has just been sent, or dialled, may never be answered, and then nothing else wakes this lane.
+            // Schedule a check now. If the new request or connection gets no response, nothing else wakes this lane.
             self.check_stall(index, now);
         }
         self.set_timer(index, gathering_since, now);
     }
 
-    /// Hands what has gathered to the lane; what the lane has no room for goes on gathering, and its age is told.
+    /// Moves ready batches from the queue to the lane. Returns the start time of the batch that stays open, if any.
     fn take_gathered(&mut self, index: usize, now: Instant) -> Option<Instant> {
         let linger = self.linger(index);
         let entry = &mut self.lanes[index];
@@ -409,7 +409,7 @@ impl Sender {
         left_since
     }
 
-    /// How long a batch of this lane that is not full waits for company; `None`: until an answer comes.
+    /// Returns how long a partial batch waits for more records, or `None` if it waits until a response arrives.
     fn linger(&self, index: usize) -> Option<Duration> {
         let (config, Entry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
         let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.under_way.wait(node));
@@ -427,7 +427,7 @@ impl Sender {
         }
     }
 
-    /// The node whose stream takes the lane's next batch; `None`: not yet, and an event will come.
+    /// Returns the node for the lane's next batch, or `None` if the lane must wait for metadata or a stream.
     fn route(&mut self, index: usize) -> Option<NodeId> {
         let entry = &mut self.lanes[index];
         if let Some(id) = entry.lane.stream() {
@@ -438,7 +438,7 @@ impl Sender {
         let leader = view.leader(&entry.queue.topic, entry.queue.partition.0).filter(|_| !stale);
         let Some((node, address)) = leader else {
             if !stale {
-                // The view is new and still has no leader: ask again, but not at once.
+                // Even the refreshed view has no leader, so refresh again after a backoff.
                 entry.stale_view = Some(view.version);
                 entry.lane.pause_until(clock::monotonic() + entry.backoff.pause());
                 entry.lane.note_failure(NO_LEADER);
@@ -466,7 +466,7 @@ impl Sender {
                 tokio::spawn(stream::run(stub, node, id, receiver, self.answers.clone()));
             }
             Err(error) => {
-                // Both ends of this channel are this task's own: it cannot be closed.
+                // Cannot fail, because this task holds the receiver.
                 let _ = self.answers.send(Event::StreamDown { node, id, reason: error.to_string() });
             }
         }
@@ -489,11 +489,11 @@ impl Sender {
                 .unwrap_or(u32::MAX)
                 .clamp(1, BROKER_TIMEOUT_MS_MAX),
         };
-        // If the stream has just ended, its StreamDown is on the way and has the batch sent again.
+        // If the stream has just ended, its `StreamDown` event will trigger the retry.
         let _ = self.streams[&node].requests.send(request);
     }
 
-    /// A broker that answers nothing may have lost its leadership without being able to say so.
+    /// Checks whether an unresponsive broker has lost its leadership, and if so reroutes the lane.
     fn check_stall(&mut self, index: usize, now: Instant) {
         let Some((node, since)) = self.silent_since(index) else {
             self.lanes[index].stall_check_at = None;
@@ -523,7 +523,7 @@ impl Sender {
         }
     }
 
-    /// The broker that owes this lane an answer, or the beginning of a stream, and since when.
+    /// Returns the broker on whose response or connection this lane waits, and since when.
     fn silent_since(&self, index: usize) -> Option<(NodeId, Instant)> {
         let entry = &self.lanes[index];
         if self.shared.config.idempotence == Idempotence::Off || entry.lane.is_empty() {
@@ -565,7 +565,7 @@ impl Sender {
         let missing = self.shared.config.missing_topic;
         tokio::spawn(async move {
             let seen = cluster.view().version;
-            // The sender may have ended meanwhile.
+            // The sender task may have ended already.
             let _ = answers.send(Event::Refreshed(cluster.refresh(seen, missing).await));
         });
     }

@@ -1,25 +1,27 @@
-//! How often requests without an answer make a producer ask who leads.
+//! Limits the metadata refreshes that unanswered produce requests trigger.
 //!
-//! One refresh tells it of all partitions, and costs by their number. If each lane asked by its own timer, thousands of them would ask without
-//! a pause, just when the brokers have the least time for it.
+//! One refresh covers all partitions, and its cost grows with their number. With a timer per lane, thousands of lanes
+//! would refresh continuously, just when the brokers are overloaded.
 
 use raftline_proto::ids::NodeId;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A request unanswered for this long makes the sender ask whether its broker still leads; and again after half of it.
+/// The time without a response after which the sender checks whether the broker still leads. It rechecks at half this
+/// interval.
 pub(super) const STALL: Duration = Duration::from_millis(500);
 
-/// The time between two such questions while that broker answers other requests: it can say by itself what it leads no more.
+/// The interval between checks while the broker answers other requests. Such a broker can report lost leadership
+/// itself.
 const BUSY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Shared by all lanes of a producer.
+/// The response and refresh times, shared by all lanes of a producer.
 #[derive(Debug, Default)]
 pub(super) struct Stalls {
     answered_at: HashMap<NodeId, Instant>,
     refreshed_at: Option<Instant>,
-    /// When each broker last acknowledged a batch that a quota had held up.
+    /// When each broker last acknowledged a throttled batch.
     pub(super) throttled_at: HashMap<NodeId, Instant>,
 }
 
@@ -28,7 +30,7 @@ impl Stalls {
         self.answered_at.insert(node, now);
     }
 
-    /// Whether a request that has stalled at `node` is worth a refresh now. If so, that counts as done.
+    /// Returns true if a stalled request at `node` warrants a refresh now, and records that refresh.
     pub(super) fn take_refresh(&mut self, node: NodeId, now: Instant) -> bool {
         let is_busy = self.answered_at.get(&node).is_some_and(|at| now < *at + STALL);
         let interval = if is_busy { BUSY_INTERVAL } else { STALL / 2 };
@@ -45,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stalled_lanes_share_their_refreshes_and_need_fewer_for_a_broker_that_answers() {
+    fn stalled_lanes_share_refreshes_and_need_fewer_for_a_responsive_broker() {
         let refreshes_in_six_seconds = |stalled_at| {
             let (mut stalls, began) = (Stalls::default(), crate::clock::monotonic());
             let each_millisecond = (0..6000).map(|ms| began + Duration::from_millis(ms));

@@ -1,4 +1,4 @@
-//! One produce stream to one broker: requests go in, replies come out as events of the sender.
+//! The task that runs one produce stream to a broker, and turns its responses into events for the sender.
 
 use super::lane::StreamId;
 use super::sender::Event;
@@ -8,10 +8,10 @@ use raftline_proto::ids::NodeId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-/// Opens the stream and reads replies until it ends. Requests may be given once [`Event::StreamUp`] is out: a broker
-/// that cannot be reached has certainly not got any.
+/// Opens the stream and reads responses until it ends. The sender submits requests only after [`Event::StreamUp`], so
+/// an unreachable broker has certainly received none.
 ///
-/// The channel of requests has no bound of its own: the producer's bytes in flight bound what can be in it.
+/// The request channel is unbounded, because the producer's in-flight budget already limits it.
 pub(crate) async fn run(
     mut stub: Stub,
     node: NodeId,
@@ -22,7 +22,7 @@ pub(crate) async fn run(
     let reason = match stub.produce(UnboundedReceiverStream::new(requests)).await {
         Err(status) => describe_status(&status),
         Ok(response) => {
-            // The sender may be gone: then nobody waits for replies either.
+            // The sender task may have ended already.
             let _ = events.send(Event::StreamUp { node, id });
             let mut replies = response.into_inner();
             loop {

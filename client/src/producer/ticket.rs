@@ -1,4 +1,5 @@
-//! Tickets: one per record, sharing one settlement per batch, so that a record costs no allocation of its own.
+//! Tickets, which report the result of each record. A batch's tickets share one result, so a record needs no allocation
+//! of its own.
 
 use crate::error::{DeliveryError, Outcome};
 use crate::hooks::{Hook, ProducerInterceptor};
@@ -17,9 +18,9 @@ use tokio::sync::Semaphore;
 #[must_use = "a ticket is the only way to learn whether the record was stored"]
 pub struct Ticket {
     settlement: Arc<Settlement>,
-    /// The record's place in its batch.
+    /// The record's index in its batch.
     index: u32,
-    /// Where this ticket's waker stands in the settlement.
+    /// The index of this ticket's waker in the settlement.
     waker: Option<usize>,
 }
 
@@ -71,7 +72,7 @@ impl Future for Ticket {
     }
 }
 
-/// What all records of one batch share.
+/// The result that all tickets of one batch share.
 #[derive(Debug)]
 pub(crate) struct Settlement {
     partition: PartitionIndex,
@@ -84,7 +85,7 @@ enum TicketState {
     Settled(Result<BatchDelivery, DeliveryError>),
 }
 
-/// Where an acknowledged batch is.
+/// The location and durability of an acknowledged batch.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchDelivery {
     pub(crate) base_offset: Offset,
@@ -93,25 +94,25 @@ pub(crate) struct BatchDelivery {
     pub(crate) duplicate: bool,
 }
 
-/// The one who settles a batch. Whoever drops it without doing so settles it as stopped: no ticket waits for ever.
+/// The handle that resolves a batch's tickets. Dropping it resolves them as stopped, so that no ticket waits forever.
 #[derive(Debug)]
 pub(crate) struct Settler {
     settlement: Arc<Settlement>,
     budget: Arc<Semaphore>,
-    /// Given back to the budget on settlement.
+    /// The bytes to return to the in-flight budget when the batch is resolved.
     charged_bytes: usize,
-    /// What is known if this is dropped.
+    /// The outcome to report if this handle is dropped.
     outcome: Outcome,
     settled: bool,
     records: u32,
     observers: Option<Observers>,
 }
 
-/// Who hears what became of a batch, beside its tickets.
+/// The data needed to report a batch's result to metrics and interceptors.
 #[derive(Debug)]
 pub(crate) struct Observers {
     pub(crate) topic: Arc<str>,
-    /// When the first record was handed over.
+    /// When the first record was queued.
     pub(crate) since: tokio::time::Instant,
     pub(crate) interceptors: Vec<Hook<dyn ProducerInterceptor>>,
 }
@@ -135,19 +136,19 @@ impl Settler {
         self
     }
 
-    /// The ticket of the batch's record at `index`, which took `charged_bytes` of the budget.
+    /// Creates the ticket for the record at `index`, which took `charged_bytes` of the budget.
     pub(crate) fn ticket(&mut self, index: u32, charged_bytes: usize) -> Ticket {
         self.charged_bytes += charged_bytes;
         self.records += 1;
         Ticket { settlement: self.settlement.clone(), index, waker: None }
     }
 
-    /// A ticket that counts for the whole batch: for flushing.
+    /// Creates a ticket that stands for the whole batch, for a flush.
     pub(crate) fn watch(&self) -> Ticket {
         Ticket { settlement: self.settlement.clone(), index: 0, waker: None }
     }
 
-    /// From now on the batch may be in the log.
+    /// Records that the batch was sent, and so may be in the log.
     pub(crate) fn note_sent(&mut self) {
         self.outcome = Outcome::Unknown;
     }
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dropped_settler_leaves_nobody_waiting() {
+    async fn dropping_the_settler_resolves_its_tickets() {
         let mut settler = Settler::new(PartitionIndex(0), Arc::new(Semaphore::new(0)));
         let ticket = settler.ticket(0, 1);
         settler.note_sent();

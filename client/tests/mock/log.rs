@@ -1,4 +1,4 @@
-//! The cluster's state: topics, logs, producers' sequence numbers, ordered faults.
+//! The mock cluster's state: topics, logs, producers' sequence numbers and injected faults.
 
 use bytes::Bytes;
 use raftline_proto::api;
@@ -7,22 +7,22 @@ use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::{Offset, Term};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-/// What goes wrong with the next produce request.
+/// A fault to inject into the next produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing: this one is handled as it should be.
+    /// The request is handled normally.
     None,
-    /// Answered with this error; nothing is appended.
+    /// The request fails with this error, and nothing is appended.
     Refuse(api::ErrorCode),
-    /// Appended, but answered with this error.
+    /// The batch is appended, but the response is this error.
     AppendThen(api::ErrorCode),
     /// The stream breaks before the batch is appended.
     BreakBefore,
     /// The batch is appended, then the stream breaks.
     BreakAfter,
-    /// Appended, and answered once the test releases it.
+    /// The batch is appended, and the response waits until the test releases it.
     Hold,
-    /// Appended, never answered.
+    /// The batch is appended, and no response is sent.
     Silent,
 }
 
@@ -32,11 +32,11 @@ pub struct State {
     pub topics: BTreeMap<String, Vec<Partition>>,
     pub faults: VecDeque<Fault>,
     pub producers: u64,
-    /// So many requests for a producer's id are refused first.
+    /// The number of producer id requests to reject before granting one.
     pub identity_refusals: u32,
     pub produce_requests: usize,
     pub metadata_requests: usize,
-    /// Requests that wait for the test.
+    /// The number of responses held by `Fault::Hold`.
     pub held: usize,
     pub auto_create: bool,
 }
@@ -79,7 +79,7 @@ pub fn error(code: api::ErrorCode, message: &str) -> api::Error {
 }
 
 impl Partition {
-    /// Appends as a broker does: valid, in sequence, once.
+    /// Appends a batch after a broker's checks for validity, sequence gaps and duplicates.
     pub fn append(&mut self, bytes: &Bytes) -> Result<api::Produced, api::Error> {
         let info = batch::validate(bytes).map_err(|_| error(api::ErrorCode::CorruptBatch, "damaged"))?;
         if let Some(producer) = info.producer {
@@ -115,7 +115,7 @@ impl Partition {
         }
     }
 
-    /// The batches from the one that holds `from` on, back to back, at most `count`.
+    /// Returns up to `count` concatenated batches, starting with the one that contains offset `from`.
     pub fn read(&self, from: u64, count: usize) -> Bytes {
         let mut bytes = Vec::new();
         let mut taken = 0;

@@ -1,6 +1,6 @@
-//! An in-process stand-in for a cluster: real gRPC servers over a log in memory, with faults on order.
+//! An in-process mock cluster: real gRPC servers over an in-memory log, with fault injection.
 //!
-//! It keeps the rules that the client relies on (leadership, sequence numbers, dense offsets) and nothing else.
+//! It implements only the rules that the client relies on: leadership, sequence numbers and consecutive offsets.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 
@@ -29,18 +29,18 @@ pub struct Mock {
 
 pub struct Shared {
     pub state: Mutex<State>,
-    /// Something was appended, or leadership changed.
+    /// Notified after an append, a leader change or a heartbeat.
     pub changed: Notify,
-    /// Nodes that stand still: their connections stay, and nobody answers.
+    /// The frozen nodes, which keep their connections open but never respond.
     pub paused: tokio::sync::watch::Sender<BTreeSet<u32>>,
-    /// Lets requests held by [`Fault::Hold`] go.
+    /// Releases the responses held by [`Fault::Hold`].
     pub release: Notify,
-    /// When members of consumer groups said that they live. The first one is let in, and may do nothing from then on.
+    /// The arrival times of group heartbeats. The first succeeds, and all later ones are denied permission.
     pub heartbeats: Mutex<Vec<Instant>>,
 }
 
 impl Mock {
-    /// `nodes` brokers, and topic `t` with `partitions` partitions led by node 1.
+    /// Starts `nodes` brokers, with a topic `t` whose `partitions` partitions node 1 leads.
     pub async fn start(nodes: u32, partitions: u32) -> Self {
         let mut state = State::default();
         state.create("t", partitions, 1);
@@ -69,7 +69,7 @@ impl Mock {
                     .serve_with_incoming(TcpListenerStream::new(listener));
                 tokio::select! {
                     result = serving => result.expect("the server ends only when it is stopped"),
-                    // Not graceful: connections are cut, as by a kill.
+                    // Stop abruptly, as if the process were killed.
                     _ = stopped => {}
                 }
             });
@@ -82,7 +82,7 @@ impl Mock {
         Client::connect(self.addresses.clone(), config).await.expect("the mock answers")
     }
 
-    /// Stops a node in its tracks.
+    /// Freezes a node, as SIGSTOP would.
     pub fn pause(&self, node: u32) {
         self.shared.paused.send_modify(|paused| paused.extend([node]));
     }
@@ -96,7 +96,7 @@ impl Mock {
         self.shared.state.lock().faults.extend(faults);
     }
 
-    /// The values stored in a partition of `t`, in order.
+    /// Returns the values stored in a partition of `t`, in order.
     pub fn values(&self, partition: usize) -> Vec<String> {
         self.shared.state.lock().topics["t"][partition].values()
     }

@@ -1,4 +1,4 @@
-//! One broker of the mock.
+//! The gRPC service of one mock broker.
 
 use super::Shared;
 use super::log::{Fault, error};
@@ -17,9 +17,9 @@ pub struct Node {
 type Answer<T> = Result<Response<T>, Status>;
 
 impl Shared {
-    /// Waits for as long as the node stands still.
+    /// Waits while the node is frozen.
     async fn awake(&self, node: u32) {
-        // The sender lives as long as this.
+        // Cannot fail, because `self` holds the sender.
         let _ = self.paused.subscribe().wait_for(|paused| !paused.contains(&node)).await;
     }
 }
@@ -139,7 +139,7 @@ impl Broker for Node {
         let mut state = self.shared.state.lock();
         if let Some(left) = state.identity_refusals.checked_sub(1) {
             state.identity_refusals = left;
-            let error = Some(error(api::ErrorCode::TimedOut, "ordered by the test"));
+            let error = Some(error(api::ErrorCode::TimedOut, "injected by the test"));
             return Ok(Response::new(InitProducerReply { error, ..InitProducerReply::default() }));
         }
         state.producers += 1;
@@ -355,7 +355,7 @@ impl Broker for Node {
     }
 }
 
-/// Handles one produce request; false: the stream breaks.
+/// Handles one produce request. Returns false if the stream should break.
 async fn answer(
     node: u32,
     shared: &Arc<Shared>,
@@ -371,7 +371,7 @@ async fn answer(
             let partition = state.partition(node, &request.topic, request.partition)?;
             partition.append(&request.batch)
         };
-        let refused = |code| Err(error(code, "ordered by the test"));
+        let refused = |code| Err(error(code, "injected by the test"));
         let result = match fault {
             Fault::BreakBefore => return false,
             Fault::Refuse(code) => refused(code),
@@ -404,7 +404,7 @@ async fn answer(
     true
 }
 
-/// What a subscription sends next, if anything, and whether that is the last.
+/// Returns a subscription's next response, if any, and whether it is the last one.
 fn read(
     node: u32,
     shared: &Shared,
