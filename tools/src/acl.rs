@@ -1,4 +1,4 @@
-//! `raftline acl`: who may do what.
+//! `raftline acl`: creates, lists, deletes and tests ACLs.
 
 use crate::global_options::Common;
 use crate::output::table;
@@ -13,7 +13,7 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::process::ExitCode;
 
-/// What can be done with ACLs.
+/// The subcommands of `raftline acl`.
 #[derive(Debug, Subcommand)]
 pub enum AclCommand {
     /// Create ACLs that allow or deny operations.
@@ -44,7 +44,7 @@ pub enum AclCommand {
 
 type NamedResource = (ResourceType, String);
 
-/// An ACL for each operation, resource and host.
+/// Arguments that describe one ACL per combination of operation, resource and host.
 #[derive(Debug, Args)]
 pub struct AclArgs {
     /// NAME or User:NAME; '*' matches all users.
@@ -68,13 +68,13 @@ pub struct AclArgs {
     host: Vec<Hosts>,
 }
 
-/// Exit code of `acl test` for what is not allowed.
+/// The exit code of `acl test` when access is denied.
 const DENIED: u8 = 10;
 
-/// Runs one of them, and prints the ACLs that it was about.
+/// Runs an ACL subcommand, and prints the affected or matching ACLs.
 ///
 /// # Errors
-/// An ACL is malformed, or not there to be deleted; the cluster refuses or does not answer.
+/// An ACL is malformed, an ACL to delete does not exist, or the request fails.
 pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCode> {
     let admin = common.client().await?.admin();
     let listed = admin.acls().await?;
@@ -147,7 +147,8 @@ impl AclArgs {
     }
 }
 
-/// `topic:orders*` would cover nothing, and as a denial look as if it did.
+/// Rejects a name such as `topic:orders*`. It would match nothing, which is dangerous in a deny rule that looks
+/// effective.
 fn check_meaning(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
     ensure!(

@@ -1,11 +1,11 @@
-//! `raftline bench`: what a cluster does under a load that is made here.
+//! `raftline bench`: generates load, and measures the cluster's throughput and latency.
 //!
-//! With `--rate`, records are due at set times and their latency counts from when they were due, not from when the
-//! bench came round to sending them: a pause of the cluster is felt by every record that was due during it (no
-//! coordinated omission). Without a rate, as much is sent as the cluster takes, and latency is mostly queueing.
+//! With `--rate`, each record has a scheduled time, and its latency counts from then rather than from the actual send.
+//! A cluster pause therefore affects every record scheduled during it (no coordinated omission). Without a rate, the
+//! benchmark sends as fast as the cluster accepts, and latency is mostly queueing.
 //!
-//! In reading order: this file (the options), [`load`] (sending at a pace), [`produce`], [`consume`], [`e2e`],
-//! [`disk`] (the disk by itself), `costs`, [`report`], [`latency_log`], `page`.
+//! This file has the options. [`load`] paces the records for [`produce`] and [`e2e`], and [`consume`] measures reading.
+//! [`disk`] and `costs` add context, and [`report`], [`latency_log`] and `html` write the results.
 
 pub mod consume;
 mod costs;
@@ -28,7 +28,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What to measure.
+/// The subcommands of `raftline bench`.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
     /// Measure produce throughput and latency.
@@ -39,7 +39,7 @@ pub enum BenchCommand {
     E2e(LoadArgs),
 }
 
-/// What is sent, how fast, and for how long.
+/// The options that define the load: its records, rate and duration.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
     /// Topic to write. It is created if necessary, and kept for `bench consume`.
@@ -105,7 +105,7 @@ pub struct LoadArgs {
     pub latency_log: Option<PathBuf>,
 }
 
-/// What values are made of.
+/// The content of generated values.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub enum Filling {
     /// Incompressible random bytes.
@@ -116,7 +116,7 @@ pub enum Filling {
 }
 
 impl LoadArgs {
-    /// Values that leave room for so many bytes more.
+    /// Creates the value generator. Each value is `less` bytes short, so that the caller can add a header.
     fn values(&self, less: usize) -> anyhow::Result<load::Values> {
         let size_max = self.size_max.unwrap_or(self.size);
         if size_max < self.size {
@@ -134,7 +134,7 @@ impl LoadArgs {
         load::Targets { topics, keys: self.keys }
     }
 
-    /// What the disk does by itself, if that was asked for.
+    /// Measures the disk's fsync latency if `--disk-dir` was given.
     fn measure_disk(&self) -> anyhow::Result<Option<DiskRate>> {
         self.disk_dir.as_deref().map(disk::measure).transpose()
     }
@@ -168,10 +168,10 @@ fn parse_seconds(text: &str) -> Result<f64, String> {
     seconds.ok_or_else(|| "expected 0 to 86400 seconds".into())
 }
 
-/// Runs the command.
+/// Runs a benchmark.
 ///
 /// # Errors
-/// The cluster cannot be reached, or nothing could be measured.
+/// The cluster is unreachable, or nothing could be measured.
 pub async fn run(common: &Common, command: BenchCommand) -> anyhow::Result<()> {
     match command {
         BenchCommand::Produce(args) => produce::run(common, &args).await,
@@ -180,7 +180,7 @@ pub async fn run(common: &Common, command: BenchCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Makes the topics if need be, and tells how many partitions each has.
+/// Creates any missing topics, and returns each topic's partition count.
 async fn ensure_topics(client: &Client, args: &LoadArgs) -> anyhow::Result<Vec<u32>> {
     let mut partitions = Vec::new();
     for name in args.targets().topics {

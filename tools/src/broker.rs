@@ -1,4 +1,4 @@
-//! `raftline broker`: the broker's own main in this binary, so that one executable is enough for a whole cluster.
+//! `raftline broker`: runs the broker from this binary, so that one executable is enough for a whole cluster.
 
 use clap::Args;
 use rustix::process::{Signal, getpid, kill_process};
@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::io;
 use std::process::ExitCode;
 
-/// Everything after `broker` is raftlined's.
+/// The arguments after `broker`, which are passed on to `raftlined`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct BrokerArgs {

@@ -1,4 +1,4 @@
-//! `raftline cert`: certificates to try TLS with.
+//! `raftline cert`: creates certificates for trying out TLS.
 
 use crate::clock;
 use crate::global_options::Common;
@@ -9,14 +9,14 @@ use raftline_security::dev::Authority;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// What can be made.
+/// The subcommands of `raftline cert`.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
     /// Create a test CA with broker and client certificates. The CA's key is discarded.
     Dev(DevCertArgs),
 }
 
-/// For whom certificates are made.
+/// The options of `raftline cert dev`.
 #[derive(Debug, Args)]
 pub struct DevCertArgs {
     /// Output directory. Existing files are never overwritten.
@@ -39,10 +39,10 @@ pub struct DevCertArgs {
     days: u16,
 }
 
-/// Writes the files, and says how they are used.
+/// Writes the certificates and keys, and prints example commands that use them.
 ///
 /// # Errors
-/// A file is there already, or cannot be written.
+/// A file already exists or cannot be written.
 pub fn run(common: &Common, CertCommand::Dev(args): CertCommand) -> anyhow::Result<()> {
     let DevCertArgs { out, cluster, nodes, hosts, clients, days } = args;
     let authority = Authority::create(&out, Timestamp(clock::wall_ms()), days)?;

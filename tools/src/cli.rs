@@ -18,7 +18,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Everything a person types.
+/// The subcommands of `raftline`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Show a three-broker cluster survive `kill -9` of a leader without losing a record.
@@ -151,7 +151,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     #[test]
-    fn the_grammar_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 }

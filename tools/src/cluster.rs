@@ -1,5 +1,5 @@
-//! `raftline cluster`: status, health ([`health`], of one broker `one`, over time `watching`), nodes, upgrades ([`upgrade`]), replicas that go to a broker or leave it
-//! (`placing` says which, [`shifting`] moves them), brokers that go for good (`removing`).
+//! `raftline cluster`: shows the cluster's status and brokers, and dispatches the other subcommands. The submodules
+//! implement [`health`] checks, [`upgrade`], replica placement and reassignment, broker removal, recovery and restore.
 
 pub mod catching_up;
 pub mod health;
@@ -27,19 +27,19 @@ use std::process::ExitCode;
 use tokio::time::Instant;
 use upgrade::UpgradeCommand;
 
-/// Nothing can be listed of a cluster that was never whole: an empty list would say that there is nothing.
+/// Checks that the cluster has formed. Otherwise an empty listing would wrongly suggest that nothing exists.
 ///
 /// # Errors
-/// If it has not formed yet.
+/// The cluster has no id yet.
 pub fn formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
     anyhow::ensure!(!metadata.cluster_id.is_empty(), "{NOT_FORMED}");
     Ok(())
 }
 
-/// Said wherever that is so.
+/// The message for a cluster that has not formed.
 pub const NOT_FORMED: &str = "the cluster has not formed yet: start a majority of the brokers";
 
-/// What to look at.
+/// The subcommands of `raftline cluster`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ClusterCommand {
     /// Show a summary of the cluster.
@@ -129,22 +129,23 @@ pub enum ClusterCommand {
     Upgrade(UpgradeCommand),
 }
 
-/// A cluster as seen at one moment.
+/// The cluster's metadata and every broker's status at one moment.
 #[derive(Debug)]
 pub struct Sight {
-    /// What all brokers together know.
+    /// The metadata merged from all reachable brokers.
     pub metadata: ClusterMetadata,
-    /// What each broker says of itself, or why it says nothing.
+    /// Each broker's own status, or the error from requesting it.
     pub nodes: BTreeMap<u32, Result<NodeStatus, AdminError>>,
 }
 
 impl Sight {
-    /// Who is to vote in the coordinator group, ascending.
+    /// Returns the brokers designated as voters of the metadata group, in ascending order.
     fn voters_wanted(&self) -> Vec<u32> {
         self.metadata.brokers.iter().filter(|broker| broker.voter).map(|broker| broker.node).collect()
     }
 
-    /// Who does, by the open replica that knows most: those of before for as long as they may be needed.
+    /// Returns the actual voters, according to the open replica with the highest commit index. Returns the previous
+    /// voters while a change is uncommitted.
     fn voters(&self) -> Vec<u32> {
         let replicas = self.nodes.values().flatten().flat_map(|status| &status.replicas);
         let open = replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
@@ -156,10 +157,10 @@ impl Sight {
     }
 }
 
-/// Asks every broker. What one has not said of itself by `until` is told without: that is an answer, too.
+/// Fetches the metadata and every broker's status. A broker that has not responded by `until` is recorded as silent.
 ///
 /// # Errors
-/// No broker answered.
+/// No broker responded, or the client lacks permission.
 pub async fn look(admin: &Admin, until: Instant) -> anyhow::Result<Sight> {
     ask_nodes(admin, admin.overview(Vec::new()).await?, until).await
 }
@@ -168,7 +169,7 @@ async fn ask_nodes(admin: &Admin, metadata: ClusterMetadata, until: Instant) -> 
     let mut asked = Vec::new();
     for broker in &metadata.brokers {
         let (admin, node) = (admin.clone(), broker.node);
-        let silent = move |_| Err(AdminError::NodeSilent { node, reason: "nothing in time".into() });
+        let silent = move |_| Err(AdminError::NodeSilent { node, reason: "timed out".into() });
         let status = async move {
             tokio::time::timeout_at(until, admin.node_status(NodeId(node))).await.unwrap_or_else(silent)
         };
@@ -186,10 +187,10 @@ async fn ask_nodes(admin: &Admin, metadata: ClusterMetadata, until: Instant) -> 
     Ok(Sight { metadata, nodes })
 }
 
-/// Runs the command.
+/// Runs a cluster subcommand.
 ///
 /// # Errors
-/// No broker answered.
+/// No broker responded, or the subcommand failed.
 pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCode> {
     let done = match command {
         ClusterCommand::Health(args) => return watching::run(common, &args).await,
@@ -213,7 +214,7 @@ pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<Exi
     done.map(|()| ExitCode::SUCCESS)
 }
 
-/// Runs a command that moves nothing.
+/// Runs a subcommand that moves no replicas and ends within the timeout.
 async fn ask(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCode> {
     if let ClusterCommand::TrustClock { node } = command {
         return trust_clock(common, NodeId(node)).await;
@@ -255,7 +256,7 @@ async fn snapshot(common: &Common) -> anyhow::Result<()> {
     removing::tell(common, &json!({ "done": true }), "a snapshot of the metadata is committed")
 }
 
-/// `topic/partition`, or what group 0 is.
+/// Returns the display name of a replica's group: `topic/partition`, the metadata log, or its group id.
 pub fn place(replica: &ReplicaStatus) -> String {
     match (replica.group, replica.topic.as_str()) {
         (0, _) => "the metadata log".into(),
@@ -357,7 +358,7 @@ fn uptime(ms: u64) -> String {
     }
 }
 
-/// Topics, partitions, and how many of these lack a leader.
+/// Returns the numbers of topics, partitions and leaderless partitions.
 fn totals(metadata: &ClusterMetadata) -> (usize, usize, usize) {
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.clone().filter(|partition| partition.leader_node.is_none()).count();

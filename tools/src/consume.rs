@@ -1,5 +1,5 @@
-//! `raftline consume`: prints records; in `group`, as a member of a consumer group; `range`, where it begins and ends;
-//! `topics`, what is read; `decoder`, bytes as text.
+//! `raftline consume`: reads records and prints them. `group` reads as a consumer group member, `range` finds the start
+//! and end offsets, `topics` selects the partitions, and `decoder` turns bytes into text.
 
 mod decoder;
 mod group;
@@ -23,7 +23,7 @@ use range::{End, starts};
 use std::io::{self, Write};
 use tokio::time::Instant;
 
-/// Records to stdout.
+/// The options of `raftline consume`.
 #[derive(Debug, Args)]
 pub struct ConsumeArgs {
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub struct ConsumeArgs {
     format: Format,
 }
 
-/// Reads `--from` and `--until`. Only a time that is a number needs its `@`.
+/// Parses `--from` and `--until`. A time needs the `@` prefix only if it is a plain number.
 fn parse_start(text: &str) -> Result<StartAt, String> {
     match text {
         "start" => Ok(StartAt::Start),
@@ -80,10 +80,10 @@ fn parse_start(text: &str) -> Result<StartAt, String> {
     }
 }
 
-/// Runs the command.
+/// Prints records until a stop condition is met.
 ///
 /// # Errors
-/// What cannot be read.
+/// A partition cannot be read, or a record cannot be decoded or printed.
 pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
     if let Some(group) = args.group.clone() {
@@ -142,7 +142,7 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
         if !wanted {
             consumer.unassign(&record.topic, record.partition);
         }
-        // A partition that ended before the wanted offset may grow up to it.
+        // Skip records below `--from`: a partition that was shorter than that offset may still be growing towards it.
         if wanted && record.offset >= first {
             let record = match &mut schemas {
                 Some(schemas) => schemas.read(record).await?,
@@ -160,7 +160,8 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     }
 }
 
-/// The next record; `None` if compaction has left none before the ends. What was printed is shown before waiting for more.
+/// Returns the next record, or `None` if compaction left no more before the end offsets. Flushes the output before
+/// waiting.
 async fn next(
     consumer: &mut Consumer,
     printer: &mut Printer,
@@ -178,7 +179,7 @@ async fn next(
     Ok(None)
 }
 
-/// How often a reader that waits looks whether it has got to the end, or the others of its group have.
+/// How often a waiting consumer checks whether it, or the rest of its group, has reached the end.
 const LOOK_AGAIN: std::time::Duration = std::time::Duration::from_millis(200);
 
 struct Printer {
@@ -186,9 +187,9 @@ struct Printer {
     json: bool,
     /// Records are escaped on a terminal. A pipe or file gets their exact bytes.
     is_terminal: bool,
-    /// Values are JSON, and stand in the document as such.
+    /// True if values are decoded to JSON, which is then embedded in JSON output unquoted.
     has_schemas: bool,
-    /// Of keys and of values.
+    /// The key decoder and the value decoder.
     decoders: [Option<Decoder>; 2],
     out: Vec<u8>,
 }
@@ -259,7 +260,7 @@ impl Printer {
 }
 
 impl Drop for Printer {
-    /// What was read before an error is shown. That error is the one to tell, not one of this.
+    /// Prints the records read before an error. A flush error is ignored, so that the original error is reported.
     fn drop(&mut self) {
         drop(self.flush());
     }
@@ -270,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_to_start_are_understood() {
+    fn parses_start_positions() {
         assert_eq!(parse_start("start"), Ok(StartAt::Start));
         assert_eq!(parse_start("end"), Ok(StartAt::End));
         assert_eq!(parse_start("17"), Ok(StartAt::Offset(Offset(17))));

@@ -1,4 +1,5 @@
-//! `raftline context`: clusters by name, each with where it is and how to log in. A context names files, and holds no secret.
+//! `raftline context`: saves a cluster's address and login settings under a name. A context refers to files, and holds
+//! no secrets.
 
 use crate::cli::Cli;
 use crate::global_options::Common;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-/// What to do with contexts.
+/// The subcommands of `raftline context`.
 #[derive(Debug, Subcommand)]
 pub enum ContextCommand {
     /// Save --brokers and the security flags under a name. The first context becomes current.
@@ -38,7 +39,7 @@ pub enum ContextCommand {
     Delete { name: String },
 }
 
-/// Values by the names of flags.
+/// A context's values, by flag name.
 type SavedFlags = BTreeMap<String, String>;
 
 #[derive(Default, Deserialize, Serialize)]
@@ -49,7 +50,7 @@ struct ContextFile {
     contexts: BTreeMap<String, SavedFlags>,
 }
 
-/// The value of a flag in a file that was edited by hand.
+/// The forms that a flag's value can take in a manually edited file.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected a string, a list of strings, true or false")]
 enum WrittenFlag {
@@ -70,10 +71,10 @@ fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
     Ok(contexts.into_iter().map(|(name, flags)| (name, flags.into_iter().map(saved).collect())).collect())
 }
 
-/// Runs the command; `matches` are those of the whole command line.
+/// Runs a context subcommand. `matches` covers the whole command line.
 ///
 /// # Errors
-/// There is no such context, or the file cannot be read or written.
+/// The context does not exist, or the file cannot be read or written.
 pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let mut file = ContextFile::read()?;
     for variable in ["RAFTLINE_BROKERS", "RAFTLINE_CONTEXT"] {
@@ -145,11 +146,11 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
     )
 }
 
-/// The grammar whose defaults are those of the context that this command line means, if it means one. Brokers that are named more
-/// directly than the context are not shown its login.
+/// Returns the clap command with the selected context's values as defaults. Returns `None` if no context applies, or if
+/// brokers are given with higher precedence, so that they never receive the context's credentials.
 ///
 /// # Errors
-/// There is no such context, or the file cannot be read.
+/// The context does not exist, or the file cannot be read.
 pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<clap::Command>> {
     let source = |id| matches.value_source(id).unwrap_or(ValueSource::DefaultValue);
     let named = named(common);
@@ -160,7 +161,7 @@ pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<c
     let Some(name) = named.or(file.current.clone()) else { return Ok(None) };
     let (flags, mut grammar) = (file.find(&name)?, Cli::command());
     if source("token_file") == ValueSource::CommandLine {
-        // A user would go before the token.
+        // The saved username would take precedence over the token.
         flags.remove("username");
     }
     for flag in savable() {
@@ -171,7 +172,7 @@ pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<c
             *path = expanded.display().to_string();
         }
         grammar = grammar.mut_arg(id_of(&flag), |arg| {
-            // The environment may be that of another cluster.
+            // Ignore the environment, which may describe another cluster.
             value.into_iter().fold(arg.env(None), clap::Arg::default_value)
         });
     }
@@ -199,7 +200,7 @@ impl ContextFile {
         read().with_context(|| format!("fix or remove {}, or pass --brokers", path.display()))
     }
 
-    /// Whole or not at all, and for its owner alone.
+    /// Replaces the file atomically. Only its owner can read it.
     fn write(&self) -> anyhow::Result<()> {
         let path = path()?;
         let write = || {
@@ -234,7 +235,7 @@ impl ContextFile {
     }
 }
 
-/// By the XDG Base Directory Specification.
+/// Returns the path of the contexts file, following the XDG Base Directory Specification.
 fn path() -> anyhow::Result<PathBuf> {
     let configured = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let folder = configured.or_else(|| Some(std::env::home_dir()?.join(".config")));
@@ -256,7 +257,8 @@ fn id_of(flag: &str) -> String {
     flag.replace('-', "_")
 }
 
-/// Paths are made absolute: a context is used from any folder.
+/// Returns the savable flags from the command line. Paths become absolute, so that the context works from any
+/// directory.
 fn given(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
     let is_given = |flag: &String| matches.value_source(&id_of(flag)) == Some(ValueSource::CommandLine);
     let with_value = |flag: String| {

@@ -1,4 +1,4 @@
-//! `raftline debug bundle`: what somebody else needs to find out what a cluster does, in one archive. No record is in it.
+//! `raftline debug bundle`: collects diagnostics for a bug report into one archive, which contains no records.
 
 use crate::cluster::health::Health;
 use crate::cluster::look;
@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use tokio::time::{Instant, timeout_at};
 
-/// For whoever is asked for help.
+/// The subcommands of `raftline debug`.
 #[derive(Debug, Subcommand)]
 pub enum DebugCommand {
     /// Archive the brokers' logs, configuration and metrics, with topic, group, ACL and quota details.
@@ -24,23 +24,23 @@ pub enum DebugCommand {
     },
 }
 
-/// Of a cluster in trouble some parts cannot be had: that is a finding, too.
+/// The collected files, and the parts that could not be fetched, which are evidence too.
 #[derive(Default)]
 struct Bundle {
     files: Vec<(String, String)>,
     missing: Vec<String>,
 }
 
-/// Runs the command.
+/// Collects the diagnostics and writes the archive.
 ///
 /// # Errors
-/// No broker answered, or the archive cannot be written.
+/// No broker responded, or the archive cannot be written.
 pub async fn run(common: &Common, DebugCommand::Bundle { out }: DebugCommand) -> anyhow::Result<()> {
     let now = jiff::Timestamp::now();
     let name = format!("raftline-{}", now.strftime("%Y%m%dT%H%M%SZ"));
     let path = out.unwrap_or_else(|| format!("{name}.tar.gz").into());
     let cannot = || format!("cannot write {}: name another file with --out", path.display());
-    // Only its owner can read it.
+    // A temporary file is readable only by its owner.
     let mut file =
         tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new("."))).with_context(cannot)?;
     let (admin, mut bundle) = (common.client().await?.admin(), Bundle::default());
@@ -88,7 +88,7 @@ impl Bundle {
         self.add("quotas.txt", admin.quotas().await.map(described));
         let groups = admin.groups(Vec::new(), Vec::new()).await;
         self.add("groups.txt", groups.as_ref().map(described));
-        // By number: a group's name may be any path.
+        // Number the files, because a group's name could be an arbitrary path.
         for (nth, listed) in groups.unwrap_or_default().iter().enumerate() {
             self.add(&format!("groups/{nth}.txt"), admin.describe_group(&listed.group).await.map(described));
         }
@@ -114,7 +114,7 @@ impl Bundle {
     }
 }
 
-/// Every field, also those that no command shows.
+/// Formats a value with `Debug`, which includes the fields that no command shows.
 fn described(what: impl Debug) -> String {
     format!("{what:#?}\n")
 }

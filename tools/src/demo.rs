@@ -1,7 +1,8 @@
-//! `raftline demo`: three broker processes, real input, `kill -9` of a leader in the middle, and a reckoning.
+//! `raftline demo`: starts three brokers, kills a leader with `kill -9` while producing, and verifies that no record
+//! was lost.
 //!
-//! In reading order: this file (the conductor),  [`input`], [`load`] (writing), [`verify`] (reading back
-//! and comparing), [`story`] (what is said).
+//! This file runs the steps. [`input`] supplies the lines, [`load`] writes them, [`verify`] reads them back and
+//! compares them, and [`story`] prints the progress and the report.
 
 pub mod input;
 pub mod load;
@@ -30,7 +31,7 @@ use story::{Progress, Report, Teller};
 use tokio::signal::unix::{SignalKind, signal};
 use verify::Findings;
 
-/// What to show.
+/// The options of `raftline demo`.
 #[derive(Debug, Args)]
 pub struct DemoArgs {
     /// Number of brokers.
@@ -50,21 +51,21 @@ pub struct DemoArgs {
 const TOPIC: &str = "access-log";
 const PARTITIONS: u32 = 6;
 
-/// Replicas of each partition, however many nodes there are.
+/// The replication factor, even with more nodes.
 const REPLICATION_MAX: u32 = 3;
 
 /// Exit code after Ctrl-C, as shells show it (128 + SIGINT).
 const INTERRUPTED: u8 = 130;
 
-/// Runs the command.
+/// Runs the demo. The exit code gives the verdict.
 ///
 /// # Errors
-/// The demo could not be shown; that says nothing about a verdict.
+/// The demo could not run to its end, so there is no verdict.
 pub async fn run(common: &Common, args: DemoArgs) -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
-    // Dropping the demo ends its processes and removes its folder, whichever way this goes.
+    // Dropping the demo's future kills its processes and removes its directory.
     tokio::select! {
         shown = show(common, &args) => shown,
         _ = interrupt.recv() => Ok(ExitCode::from(INTERRUPTED)),
@@ -134,7 +135,7 @@ async fn show(common: &Common, args: &DemoArgs) -> anyhow::Result<ExitCode> {
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What happened on the stage.
+/// The observations from one run of the demo.
 struct Act {
     killed_node: u32,
     killed_partitions: BTreeSet<PartitionIndex>,
@@ -199,7 +200,7 @@ impl Stage<'_> {
         Ok(Act { killed_node, killed_partitions, histories, findings, caught_up, write_time })
     }
 
-    /// Kills the leader of the busiest partition once a third is acknowledged.
+    /// Kills the leader of the busiest partition once a third of the records are acknowledged.
     async fn kill(
         &mut self,
         client: &Client,
@@ -231,7 +232,7 @@ impl Stage<'_> {
         Ok((node, led))
     }
 
-    /// Starts the killed node again once two thirds are acknowledged.
+    /// Restarts the killed node once two thirds of the records are acknowledged.
     async fn restart(
         &mut self,
         load: &Load,
@@ -260,7 +261,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Waits until nothing is wrong with the cluster and every replica has everything.
+    /// Waits until the cluster is healthy and every replica has caught up.
     async fn catch_up(&mut self, client: &Client, since: Instant) -> anyhow::Result<Duration> {
         loop {
             self.processes.check_running()?;
@@ -283,13 +284,13 @@ impl Stage<'_> {
     }
 }
 
-/// How often the stage is looked at.
+/// The interval for polling the load and the cluster.
 const POLL: Duration = Duration::from_millis(20);
 
 /// How long the restarted node may take to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
-/// Replicas whose last entry is not the one that their leader has committed.
+/// Describes the replicas that have not yet appended and committed their leader's last entry.
 fn lagging(sight: &cluster::Sight) -> Vec<String> {
     let replicas = || {
         sight
@@ -309,12 +310,12 @@ fn lagging(sight: &cluster::Sight) -> Vec<String> {
     lagging
 }
 
-/// Ends all processes and compares what they left on disk.
+/// Stops all brokers, and returns whether their logs on disk are identical.
 fn compare_replicas(processes: &mut Processes, nodes: u32) -> anyhow::Result<bool> {
     processes.end_all();
     let dirs: Vec<PathBuf> = (1..=nodes).map(|node| processes.data_dir(node)).collect();
     let comparisons = diff::compare_all(&dirs)?;
-    // A copy that a node was never given is no difference: with more nodes than replicas there are some.
+    // A missing replica is no difference, since with more nodes than replicas not every node has one.
     Ok(comparisons.values().all(|comparison| {
         let mut last = comparison.last.iter().flatten();
         let first = last.next();

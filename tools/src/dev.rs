@@ -1,4 +1,5 @@
-//! `raftline dev`: a cluster of processes on this machine that stays up, and whose brokers may be killed to see what clients do.
+//! `raftline dev`: runs a local cluster of broker processes, and restarts any that exit. Kill one to see how clients
+//! react.
 
 use crate::global_options::Common;
 use crate::output::table;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
-/// A cluster for development.
+/// The options of `raftline dev`.
 #[derive(Debug, Args)]
 pub struct DevArgs {
     /// Number of brokers.
@@ -35,13 +36,13 @@ pub struct DevArgs {
     flags: Vec<String>,
 }
 
-/// Of a broker: Kafka, gRPC, HTTP.
+/// A broker's Kafka, gRPC and HTTP addresses.
 type Doors = [String; 3];
 
-/// Runs until it is told to stop.
+/// Runs the cluster until a signal stops it.
 ///
 /// # Errors
-/// A port is taken, or the brokers do not come up.
+/// A port is in use, or the brokers do not start.
 pub async fn run(common: &Common, args: DevArgs) -> anyhow::Result<()> {
     let (mut stops, mut hangup) = (Stops::new()?, signal(SignalKind::hangup())?);
     let doors = (0..args.nodes).map(|index| doors(args.port, index)).collect::<anyhow::Result<Vec<_>>>()?;
@@ -68,7 +69,7 @@ fn doors(port: u32, index: u32) -> anyhow::Result<Doors> {
     }
     let doors = [0, 100, 200].map(|above| format!("127.0.0.1:{}", port + above + index));
     for address in &doors {
-        // Else another cluster there would pass for this one.
+        // Check that the port is free, or another cluster on it would be mistaken for this one.
         std::net::TcpListener::bind(address)
             .with_context(|| format!("cannot listen on {address}; choose another --port, or 0 for any"))?;
     }

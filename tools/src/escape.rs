@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_terminal_interprets_is_escaped() {
+    fn escapes_only_terminal_control_characters() {
         assert_eq!(text("Köln\t😀\r\n\\"), "Köln\t😀\r\n\\");
         assert_eq!(text("\x1b[2J\u{9b}a\rb\x07\u{202e}"), r"\u001b[2J\u009ba\u000db\u0007\u202e");
         let mut out = Vec::new();
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_its_value() {
+    fn escaping_preserves_json_values() {
         let document = serde_json::json!({ "name": "\\\u{9b}\x7f\x1b\u{202e}" });
         let escaped = text(&document.to_string()).into_owned();
         assert!(escaped.is_ascii() && !escaped.contains(is_unsafe), "{escaped}");

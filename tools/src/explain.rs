@@ -1,4 +1,4 @@
-//! `raftline explain`: why something is as it is, in a sentence, and what says so. It changes nothing.
+//! `raftline explain`: diagnoses a problem, and prints its cause in one sentence with the evidence. It changes nothing.
 
 mod lag;
 mod latency;
@@ -17,7 +17,7 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What can be asked about.
+/// The subcommands of `raftline explain`.
 #[derive(Debug, Subcommand)]
 pub enum ExplainCommand {
     /// Explain why a partition is leaderless, rejects writes or is under-replicated.
@@ -45,16 +45,16 @@ pub enum ExplainCommand {
 
 #[derive(Debug, Serialize)]
 struct Explanation {
-    /// For programs; docs/explain.md lists them.
+    /// A machine-readable cause. docs/explain.md lists the values.
     cause: &'static str,
     sentence: String,
     evidence: Vec<String>,
 }
 
-/// Runs the command. That something is wrong is an answer, and no failure.
+/// Runs a diagnosis. Finding a problem is a successful result.
 ///
 /// # Errors
-/// No broker answered, or there is no such thing.
+/// No broker responded, or the partition, group or topic does not exist.
 pub async fn run(common: &Common, command: ExplainCommand) -> anyhow::Result<()> {
     let admin = patience::bounded(common, common.client()).await?.admin();
     let found = match command {
@@ -135,7 +135,7 @@ fn unhealthy(sight: &Sight) -> Explanation {
     Explanation { cause, sentence, evidence }
 }
 
-/// `broker 1`, `brokers 1, 2 and 3`.
+/// Formats node ids as `broker 1` or `brokers 1, 2 and 3`.
 fn brokers(nodes: &[u32]) -> String {
     match nodes {
         [] => "no broker".to_owned(),

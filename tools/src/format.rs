@@ -1,4 +1,4 @@
-//! How `raftline consume -f` prints a record: kcat's format strings.
+//! Formats records for `raftline consume`: with kcat's format strings (`-f`), or as JSON.
 
 use crate::lines::LINE_BYTES_MAX;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -27,16 +27,16 @@ enum Part {
     Headers,
 }
 
-/// What the help says of format strings.
+/// The help text for format strings.
 pub const HELP: &str = "How a record is printed: %s value, %S its length (-1: none), %k key, %K its length, %t topic, \
 %p partition, %o offset, %T timestamp in ms, %h headers as name=value,…, %R value length as 4 bytes (big-endian), \
 %% a percent sign; \\n \\r \\t \\0 \\\\ and \\xHH as in C";
 
 impl Format {
-    /// Reads a format string.
+    /// Parses a format string.
     ///
     /// # Errors
-    /// Names what is not known.
+    /// It contains an unknown field or escape, which the message names.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         let mut literal = Vec::new();
@@ -122,10 +122,10 @@ fn part_of(letter: char) -> Option<Part> {
     })
 }
 
-/// Reads a delimiter, with the escapes of a format string.
+/// Parses a delimiter, which accepts the same escapes as a format string.
 ///
 /// # Errors
-/// It is empty, or has an escape that is not known.
+/// It is empty, or contains an unknown escape.
 pub fn parse_delimiter(text: &str) -> Result<Bytes, String> {
     match Format::parse(&text.replace('%', "%%")).map(|mut format| format.parts.pop()) {
         Ok(Some(Part::Text(delimiter))) => Ok(delimiter.into()),
@@ -174,7 +174,7 @@ fn headers(record: &ConsumedRecord, append: impl Fn(&[u8], &mut Vec<u8>), out: &
     }
 }
 
-/// A record as one JSON document. Bytes that are no UTF-8 stand under `…_base64` instead, so that nothing is lost.
+/// Converts a record to JSON. Bytes that are not UTF-8 go into a `…_base64` field, so that nothing is lost.
 pub fn record_json(record: &ConsumedRecord) -> Value {
     let mut document = json!({
         "topic": &*record.topic,
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_are_those_of_kcat() {
+    fn formats_match_kcat() {
         check("%t [%p] at %o: %s\\n", b"orders [2] at 42: va\xfflue\n");
         check("%K %S %T %h", b"-1 6 1700000000000 a=1,b=2");
         check("100%%\\t\\x41\\0\\\\é%k|", "100%\tA\0\\é|".as_bytes());
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_named() {
+    fn error_names_the_unknown_field_or_escape() {
         for (format, named) in
             [("%q", "%q"), ("a%", "%%"), ("\\y", "\\y"), ("\\x4", "\\x4"), ("\\x+1", "\\x+1")]
         {
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn json_loses_no_byte() {
+    fn json_preserves_non_utf8_bytes() {
         let document = record_json(&record());
         assert_eq!(document["key"], Value::Null);
         assert_eq!(document["value_base64"], "dmH/bHVl");

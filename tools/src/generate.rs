@@ -1,4 +1,4 @@
-//! `raftline generate`: files for other programs, made from the tables that Raftline itself goes by.
+//! `raftline generate`: generates files for other programs, from the same tables that Raftline uses.
 
 mod alerts;
 mod config;
@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use clap::{CommandFactory as _, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
-/// What to make. No cluster is asked.
+/// The subcommands of `raftline generate`. None needs a cluster.
 #[derive(Debug, Subcommand)]
 pub enum GenerateCommand {
     /// Print Prometheus alerting rules.
@@ -42,7 +42,7 @@ pub enum GenerateCommand {
     },
 }
 
-/// The command line, or the broker.
+/// The program to generate completions for: the CLI or the broker.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Program {
     Raftline,
@@ -60,10 +60,10 @@ impl Program {
     }
 }
 
-/// Runs the command.
+/// Prints or writes the generated files.
 ///
 /// # Errors
-/// It cannot be written.
+/// The output cannot be written.
 pub fn run(command: GenerateCommand) -> anyhow::Result<()> {
     let text = match command {
         GenerateCommand::Alerts { job } => alerts::rules(&job),

@@ -8,7 +8,7 @@ use raftline_client::{AdminError, Client, ConnectError, ErrorCode};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What every command takes.
+/// The options that every command accepts.
 #[derive(Clone, Debug, Args)]
 pub struct Common {
     /// gRPC addresses of the bootstrap brokers.
@@ -47,26 +47,25 @@ pub struct Common {
 }
 
 impl Common {
-    /// How long to wait for the cluster.
+    /// Returns `--timeout` as a duration.
     pub fn timeout(&self) -> Duration {
         Duration::from_secs_f64(self.timeout)
     }
 
-    /// Until when the cluster has to have answered for the first time.
+    /// Returns the time by which the cluster must have responded for the first time.
     pub fn deadline(&self) -> Instant {
         self.began + self.timeout()
     }
 
-    /// What connecting and asking has left of the timeout, and at least half of it: for what goes on for as long as there is
-    /// something to do.
+    /// Returns the remaining timeout, but at least half of it. Long-running commands use it after their setup.
     pub fn left(&self) -> Duration {
         self.deadline().saturating_duration_since(Instant::now()).max(self.timeout() / 2)
     }
 
-    /// Prints a result in the form that was asked for.
+    /// Prints `text` or `document`, depending on the output format.
     ///
     /// # Errors
-    /// Nobody reads it.
+    /// Stdout is closed.
     pub fn tell(&self, text: &str, document: &serde_json::Value) -> anyhow::Result<()> {
         Ok(match self.output {
             OutputFormat::Text => print(text),
@@ -74,10 +73,10 @@ impl Common {
         }?)
     }
 
-    /// Connects.
+    /// Connects to the cluster.
     ///
     /// # Errors
-    /// No broker answered in time.
+    /// No broker responded in time, or authentication failed.
     pub async fn client(&self) -> anyhow::Result<Client> {
         let timeout = self.timeout();
         let usual = self.login.client_config()?;
@@ -124,10 +123,10 @@ fn parse_timeout(text: &str) -> Result<f64, String> {
     }
 }
 
-/// How long one question may take of a command's time.
+/// Returns the timeout of one request, which is slightly shorter than the command's.
 fn question(timeout: Duration) -> Duration {
     timeout - (timeout / 5).min(KEPT_MAX)
 }
 
-/// What is kept of the time, at most, so that a question that had none of it left can say why.
+/// The most time held back from a request, so that it fails first and can report its own cause.
 const KEPT_MAX: Duration = Duration::from_millis(500);

@@ -1,4 +1,5 @@
-//! `raftline group`: consumer groups, how far they are, and where they go on (`offsets`).
+//! `raftline group`: lists, describes and deletes consumer groups. `offsets` has the subcommands that change their
+//! offsets.
 
 mod offset_file;
 mod offsets;
@@ -17,7 +18,7 @@ use tokio::time::timeout_at;
 use raftline_client::{Admin, GroupDescription, GroupPartition, TopicPartition};
 use serde_json::{Value, json};
 
-/// What to do with consumer groups.
+/// The subcommands of `raftline group`.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
     /// List consumer groups with their members and lag.
@@ -34,7 +35,7 @@ pub enum GroupCommand {
     Delete(DeleteArgs),
 }
 
-/// Which groups.
+/// The options of `raftline group list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
     /// Only groups in this state. May be repeated.
@@ -49,7 +50,7 @@ pub struct ListArgs {
 const STATES: [&str; 7] =
     ["Stable", "Empty", "Assigning", "Reconciling", "PreparingRebalance", "CompletingRebalance", "Dead"];
 
-/// What to delete.
+/// The options of `raftline group delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     group: String,
@@ -58,10 +59,10 @@ pub struct DeleteArgs {
     topic: Option<String>,
 }
 
-/// Runs the command.
+/// Runs a group subcommand.
 ///
 /// # Errors
-/// What the cluster says.
+/// A request fails.
 pub async fn run(common: &Common, command: GroupCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     match command {
@@ -81,14 +82,14 @@ async fn list(common: &Common, admin: &Admin, args: ListArgs) -> anyhow::Result<
     }
     let mut described = vec![None; groups.len()];
     if !args.no_lag {
-        // Of very many, or with a coordinator that is away, the names are told all the same.
+        // List the names even if there are too many groups to describe in time, or a coordinator is down.
         let until = common.deadline() - common.left() / 4;
         let _ = timeout_at(until, describe_each(admin, &groups, &mut described)).await;
     }
     let (mut rows, mut documents) = (Vec::new(), Vec::new());
     for (group, described) in groups.iter().zip(&described) {
         let members = described.as_ref().map(|described| described.members.len() as u64);
-        // A part of the lag would pass for the whole.
+        // Show no lag unless it is known for all partitions, since a partial sum would mislead.
         let is_whole = |it: &&GroupDescription| it.partitions.iter().all(|partition| partition.end.is_some());
         let lag = described.as_ref().filter(is_whole).and_then(total_lag);
         let mut document = group_json(group);
@@ -110,7 +111,7 @@ async fn list(common: &Common, admin: &Admin, args: ListArgs) -> anyhow::Result<
     )
 }
 
-/// Fills in those that can be described, as the answers come.
+/// Describes the groups concurrently, and stores each result as it arrives.
 async fn describe_each(
     admin: &Admin,
     groups: &[ConsumerGroupInfo],
@@ -168,7 +169,7 @@ async fn delete(common: &Common, admin: &Admin, args: DeleteArgs) -> anyhow::Res
     }
 }
 
-/// The sum over all partitions; `None` if nothing is known of any.
+/// Returns the lag summed over all partitions, or `None` if no partition's lag is known.
 fn total_lag(described: &GroupDescription) -> Option<u64> {
     described.partitions.iter().filter_map(GroupPartition::lag).reduce(u64::saturating_add)
 }
@@ -226,7 +227,7 @@ fn describe_text(described: &GroupDescription) -> String {
     text
 }
 
-/// Kafka puts a slash before it.
+/// Returns the member's host without Kafka's leading slash.
 fn host(member: &ConsumerGroupMember) -> String {
     member.client_host.trim_start_matches('/').to_owned()
 }

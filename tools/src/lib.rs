@@ -1,11 +1,10 @@
-//! `raftline`: everything a person types. One file a command; [`run`] is the whole of the binary.
+//! The `raftline` command line. Each command has one module, and [`run`] is the binary's entry point.
 //!
-//! Results go to stdout, as text for people or as JSON for programs (`-o json`); everything else goes to stderr. The
-//! exit code is 0 only on success, 1 on failure, 2 for a command line that makes no sense, 10 for a cluster that is
-//! not healthy, and for what `acl test` finds denied.
+//! Results go to stdout, as text or as JSON (`-o json`). Everything else goes to stderr. The exit code is 0 on success,
+//! 1 on failure, 2 for invalid arguments, and 10 for an unhealthy cluster or a denied `acl test`.
 //!
-//! In reading order: [`cli`] (the grammar), then the commands by name; [`output`], [`mod@format`], [`time`], [`lines`] and [`processes`]
-//! serve several of them.
+//! Start reading at [`cli`], which defines the commands. Several commands share [`output`], [`mod@format`], [`time`],
+//! [`lines`] and [`processes`].
 #![forbid(unsafe_code)]
 
 pub mod acl;
@@ -80,12 +79,12 @@ pub fn run() -> ExitCode {
         Err(error) => return fail(&anyhow::Error::new(error).context("cannot start the runtime")),
     };
     let result = runtime.block_on(dispatch(common, command, &matches));
-    // A task that still waits for a broker must not hold the exit up.
+    // A task that still waits for a broker must not delay the exit.
     runtime.shutdown_background();
     result.unwrap_or_else(|error| fail(&error))
 }
 
-/// What talks to a cluster is read a second time, with its context's flags as defaults.
+/// Parses the arguments. A command that connects to a cluster is parsed again, with its context's flags as defaults.
 fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
     use Command::{Broker, Cert, Context, Demo, Dev, Generate, Log};
     let cli = Cli::from_arg_matches(matches)?;
@@ -101,7 +100,7 @@ fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
 async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     match command {
         Command::Demo(args) => demo::run(&common, args).await,
-        // Copying takes as long as there is to copy, and people may think. Each question on the way is bounded.
+        // These have no overall timeout, since they copy data or wait for a confirmation. Each request has its own.
         Command::Partition(command @ (PartitionCommand::Move(_) | PartitionCommand::Recover { .. })) => {
             partition::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
@@ -113,7 +112,7 @@ async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> any
         Command::Consume(args) => consume::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Cluster(command) => cluster::run(&common, command).await,
         Command::Partition(command) => asked(&common, partition::run(&common, command)).await,
-        // Its time begins once the input is read.
+        // The timeout starts after the input has been read.
         Command::Group(command @ group::GroupCommand::Import(_)) => {
             group::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
@@ -132,11 +131,11 @@ async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> any
         Command::Dev(args) => dev::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Generate(command) => generate::run(command).map(|()| ExitCode::SUCCESS),
         Command::Log(command) => log::run(&common, command),
-        Command::Broker(_) => unreachable!("run before the runtime was made"),
+        Command::Broker(_) => unreachable!("the broker command runs before the runtime is created"),
     }
 }
 
-/// A command that asks and answers: in time, or not at all.
+/// Runs a command that must finish within `--timeout`.
 async fn asked(
     common: &Common,
     command: impl Future<Output = anyhow::Result<()>>,
@@ -144,7 +143,7 @@ async fn asked(
     patience::bounded(common, command).await.map(|()| ExitCode::SUCCESS)
 }
 
-/// Exit code of a process whose reader went away, as shells show it (128 + SIGPIPE).
+/// The exit code after a broken pipe, as shells show it (128 + SIGPIPE).
 const READER_GONE: u8 = 141;
 
 fn fail(error: &anyhow::Error) -> ExitCode {
@@ -168,7 +167,7 @@ fn log_to_stderr() -> anyhow::Result<()> {
         .with_ansi(io::stderr().is_terminal())
         .with_writer(io::stderr)
         .log_internal_errors(false);
-    // Where tests run several commands in one process, the first subscriber stays.
+    // If tests run several commands in one process, the first subscriber stays.
     let _ = subscriber.finish().with(filter).try_init();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Lines as bytes: split on `\n`, or another delimiter, and nothing else, whatever they hold, up to a bound.
+//! Splits input into lines of arbitrary bytes and bounded length, at `\n` or another delimiter.
 
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read};
@@ -6,26 +6,27 @@ use std::io::{self, Read};
 /// A line longer than this cannot be a record of any topic.
 pub const LINE_BYTES_MAX: usize = raftline_proto::limits::BATCH_BYTES_MAX as usize;
 
-/// Reads lines without their `\n`. A last line that has none is a line; nothing after the last `\n` is none.
+/// An iterator over lines without their delimiter. A final line needs no delimiter, and a final delimiter adds no empty
+/// line.
 #[derive(Debug)]
 pub struct Lines<R> {
     source: R,
-    /// Invariant: not empty.
+    /// Invariant: never empty.
     delimiter: Bytes,
     buffer: BytesMut,
-    /// Bytes at the buffer's start that are known to hold no line's end.
+    /// The number of bytes at the start of the buffer that are known not to begin a delimiter.
     searched: usize,
     ended: bool,
     found_delimiter: bool,
 }
 
 impl<R: Read> Lines<R> {
-    /// Lines of `source`, which needs no buffer of its own.
+    /// Splits `source` at `\n`. The source need not be buffered.
     pub fn new(source: R) -> Self {
         Self::ending_in(Bytes::from_static(b"\n"), source)
     }
 
-    /// The same with another delimiter, which is not empty.
+    /// Splits `source` at `delimiter`, which must not be empty.
     pub fn ending_in(delimiter: Bytes, source: R) -> Self {
         assert!(!delimiter.is_empty());
         Self { source, delimiter, buffer: BytesMut::new(), searched: 0, ended: false, found_delimiter: false }
@@ -90,7 +91,7 @@ impl<R: Read> Iterator for Lines<R> {
 mod tests {
     use super::*;
 
-    /// A source that gives `step` bytes at a time.
+    /// A reader that returns a limited number of bytes per call.
     struct Slow<'a>(&'a [u8], usize);
 
     impl Read for Slow<'_> {
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delimiter_may_arrive_in_parts() {
+    fn finds_a_delimiter_split_across_reads() {
         for step in 1..5 {
             let lines: Vec<_> =
                 Lines::ending_in("-->".into(), Slow(b"a--->-->b\n--", step)).flatten().collect();
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_refused() {
+    fn overlong_line_is_an_error() {
         let mut lines = Lines::new(io::repeat(b'x'));
         assert!(lines.next().expect("an error").is_err());
         assert!(lines.next().is_none());

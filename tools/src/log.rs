@@ -1,6 +1,7 @@
-//! `raftline log`: reads segment files, of a broker that is stopped or (without harm) of one that runs.
+//! `raftline log`: reads the segment files of a stopped or running broker, without changing them.
 //!
-//! In reading order: this file (the commands), [`place`] (finding logs), [`verify`], [`diff`], [`disk`].
+//! This file has the subcommands and `dump`. [`place`] finds the logs, [`verify`] checks them, [`diff`] compares
+//! replicas, and [`disk`] makes all access read-only.
 
 pub mod diff;
 pub mod disk;
@@ -23,7 +24,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// What to do with logs.
+/// The subcommands of `raftline log`.
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
     /// Print log entries.
@@ -43,7 +44,7 @@ pub enum LogCommand {
     },
 }
 
-/// Which entries, and how much of them.
+/// The options of `raftline log dump`.
 #[derive(Debug, Args)]
 pub struct DumpArgs {
     /// A broker's data directory, or one group's directory.
@@ -65,7 +66,7 @@ pub struct DumpArgs {
     segments: bool,
 }
 
-/// Runs the command.
+/// Runs a log subcommand.
 ///
 /// # Errors
 /// There is no log, or it cannot be read.
@@ -140,7 +141,7 @@ fn dump_entries(
     Ok(())
 }
 
-/// A line for people; of a compacted batch it says how many records are left.
+/// Formats an entry as one line. For a compacted batch, includes the number of remaining records.
 fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) -> String {
     let place = format!("group {} entry {}", header.group, header.id);
     match body {
@@ -245,7 +246,8 @@ fn records_json(view: &BatchView) -> anyhow::Result<Value> {
     Ok(documents.into())
 }
 
-/// The entry through which the log was compacted when this segment came into its place; `None` for a raw one.
+/// Returns the index through which the log was compacted when this segment was written, or `None` for an uncompacted
+/// segment.
 fn clean_through(segment: &SegmentFacts) -> Option<u64> {
     segment.header?.compacted.map(|range| range.clean_through.get())
 }

@@ -1,4 +1,5 @@
-//! How every command reaches a cluster that is secured. No flag takes a secret: others could read it in the list of processes.
+//! The TLS and authentication options of every command. No flag takes a secret, because other users could see it in the
+//! process list.
 
 use anyhow::Context;
 use clap::Args;
@@ -9,7 +10,7 @@ use raftline_security::trust;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// TLS, and who asks.
+/// The TLS settings and credentials.
 #[derive(Clone, Debug, Args)]
 pub struct LoginArgs {
     /// Connect with TLS, trusting the system's authorities.
@@ -36,7 +37,7 @@ pub struct LoginArgs {
     /// Log in with the JWT in this file, which may be renewed while in use. Alternatively, set RAFTLINE_TOKEN.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
-    /// A context has said where the brokers are: a token in the environment may be another cluster's.
+    /// True if the brokers come from a context. A token in the environment may then belong to another cluster.
     #[arg(skip)]
     pub(crate) is_of_context: bool,
 }
@@ -44,10 +45,10 @@ pub struct LoginArgs {
 const HEADING: &str = "Security";
 
 impl LoginArgs {
-    /// The usual one, with TLS and credentials as they were given.
+    /// Returns the default client config with these TLS settings and credentials.
     ///
     /// # Errors
-    /// A file cannot be used, or a user has no password.
+    /// A file cannot be used, or the user has no password.
     pub fn client_config(&self) -> anyhow::Result<ClientConfig> {
         let key = self.client_key.clone().or_else(|| Some(self.client_cert.as_ref()?.with_extension("key")));
         let own = self.client_cert.as_deref().zip(key.as_deref());

@@ -1,11 +1,11 @@
-//! What goes to stdout: one JSON document, or text for people.
+//! Output helpers: JSON documents, text that is safe for a terminal, tables, and number formats.
 
 use crate::escape;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 use std::io::{self, Write};
 
-/// How results are printed.
+/// The format in which results are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum OutputFormat {
     /// Human-readable text. May change between versions.
@@ -40,8 +40,8 @@ pub fn note(line: &str) {
     _ = writeln!(io::stderr(), "{}", escape::text(line));
 }
 
-/// Rows under headings. Columns whose heading begins with `>` stand to the right. On a terminal it is made to fit, if it can; in a pipe
-/// each row is one line.
+/// Formats a table. A heading that starts with `>` right-aligns its column. On a terminal, the table is fitted to the
+/// width if possible. In a pipe, each row is one line.
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let rows: Vec<_> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     table_within(console::Term::stdout().size_checked().map(|(_, width)| width), headings, &rows)
@@ -52,7 +52,8 @@ pub fn printable(text: &str) -> String {
     text.replace(escape::is_unsafe, "?")
 }
 
-/// Only the last column is wrapped, beside the others or beneath them: half of an address or an id is of no use.
+/// Fits a table to `width`. Only the last column is wrapped, beside or below the others, because half an address or id
+/// is useless.
 fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> String {
     const PROSE_WIDTH_MIN: usize = 30;
     let names: Vec<String> = headings.iter().map(|heading| heading.trim_start_matches('>').into()).collect();
@@ -78,7 +79,8 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
     text
 }
 
-/// Each row as a paragraph with a line for each cell, as psql's expanded display has it. `None` if a number might have to be broken.
+/// Formats each row as a paragraph with one line per cell, like psql's expanded display. Returns `None` if a number
+/// might not fit on a line.
 fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<String> {
     const VALUE_WIDTH_MIN: usize = 24;
     let indent = names.iter().map(String::len).max()? + 2;
@@ -91,7 +93,7 @@ fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<Strin
     Some(paragraphs.collect::<Vec<String>>().join("\n"))
 }
 
-/// As many columns as there are headings.
+/// Aligns the first `headings.len()` columns of each line.
 fn aligned<'a>(headings: &[&str], lines: impl Iterator<Item = &'a Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).add_rows(lines.map(|line| &line[..headings.len()]));
@@ -109,12 +111,12 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
     cell.trim_fmt().lines().map(|line| line.trim().to_owned()).collect()
 }
 
-/// A size with a unit that leaves few digits.
+/// Formats a size with a suitable binary unit.
 pub fn bytes(bytes: u64) -> String {
     bytesize::ByteSize(bytes).to_string()
 }
 
-/// A count with thousands apart.
+/// Formats a count with thousands separators.
 pub fn count(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::new();
@@ -127,7 +129,7 @@ pub fn count(count: u64) -> String {
     text
 }
 
-/// A list of node numbers, or a dash.
+/// Formats node ids as a comma-separated list, or a dash if there are none.
 pub fn nodes(nodes: &[u32]) -> String {
     if nodes.is_empty() {
         return "-".into();
@@ -135,7 +137,7 @@ pub fn nodes(nodes: &[u32]) -> String {
     nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// A node number, or a dash.
+/// Formats a node id, or a dash for `None`.
 pub fn node(node: Option<u32>) -> String {
     node.map_or_else(|| "-".into(), |node| node.to_string())
 }
@@ -145,18 +147,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_give_a_terminal_no_orders() {
+    fn control_characters_in_cells_are_replaced() {
         assert_eq!(table(&["A"], &[vec!["a\x1b]0;\x07\nb".to_owned()]]), "A\na?]0;??b\n");
     }
 
     #[test]
-    fn tables_line_up() {
+    fn table_columns_are_aligned() {
         let rows = vec![vec!["a".into(), "1".into()], vec!["long".into(), "100".into()]];
         assert_eq!(table(&["NAME", ">COUNT"], &rows), "NAME  COUNT\na         1\nlong    100\n");
     }
 
     #[test]
-    fn tables_fit_and_lose_nothing() {
+    fn tables_fit_the_width_without_losing_text() {
         let rows = [vec!["123456789012345678".into(), "word ".repeat(30)]];
         for width in [32, 60] {
             let text = table_within(Some(width), &[">OFFSET", "MEANING"], &rows);
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_stacked_where_the_columns_do_not_fit() {
+    fn rows_are_stacked_if_the_columns_do_not_fit() {
         let rows = [vec!["x".repeat(40), "y".repeat(56), "z ".repeat(99)]];
         for width in 35..120 {
             let text = table_within(Some(width), &["NAME", "VALUE", "MEANING"], &rows);
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_short() {
+    fn formats_sizes_and_counts() {
         assert_eq!(bytes(1023), "1023 B");
         assert_eq!(bytes(64 << 20), "64.0 MiB");
         assert_eq!([count(0), count(999), count(1000), count(1_234_567)], ["0", "999", "1,000", "1,234,567"]);

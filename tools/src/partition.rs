@@ -1,4 +1,5 @@
-//! `raftline partition`: look at partitions and move their leadership.
+//! `raftline partition`: lists and describes partitions, transfers their leadership, and dispatches moves and
+//! recoveries.
 
 mod moving;
 mod stalled;
@@ -21,7 +22,7 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What to do with partitions.
+/// The subcommands of `raftline partition`.
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
     /// List partitions with their leaders and replicas.
@@ -64,7 +65,7 @@ pub enum PartitionCommand {
     },
 }
 
-/// To whom.
+/// The options of `raftline partition transfer`.
 #[derive(Debug, Args)]
 pub struct TransferArgs {
     /// TOPIC/PARTITION.
@@ -74,7 +75,7 @@ pub struct TransferArgs {
     to: Option<u32>,
 }
 
-/// TOPIC/PARTITION.
+/// A partition argument of the form `TOPIC/PARTITION`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionArg {
     pub(crate) topic: String,
@@ -92,10 +93,10 @@ impl FromStr for PartitionArg {
     }
 }
 
-/// Runs the command.
+/// Runs a partition subcommand.
 ///
 /// # Errors
-/// What the cluster says.
+/// A request fails.
 pub async fn run(common: &Common, command: PartitionCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     match command {
@@ -157,7 +158,7 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
     }
 }
 
-/// A witness comes last.
+/// Formats the replica list, with any witness last.
 fn replicas(partition: &PartitionInfo) -> String {
     let (witnesses, others): (Vec<u32>, Vec<u32>) =
         partition.replicas.iter().partition(|node| partition.witnesses.contains(node));
@@ -287,7 +288,7 @@ fn replica_row(node: u32, replica: Option<&ReplicaStatus>) -> Vec<String> {
 async fn transfer(common: &Common, admin: &Admin, args: &TransferArgs) -> anyhow::Result<()> {
     let PartitionArg { topic, partition } = &args.partition;
     let PartitionInfo { leader_node: before, term: term_before, .. } = lookup(admin, &args.partition).await?;
-    // Who leads already is where it is to be.
+    // No transfer is needed if the target already leads.
     if args.to.is_none() || args.to != before {
         admin.transfer(topic, *partition, args.to.map(NodeId)).await?;
     }
@@ -341,10 +342,11 @@ async fn transfer(common: &Common, admin: &Admin, args: &TransferArgs) -> anyhow
     }
 }
 
-/// Who leads after this, in a later term, goes on leading. Before, what is known may be of an election a moment ago.
+/// The time after which another leader in a later term means that the transfer failed. Earlier, that leader may come
+/// from a previous election.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 
-/// How often the new leader is looked for.
+/// The interval for polling the partition's leader.
 const POLL: Duration = Duration::from_millis(50);
 
 async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
@@ -356,10 +358,10 @@ async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<Partitio
     find(&sight, wanted)
 }
 
-/// The first offset of each partition, and the one after its last.
+/// Returns each partition's start offset and end offset.
 ///
 /// # Errors
-/// One is not there, or has no leader.
+/// A partition does not exist or has no leader.
 pub async fn offset_ranges(
     admin: &Admin,
     partitions: &[TopicPartition],
@@ -373,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_topic_and_partition() {
+    fn parses_topic_and_partition() {
         let place = "or.ders/12".parse::<PartitionArg>().expect("a place");
         assert_eq!((place.topic.as_str(), place.partition), ("or.ders", PartitionIndex(12)));
         for text in ["orders", "orders/", "/1", "orders/x", "orders/-1"] {

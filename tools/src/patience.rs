@@ -1,7 +1,7 @@
-//! How long a command waits for the cluster: `--timeout`, for all of it and not for each question.
+//! Applies `--timeout`, which limits a whole command rather than each request.
 //!
-//! Commands that ask and answer end within it. Those that go on for as long as there is something to do (`produce`,
-//! `consume`, `bench`) end once the cluster has been out of reach for so long.
+//! Short commands end within it. Long-running ones (`produce`, `consume`, `bench`) end once the cluster has been
+//! unreachable for that long.
 
 use crate::global_options::Common;
 use anyhow::{anyhow, bail};
@@ -12,10 +12,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Runs a command that asks and answers.
+/// Runs a command that must finish by the deadline.
 ///
 /// # Errors
-/// Its own, or that it took too long.
+/// The command fails or times out.
 pub async fn bounded<T>(
     common: &Common,
     command: impl Future<Output = anyhow::Result<T>>,
@@ -29,26 +29,26 @@ pub async fn bounded<T>(
     }
 }
 
-/// The same; `None` if it took too long.
+/// Runs a future until the deadline, and returns `None` if it times out.
 pub async fn within<T>(common: &Common, command: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout_at(common.deadline(), command).await.ok()
 }
 
-/// A look at who can be reached takes no less, however little time is left.
+/// The minimum time allowed for a reachability probe, however little of the timeout remains.
 const LOOK_MIN: Duration = Duration::from_millis(100);
 
-/// Whom a command that waits for records depends on.
+/// The brokers that a command depends on while it waits for records.
 pub enum Source {
-    /// The leaders of these partitions, for records that are yet to come.
+    /// The leaders of these partitions, when waiting for future records.
     Partitions(Vec<TopicPartition>),
-    /// The same, for records that are there.
+    /// The leaders of these partitions, when reading records that already exist.
     Rest(Vec<TopicPartition>),
-    /// The coordinator of this consumer group, and the leaders of the partitions that its member here reads.
+    /// This group's coordinator, and the leaders of the partitions assigned to this member.
     Group(String, Vec<TopicPartition>),
 }
 
 impl Source {
-    /// Asks all of them. A refusal is an answer, too: whoever waits hears of it by itself.
+    /// Probes all the brokers. A rejection counts as reachable, since the consumer reports that error itself.
     async fn ask(self, admin: Admin) -> Result<(), String> {
         let mut asked = JoinSet::new();
         let partitions = match self {
@@ -79,8 +79,8 @@ impl Source {
     }
 }
 
-/// Returns once nobody has answered for `--timeout`, counted from `since`. Looks when half of it has passed: to be dropped,
-/// and called anew, at each record.
+/// Returns an error once the source has been unreachable for `--timeout` since `since`. Probes after half of that time.
+/// The caller drops and recreates this future for every record.
 pub async fn out_of_reach(
     common: &Common,
     admin: &Admin,

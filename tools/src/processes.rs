@@ -1,4 +1,4 @@
-//! Broker processes for `demo` and `dev`: started from this very executable, killed whatever happens.
+//! Runs the broker processes for `demo` and `dev`. They are started from this executable, and killed however it exits.
 
 use anyhow::{Context as _, bail};
 use raftline_broker::free_addresses::free_addresses;
@@ -13,35 +13,35 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// A cluster of processes. Dropping it kills them and removes a temporary folder.
+/// A cluster of child processes. Dropping it kills them and removes its temporary directory.
 pub struct Processes {
     folder: Option<TempDir>,
     path: PathBuf,
     cluster: String,
     flags: Vec<Vec<String>>,
     addresses: Vec<String>,
-    /// Holds [`HTTP`] for node 1, if nobody had it: whoever else starts a demo finds it taken.
+    /// Reserves [`HTTP`] for node 1 if it was free, so that a concurrent demo sees it as taken.
     http: Option<UdpSocket>,
     children: Vec<Option<Child>>,
 }
 
-/// Where node 1 has its metrics, health and schemas, if the port is free.
+/// The address of node 1's metrics, health and schema API, if the port is free.
 pub const HTTP: &str = "127.0.0.1:9292";
 
-/// The port's twin is taken as well, since the port itself is free while a broker starts.
+/// Reserves the HTTP port by binding the same UDP port, since the TCP port stays free while the broker starts.
 fn free_http() -> Option<UdpSocket> {
     let twin = UdpSocket::bind(HTTP).ok()?;
     TcpListener::bind(HTTP).ok().map(|_| twin)
 }
 
-/// Broker processes that run, for the panic hook: a panic may abort without dropping anything.
+/// The ids of the running brokers, for the panic hook. A panic may abort without running destructors.
 static RUNNING: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
 impl Processes {
     /// Starts `count` brokers on free ports.
     ///
     /// # Errors
-    /// The folder cannot be made, or a process cannot be started.
+    /// The directory cannot be created, or a process cannot be started.
     pub fn start(count: u32) -> anyhow::Result<Self> {
         let addresses = free_addresses(count as usize).context("cannot find free ports")?;
         let (http, mut flags) = (free_http(), vec![Vec::new(); addresses.len()]);
@@ -51,7 +51,7 @@ impl Processes {
         Ok(processes)
     }
 
-    /// Starts a broker for each gRPC address, with its further flags. A folder that is given stays.
+    /// Starts one broker per gRPC address, with its extra flags. The `kept` directory, if given, is not removed.
     ///
     /// # Errors
     /// As [`Processes::start`].
@@ -87,36 +87,36 @@ impl Processes {
         Ok(processes)
     }
 
-    /// The process id of a node, while it runs.
+    /// Returns a node's process id, or `None` if it is not running.
     pub fn pid(&mut self, node: u32) -> Option<u32> {
         let child = self.children[node as usize - 1].as_mut()?;
         matches!(child.try_wait(), Ok(None)).then(|| child.id())
     }
 
-    /// Where everything is.
+    /// Returns the directory that holds all data and logs.
     pub fn folder(&self) -> &Path {
         &self.path
     }
 
-    /// Where node 1 is looked at by a browser or `curl`.
+    /// Returns node 1's HTTP address, if it has one.
     pub fn http(&self) -> Option<&'static str> {
         self.http.as_ref().map(|_| HTTP)
     }
 
-    /// The brokers' gRPC addresses, node 1's first.
+    /// Returns the brokers' gRPC addresses, in node order.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// A node's data directory.
+    /// Returns a node's data directory.
     pub fn data_dir(&self, node: u32) -> PathBuf {
         self.path.join(format!("node-{node}"))
     }
 
-    /// Ends a node as a crash would: `kill -9`.
+    /// Kills a node with SIGKILL, as in a crash.
     ///
     /// # Errors
-    /// It is not running.
+    /// The node is not running.
     pub fn kill(&mut self, node: u32) -> anyhow::Result<()> {
         let Some(mut child) = self.children[node as usize - 1].take() else {
             bail!("node {node} is not running")
@@ -125,7 +125,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Starts a node again, on its old data.
+    /// Restarts a node with its existing data.
     ///
     /// # Errors
     /// The process cannot be started.
@@ -135,10 +135,10 @@ impl Processes {
         Ok(())
     }
 
-    /// Names a node that ended by itself, with the last lines of its log.
+    /// Checks that no node has exited unexpectedly.
     ///
     /// # Errors
-    /// If there is one.
+    /// A node has exited. The message includes the end of its log.
     pub fn check_running(&mut self) -> anyhow::Result<()> {
         for (index, child) in self.children.iter_mut().enumerate() {
             let Some(child) = child else { continue };
@@ -154,10 +154,10 @@ impl Processes {
         Ok(())
     }
 
-    /// A client, once all brokers are up and know each other.
+    /// Waits until all brokers are up and have a controller, and returns a client.
     ///
     /// # Errors
-    /// They do not come up.
+    /// The cluster does not form in time.
     pub async fn client(&mut self) -> anyhow::Result<Client> {
         let config = ClientConfig::default().connect_timeout(Duration::from_millis(500));
         for _ in 0..START_ATTEMPTS {
@@ -175,7 +175,7 @@ impl Processes {
         bail!("the brokers did not form a cluster in time; the log of node 1 ends with:\n{log}")
     }
 
-    /// Kills all processes and leaves the folder.
+    /// Kills all processes, keeps the directory, and returns its path.
     pub fn keep(mut self) -> PathBuf {
         self.end_all();
         if let Some(folder) = self.folder.take() {
@@ -184,7 +184,7 @@ impl Processes {
         self.path.clone()
     }
 
-    /// Kills all processes; the folder stays until this is dropped.
+    /// Kills all processes. The directory stays until `self` is dropped.
     pub fn end_all(&mut self) {
         for child in self.children.iter_mut().filter_map(Option::take).collect::<Vec<_>>().iter_mut() {
             end(child);
@@ -209,7 +209,7 @@ impl Processes {
             .stdin(Stdio::piped())
             .stdout(log.try_clone().context("cannot write a broker's log")?)
             .stderr(log);
-        // A group of its own: Ctrl-C in the terminal is for this process, which then ends its brokers.
+        // Use a separate process group, so that Ctrl-C reaches only this process, which then kills the brokers.
         command.process_group(0);
         let child = command.spawn().context("cannot start a broker process")?;
         RUNNING.lock().unwrap_or_else(PoisonError::into_inner).push(child.id());
@@ -223,7 +223,7 @@ impl Drop for Processes {
     }
 }
 
-/// How often, and how many times, the cluster is looked at until it is up: about 30 s.
+/// The interval and number of checks while waiting for the cluster to form: about 30 s in total.
 const START_POLL: Duration = Duration::from_millis(50);
 const START_ATTEMPTS: usize = 600;
 
@@ -232,13 +232,13 @@ fn log_path(folder: &Path, node: usize) -> PathBuf {
 }
 
 fn end(child: &mut Child) {
-    // Errors mean that it has ended already.
+    // An error means that the process has already exited.
     let _ = child.kill();
     let _ = child.wait();
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner).retain(|id| *id != child.id());
 }
 
-/// The release profile aborts on panic, without dropping anything: the processes are ended by the hook then.
+/// Installs a panic hook that kills the brokers, because the release profile aborts without running destructors.
 fn kill_on_panic() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
@@ -255,7 +255,7 @@ fn kill_on_panic() {
     });
 }
 
-/// The end of a log.
+/// Returns the last few KiB of a log file.
 fn tail(path: &Path) -> String {
     const BYTES: u64 = 4096;
     let read = || -> std::io::Result<String> {

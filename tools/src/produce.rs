@@ -1,5 +1,5 @@
-//! `raftline produce`: every line of stdin (or of files) becomes a record. `input` has where lines come from, `template` makes some up,
-//! `shape` and `json` say what record a line is.
+//! `raftline produce`: sends each line of stdin or of files as a record. `input` reads the lines, `template` generates
+//! them, and `record_options` and `json` turn a line into a record.
 
 mod input;
 mod json;
@@ -28,7 +28,7 @@ use std::time::Duration;
 use text_lines::LineContent;
 use tokio::sync::mpsc;
 
-/// Lines to records.
+/// The options of `raftline produce`.
 #[derive(Debug, Args)]
 pub struct ProduceArgs {
     topic: String,
@@ -59,7 +59,7 @@ pub struct ProduceArgs {
     report: bool,
 }
 
-/// When a record counts as stored.
+/// The durability required for an acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Acks {
     /// After a majority of the replicas has fsynced it.
@@ -84,7 +84,7 @@ impl From<Acks> for Durability {
     }
 }
 
-/// How batches are packed.
+/// The compression codec for batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Packing {
     #[default]
@@ -107,10 +107,10 @@ impl From<Packing> for Compression {
     }
 }
 
-/// Runs the command.
+/// Sends all input lines, and prints a summary.
 ///
 /// # Errors
-/// What cannot be read, sent or stored, with the line's number.
+/// A line cannot be read, sent or stored. The message gives its number.
 pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
     let producer = client.producer(
@@ -134,7 +134,7 @@ pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
     let mut settled = SettledLines { report, ..SettledLines::default() };
     let mut tickets = VecDeque::new();
     let result = send_all((&args, codec.as_ref()), &producer, &mut lines, &mut tickets, &mut settled).await;
-    // What was handed over before a failure is settled all the same, and counted.
+    // Even after a failure, wait for the records already queued and count them.
     while let Some((line, ticket)) = tickets.pop_front() {
         settled.note(line, ticket.await);
     }
@@ -213,16 +213,16 @@ async fn send_all(
     Ok(())
 }
 
-/// Waits for the first ticket, and takes it out. Dropping this loses nothing.
+/// Waits for the oldest ticket and removes it. Cancel safe.
 async fn oldest(tickets: &mut VecDeque<(u64, Ticket)>) -> Option<(u64, Result<Delivery, DeliveryError>)> {
     let outcome = (&mut tickets.front_mut()?.1).await;
     Some((tickets.pop_front()?.0, outcome))
 }
 
-/// What became of the records so far.
+/// The delivery results so far.
 #[derive(Debug, Default)]
 struct SettledLines {
-    /// How each one is told of, if at all.
+    /// The format in which each acknowledgement is printed, if `--report` is on.
     report: Option<OutputFormat>,
     records: u64,
     bytes: u64,
@@ -259,7 +259,7 @@ impl SettledLines {
                     }
                 });
                 if matches!(told, Some(Err(_))) {
-                    // The records are wanted even if nobody reads about them.
+                    // Keep producing even if stdout is closed.
                     self.report = None;
                 }
             }

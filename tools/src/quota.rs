@@ -1,4 +1,4 @@
-//! `raftline quota`: how much clients may ask of each broker.
+//! `raftline quota`: creates, lists and deletes the client quotas that each broker enforces.
 
 use crate::global_options::Common;
 use crate::output::table;
@@ -8,7 +8,7 @@ use raftline_client::descriptions::Quota;
 use raftline_proto::access::{QuotaEntity, QuotaKind, QuotaRate};
 use serde_json::{Value, json};
 
-/// What can be done with quotas.
+/// The subcommands of `raftline quota`.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
     /// Create or update quotas.
@@ -33,7 +33,7 @@ pub enum QuotaCommand {
     },
 }
 
-/// Whom a quota is for.
+/// The entity to which a quota applies.
 #[derive(Debug, Args)]
 pub struct EntityArgs {
     /// User whose clients share the quota.
@@ -50,10 +50,10 @@ pub struct EntityArgs {
     default: Vec<String>,
 }
 
-/// Runs one of them, and prints the quotas that it was about.
+/// Runs a quota subcommand, and prints the affected or matching quotas.
 ///
 /// # Errors
-/// A key does not go with the entity, or there is nothing to delete; the cluster refuses or does not answer.
+/// A key is invalid for the entity, there is nothing to delete, or the request fails.
 pub async fn run(common: &Common, command: QuotaCommand) -> anyhow::Result<()> {
     let (QuotaCommand::Create { entity, .. }
     | QuotaCommand::List(entity)
@@ -103,7 +103,7 @@ fn row(quota: &Quota) -> Vec<String> {
     vec![quota.entity.to_string(), quota.kind.to_string(), quota.rate.map_or(0.0, QuotaRate::get).to_string()]
 }
 
-/// A default is null.
+/// Converts a quota to JSON. A default entity's name is null.
 fn document(quota: &Quota) -> Value {
     let entity: Value = quota.entity.parts().map(|(entity_type, name)| (entity_type, name.name())).collect();
     json!({ "entity": entity, "key": quota.kind.name(), "rate": quota.rate.map(QuotaRate::get) })

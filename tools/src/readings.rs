@@ -1,4 +1,4 @@
-//! The metrics of all brokers, read twice: what has happened in between.
+//! Scrapes the metrics of all brokers, and computes rates and means between two scrapes.
 
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, ErrorCode, NodeId};
@@ -8,25 +8,25 @@ use std::sync::LazyLock;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Those of one broker at one moment, without the buckets of histograms.
+/// One broker's metrics at one moment, without histogram buckets.
 #[derive(Clone, Debug)]
 pub(crate) struct Scrape {
     at: Instant,
-    /// By name, and by the value of the first label: empty where there is none.
+    /// The values by metric name and by the first label's value, which is empty if there is no label.
     values: BTreeMap<String, BTreeMap<String, f64>>,
 }
 
-/// By broker, of those that answer.
+/// The scrapes of the brokers that responded, by node id.
 pub(crate) type Readings = BTreeMap<u32, Scrape>;
 
-/// Two of one process.
+/// Two scrapes of the same broker process.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadingInterval<'a> {
     before: &'a Scrape,
     pub(crate) after: &'a Scrape,
 }
 
-/// Fails only without the right to.
+/// Scrapes all live brokers, and omits those that fail. Returns an error only if permission is denied.
 pub(crate) async fn read_all(admin: &Admin, cluster: &ClusterMetadata) -> anyhow::Result<Readings> {
     let asked = cluster.brokers.iter().filter(|broker| broker.alive).map(|broker| {
         let (admin, node) = (admin.clone(), broker.node);
@@ -42,7 +42,7 @@ pub(crate) async fn read_all(admin: &Admin, cluster: &ClusterMetadata) -> anyhow
     Ok(readings)
 }
 
-/// Without brokers that were started again in between.
+/// Pairs each broker's two scrapes. Omits brokers that restarted in between.
 pub(crate) fn intervals<'a>(before: &'a Readings, after: &'a Readings) -> BTreeMap<u32, ReadingInterval<'a>> {
     let both = after
         .iter()
@@ -67,7 +67,7 @@ impl Scrape {
         Self { at: Instant::now(), values }
     }
 
-    /// Without a label, the sum over all.
+    /// Returns a metric's value for one label, or the sum over all labels.
     pub(crate) fn value(&self, name: &str, label: Option<&str>) -> f64 {
         let all = self.values.get(name).into_iter().flatten();
         all.filter(|(own, _)| label.is_none_or(|label| label == *own))
@@ -84,19 +84,19 @@ impl ReadingInterval<'_> {
         (self.after.value(name, label) - self.before.value(name, label)).max(0.0)
     }
 
-    /// In a second.
+    /// Returns the increase per second.
     pub(crate) fn rate(self, name: &str, label: Option<&str>) -> f64 {
         self.increase(name, label) / (self.after.at - self.before.at).as_secs_f64()
     }
 
-    /// Of a histogram, in seconds; `None` if nothing was measured.
+    /// Returns a histogram's mean in seconds over the interval, or `None` if it has no new samples.
     pub(crate) fn mean(self, name: &str, label: Option<&str>) -> Option<f64> {
         let [sum, count] = ["sum", "count"].map(|part| self.increase(&format!("{name}_{part}"), label));
         (count > 0.0).then(|| sum / count)
     }
 }
 
-/// For people; a dash for none.
+/// Formats seconds as milliseconds, or a dash for `None`.
 pub(crate) fn milliseconds(seconds: impl Into<Option<f64>>) -> String {
     seconds.into().map_or_else(
         || "-".to_owned(),

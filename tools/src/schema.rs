@@ -1,5 +1,5 @@
-//! `raftline schema`: the schemas of records, by the subjects whose versions they are. `codec` has what `produce --schema` and `consume
-//! --schema` write and read by them.
+//! `raftline schema`: manages the schema registry's subjects and versions. `codec` encodes and decodes records for
+//! `produce --schema` and `consume --schema`.
 
 mod avro_json;
 pub mod codec;
@@ -18,7 +18,7 @@ use raftline_proto::ids::SchemaId;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// What to do with schemas.
+/// The subcommands of `raftline schema`.
 #[derive(Debug, Subcommand)]
 pub enum SchemaCommand {
     /// Register a new version of a subject. Topic T normally uses the subject T-value.
@@ -103,7 +103,7 @@ pub enum SchemaCommand {
     },
 }
 
-/// A schema from a file.
+/// The options that specify a schema file.
 #[derive(Debug, Args)]
 pub struct SchemaArgs {
     /// Schema file; `-` is stdin.
@@ -117,7 +117,7 @@ pub struct SchemaArgs {
     references: Vec<SchemaReference>,
 }
 
-/// What schemas are written in.
+/// The language of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum SchemaType {
     Avro,
@@ -215,10 +215,10 @@ impl SchemaArgs {
     }
 }
 
-/// Runs the command.
+/// Runs a schema subcommand.
 ///
 /// # Errors
-/// What the registry refuses.
+/// The registry rejects the request.
 pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let (document, text) = match command {
@@ -294,7 +294,7 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Changes what is to be changed, if anything is; tells what holds then.
+/// Applies the change unless it is empty, and returns the resulting settings.
 async fn altered(admin: &Admin, request: SubjectChange) -> anyhow::Result<SubjectSettings> {
     let subject = request.subject.clone();
     if request != (SubjectChange::default().subject(subject.clone())) {
@@ -359,7 +359,7 @@ fn schema_json(found: &RegisteredSchema) -> Value {
     let references: Value = references.collect();
     let mut document =
         json!({ "id": found.id, "type": schema.language, "schema": schema.text, "references": references });
-    // Several may have it where it was asked for by its id.
+    // A lookup by id has no subject, since several subjects can share a schema.
     if !found.subject.is_empty() {
         document["subject"] = found.subject.as_str().into();
         document["version"] = found.version.into();
@@ -367,7 +367,7 @@ fn schema_json(found: &RegisteredSchema) -> Value {
     document
 }
 
-/// `1-4, 7`.
+/// Formats versions as ranges, such as `1-4, 7`.
 fn numbers(versions: &[u32]) -> String {
     let mut text = String::new();
     let runs = versions.chunk_by(|one, next| one + 1 == *next);
@@ -385,13 +385,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_told_in_runs() {
+    fn versions_are_formatted_as_ranges() {
         assert_eq!(numbers(&[1, 2, 3, 5, 7, 8]), "1-3, 5, 7-8");
         assert_eq!(numbers(&[]), "");
     }
 
     #[test]
-    fn references_name_a_version() {
+    fn reference_requires_a_valid_version() {
         let found = parse_reference("shop/item.proto=:.shop:items:2").expect("a reference");
         assert_eq!((&*found.name, &*found.subject, found.version), ("shop/item.proto", ":.shop:items", 2));
         for wrong in ["item.proto", "item.proto=items", "item.proto=items:0", "item.proto=items:x"] {
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn files_say_what_they_are_written_in() {
+    fn file_extension_selects_the_schema_type() {
         let of = |name| SchemaType::of(Path::new(name));
         assert_eq!(
             [of("a.proto"), of("a.json"), of("a.avsc"), of("-")],

@@ -1,8 +1,8 @@
-//! Ctrl-C and SIGTERM, for commands that have something to put away first.
+//! Handles Ctrl-C and SIGTERM, for commands that must clean up before they exit.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Once one is made, these signals no longer end the process by themselves.
+/// A listener for stop signals. Once one is created, these signals no longer terminate the process.
 pub(crate) struct Stops {
     interrupt: Signal,
     terminate: Signal,

@@ -1,15 +1,15 @@
-//! Points in time as people write them.
+//! Parses and formats points in time for the command line.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ZonedDateTime};
 
-/// Reads `@TIME` without the `@`: seconds or milliseconds since 1970 (told apart by size), `2026-11-22`,
-/// `2026-11-22T08:30`, with seconds and fractions, in UTC or with an offset or a zone's name, `now`, `-15m` or `2 hours ago`.
-/// The result is in milliseconds since 1970.
+/// Parses `@TIME`, without the `@`, into milliseconds since 1970. Accepts seconds or milliseconds since 1970
+/// (distinguished by size), `now`, `-15m`, `2 hours ago`, `2026-11-22`, and `2026-11-22T08:30` with optional seconds,
+/// fraction, and offset or zone name. The default zone is UTC.
 ///
 /// # Errors
-/// Says what would have been understood.
+/// The text has none of these forms. The message gives examples.
 pub fn parse(text: &str, now_ms: i64) -> Result<i64, String> {
     let parsed = match text {
         "now" => Some(now_ms),
@@ -26,10 +26,10 @@ pub fn parse(text: &str, now_ms: i64) -> Result<i64, String> {
     })
 }
 
-/// [`parse`] for a flag, with or without the `@`.
+/// Like [`parse`], but relative to the current time and with an optional `@`.
 ///
 /// # Errors
-/// As that.
+/// As `parse`.
 pub fn parse_flag(text: &str) -> Result<i64, String> {
     parse(text.strip_prefix('@').unwrap_or(text), crate::clock::wall_ms())
 }
@@ -37,19 +37,19 @@ pub fn parse_flag(text: &str) -> Result<i64, String> {
 /// As seconds this is the year 5138, and as milliseconds 1973.
 pub(crate) const MILLISECONDS_FROM: i64 = 100_000_000_000;
 
-/// Ten digits are seconds, thirteen are milliseconds.
+/// Parses a Unix time, treating ten digits as seconds and thirteen as milliseconds.
 fn parse_number(text: &str) -> Option<i64> {
     let number: i64 = text.parse().ok()?;
     if number < MILLISECONDS_FROM { number.checked_mul(1000) } else { Some(number) }
 }
 
-/// Days and months are those of UTC's calendar.
+/// Parses a relative time. Days and months follow the UTC calendar.
 fn parse_ago(text: &str, now_ms: i64) -> Option<i64> {
     let now = Timestamp::from_millisecond(now_ms).ok()?.to_zoned_datetime(TimeZone::UTC);
     Some(now.checked_add(text.parse::<Span>().ok()?).ok()?.timestamp().as_millisecond())
 }
 
-/// A date, or a date and time, in UTC unless it names an offset or a zone.
+/// Parses a date with an optional time, in UTC unless it names an offset or a zone.
 fn parse_date(text: &str) -> Option<i64> {
     if let Ok(instant) = text.parse::<Timestamp>() {
         return Some(instant.as_millisecond());
@@ -61,7 +61,7 @@ fn parse_date(text: &str) -> Option<i64> {
     Some(TimeZone::UTC.to_timestamp(plain).ok()?.as_millisecond())
 }
 
-/// A point in time for people.
+/// Formats a time as RFC 3339 in UTC, to the second.
 pub fn shown(ms: i64) -> String {
     Timestamp::from_millisecond(ms)
         .map_or_else(|_| format!("{ms} ms since 1970"), |time| format!("{time:.0}"))
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_understood() {
+    fn parses_absolute_and_relative_times() {
         let now = 1_000_000_000_000;
         for (text, expected) in [
             ("1970-01-01", 0),
@@ -94,13 +94,13 @@ mod tests {
     }
 
     #[test]
-    fn times_are_shown_to_the_second() {
+    fn formats_times_to_the_second() {
         assert_eq!(shown(1_795_324_400_500), "2026-11-22T05:13:20Z");
         assert!(shown(i64::MAX).contains("ms since 1970"));
     }
 
     #[test]
-    fn other_texts_are_refused_with_examples() {
+    fn invalid_times_are_rejected_with_examples() {
         for text in [
             "",
             "tomorrow",

@@ -1,4 +1,4 @@
-//! `raftline top`: brokers, the busiest topics and the groups that are most behind, live in the terminal.
+//! `raftline top`: a live terminal view of the brokers, the busiest topics and the most-lagging groups.
 
 mod tables;
 
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tables::{TopSnapshot, TopTable};
 use tokio::sync::watch;
 
-/// In a pipe, and as JSON, it prints one interval and ends.
+/// The options of `raftline top`. In a pipe or with JSON output, it prints one interval and exits.
 #[derive(Debug, Args)]
 pub struct TopArgs {
     /// Refresh interval in seconds.
@@ -27,10 +27,10 @@ pub struct TopArgs {
     interval: u64,
 }
 
-/// Runs the command.
+/// Shows the live view until the user quits, or prints one interval.
 ///
 /// # Errors
-/// No broker answered at first, or the terminal cannot be used.
+/// No broker responded at the start, or the terminal cannot be used.
 pub async fn run(common: &Common, args: TopArgs) -> anyhow::Result<()> {
     let (admin, interval, mut readings) =
         (common.client().await?.admin(), Duration::from_secs(args.interval), Readings::new());
@@ -81,7 +81,7 @@ async fn look(admin: &Admin, readings: &mut Readings) -> anyhow::Result<TopSnaps
     Ok(TopSnapshot::of(&cluster, &before, readings))
 }
 
-/// Until a key ends it, or nobody looks any more.
+/// Redraws the screen and handles keys, until the user quits or the updates stop.
 fn interact(terminal: &mut DefaultTerminal, latest: &watch::Receiver<TopSnapshot>) -> io::Result<()> {
     let (mut states, mut chosen): ([TableState; 3], _) = (Default::default(), 1);
     while latest.has_changed().is_ok() {

@@ -1,4 +1,4 @@
-//! `raftline topic`: make, list, describe, change and delete topics.
+//! `raftline topic`: creates, lists, describes, alters and deletes topics.
 
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::cluster::{formed, shifting};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// What to do with topics.
+/// The subcommands of `raftline topic`.
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
     /// Create a topic.
@@ -43,7 +43,7 @@ pub enum TopicCommand {
     },
 }
 
-/// A new topic.
+/// The options of `raftline topic create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
     /// Letters, digits, `.`, `_` and `-`; at most 249.
@@ -63,14 +63,14 @@ pub struct CreateArgs {
 }
 
 impl TopicCommand {
-    /// Whether it waits for replicas to be copied.
+    /// Returns true if the command may wait for replicas to be copied.
     #[must_use]
     pub const fn moves_replicas(&self) -> bool {
         matches!(self, Self::Alter(AlterArgs { replication: Some(_), .. }))
     }
 }
 
-/// Changes to a topic.
+/// The options of `raftline topic alter`.
 #[derive(Debug, Args)]
 pub struct AlterArgs {
     /// Topic name.
@@ -92,7 +92,7 @@ pub struct AlterArgs {
     no_wait: bool,
 }
 
-/// `NAME=VALUE`.
+/// Parses `NAME=VALUE`.
 pub fn parse_config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
@@ -100,10 +100,10 @@ pub fn parse_config(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Runs the command.
+/// Runs a topic subcommand.
 ///
 /// # Errors
-/// What the cluster says.
+/// A request fails.
 pub async fn run(common: &Common, command: TopicCommand) -> anyhow::Result<()> {
     let admin = async { anyhow::Ok(common.client().await?.admin()) };
     match command {
@@ -171,7 +171,7 @@ async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
             }
             let moving = topic.partitions.iter().filter(|partition| is_moving(partition)).count();
             if moving > 0 {
-                // The backlog of all partitions is told once.
+                // Print the backlog only once per topic.
                 let backlog = backlogs.of_partitions(&topic.partitions).filter(|_| under_replicated == 0);
                 ills.push(format!("{moving} moving{}", remark(backlog)));
             }
@@ -191,7 +191,7 @@ async fn describe(common: &Common, admin: &Admin, name: &str) -> anyhow::Result<
     let Some(mut topic) = reply.topic else {
         bail!("the broker returned no topic description: it may run a different version")
     };
-    // Who leads is for the leaders to say.
+    // Take the leaders from the overview, which asks the leaders themselves.
     let told = admin.overview(vec![name.to_owned()]).await?.topics;
     if let Some(told) = told.into_iter().find(|told| told.id == topic.id) {
         topic.partitions = told.partitions;
@@ -211,11 +211,10 @@ async fn describe(common: &Common, admin: &Admin, name: &str) -> anyhow::Result<
     }
 }
 
-/// Partitions whose offsets are asked for at once.
+/// The number of concurrent offset lookups.
 const ASKED_AT_ONCE: usize = 16;
 
-/// The first and the next offset of each partition. One without a leader, or whose leader does not answer soon, has no
-/// offsets to tell: the rest is shown all the same.
+/// Returns each partition's start and end offsets, or `None` if it has no leader or the leader responds too slowly.
 async fn ranges(common: &Common, admin: &Admin, topic: &TopicInfo) -> Vec<Option<(u64, u64)>> {
     let permits = Arc::new(Semaphore::new(ASKED_AT_ONCE));
     let mut asked = JoinSet::new();
@@ -285,7 +284,7 @@ fn configs_text(configs: &[ConfigEntry]) -> String {
     table(&["CONFIG", "VALUE", "", "MEANING"], &rows.collect::<Vec<_>>())
 }
 
-/// Those of this version, with the defaults of a topic of three replicas.
+/// Prints this version's config keys, with the defaults for a topic with three replicas.
 fn list_config_keys(common: &Common) -> anyhow::Result<()> {
     let told = CONFIG_KEYS.iter().map(|key| {
         let (default, values, meaning) =
@@ -331,13 +330,13 @@ fn done(common: &Common, document: serde_json::Value, text: &str) -> anyhow::Res
     }
 }
 
-/// Whether a replica is closed, out of reach, or not caught up. Those that are on their way here are no loss.
+/// Returns true if a replica is closed, unreachable or lagging. Replicas that are still being added do not count.
 pub fn is_under_replicated(partition: &PartitionInfo) -> bool {
     let counts = |node: &&u32| !partition.adding.contains(node);
     partition.replicas.iter().filter(counts).any(|node| !partition.in_sync.contains(node))
 }
 
-/// A topic as every command prints it.
+/// Returns the JSON form of a topic that all commands use.
 pub fn topic_json(topic: &TopicInfo) -> serde_json::Value {
     let partitions: Vec<_> = topic
         .partitions

@@ -1,4 +1,4 @@
-//! `raftline trace`: one record's way through its leader, as a picture.
+//! `raftline trace`: writes one record, and draws the time that each stage on the leader took.
 
 use crate::global_options::Common;
 use crate::output::{OutputFormat, note, table};
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 const BAR_WIDTH: u64 = 40;
 
-/// What can be followed.
+/// The subcommands of `raftline trace`.
 #[derive(Debug, Subcommand)]
 pub enum TraceCommand {
     /// Write one real record and show where its time went. Use a scratch topic.
@@ -36,10 +36,10 @@ pub enum TraceCommand {
     },
 }
 
-/// Runs the command.
+/// Writes the record and prints its trace.
 ///
 /// # Errors
-/// The record was refused, or nobody answered.
+/// The record was rejected, or no broker responded.
 pub async fn run(
     common: &Common,
     TraceCommand::Produce { topic, partition, key, value, yes }: TraceCommand,

@@ -1,4 +1,4 @@
-//! `raftline user`: those who log in with a password.
+//! `raftline user`: manages the users who log in with a password.
 
 use crate::global_options::Common;
 use crate::input;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use tokio::time::Instant;
 
-/// What can be done with users. Those of certificates and tokens need not be made.
+/// The subcommands of `raftline user`. Principals from certificates and tokens need no user.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Create a user for SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic.
@@ -30,7 +30,7 @@ pub enum UserCommand {
     Delete { name: String },
 }
 
-/// A user, and where its password comes from.
+/// A user's name, and the source of its password.
 #[derive(Debug, Args)]
 pub struct PasswordArgs {
     name: String,
@@ -45,10 +45,10 @@ pub struct PasswordArgs {
     iterations: u32,
 }
 
-/// Runs one of them. The time for it begins when the password has been typed.
+/// Runs a user subcommand. The timeout starts after the password has been read.
 ///
 /// # Errors
-/// The user exists, or does not; the cluster refuses or does not answer.
+/// The user unexpectedly exists or does not exist, or the request fails.
 pub async fn run(common: &Common, command: UserCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let password = match &command {
         UserCommand::Create(args) | UserCommand::SetPassword(args) => args.password(common, matches)?,

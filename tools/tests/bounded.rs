@@ -1,5 +1,5 @@
-//! `--timeout` bounds every command: against a cluster of which only one broker in three is up, and a broker that is
-//! stopped in its tracks.
+//! Tests that `--timeout` limits every command, against a frozen broker and against a cluster with only one of three
+//! brokers up.
 
 mod common;
 
@@ -11,18 +11,18 @@ use std::io::Write;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-/// Seconds that each command is given.
+/// The timeout in seconds for each command.
 const TIMEOUT: &str = "2";
 
-/// What a command may take in all: its timeout, the grace that it gets on top, and what a busy machine makes of both.
+/// The total time allowed for a command: its timeout, its grace period, and a margin for a busy machine.
 const BOUND: Duration = Duration::from_secs(10);
 
-/// Runs commands side by side; each fails in time, with this exit code. What they print.
+/// Runs the commands in parallel, asserts that each fails in time with exit code `code`, and returns their output.
 fn fail_in_time<'a>(address: &str, commands: impl Iterator<Item = &'a &'a [&'a str]>, code: i32) -> String {
     fail_within(TIMEOUT, address, commands, code)
 }
 
-/// The same, with another timeout.
+/// Like `fail_in_time`, with a custom timeout.
 fn fail_within<'a>(
     timeout: &str,
     address: &str,
@@ -40,7 +40,7 @@ fn fail_within<'a>(
             .spawn()
             .expect("the binary runs");
         let mut pipe = child.stdin.take().expect("piped");
-        // One that takes no lines may be gone by now.
+        // A command that reads no input may have exited already.
         let _ = pipe.write_all(b"one\n");
         (*args, child)
     };
@@ -77,7 +77,7 @@ const COMMANDS: &[&[&str]] = &[
 ];
 
 #[test]
-fn a_broker_that_is_stopped_in_its_tracks_bounds_every_command() {
+fn every_command_times_out_against_a_frozen_broker() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t"], b"");
     broker.ok(&["produce", "t"], b"one\ntwo\n");
@@ -89,9 +89,9 @@ fn a_broker_that_is_stopped_in_its_tracks_bounds_every_command() {
 }
 
 #[test]
-fn a_cluster_without_a_majority_bounds_every_command() {
+fn every_command_times_out_without_a_majority() {
     let broker = Broker::start_of_three();
-    // Nothing can be listed: an empty list would say that there is nothing.
+    // Listing must fail too, since an empty list would suggest that nothing exists.
     let lists: [&[&str]; 2] = [&["topic", "list"], &["partition", "list"]];
     fail_in_time(&broker.address, COMMANDS.iter().chain(&lists), 1);
     let text = fail_in_time(&broker.address, [HEALTH].iter(), 10);
@@ -99,7 +99,7 @@ fn a_cluster_without_a_majority_bounds_every_command() {
 }
 
 #[test]
-fn a_group_that_cannot_write_bounds_its_new_members_and_says_why() {
+fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
     let mut broker = Broker::start();
     broker.ok(&["topic", "create", "t"], b"");
     broker.ok(&["produce", "t"], b"one\ntwo\n");
@@ -109,17 +109,17 @@ fn a_group_that_cannot_write_bounds_its_new_members_and_says_why() {
     broker.unhealthy("it rejects produce requests");
     let joins: [&[&str]; 2] = [&["consume", "t", "-g", "g"], &["consume", "t", "-g", "g", "--until-end"]];
     for join in joins {
-        // A coordinator whose disk is slow takes up to 4 s to say that it cannot write.
+        // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
         let text = fail_within("6", &broker.address, [join].iter(), 1);
         assert!(text.contains("has not accepted this consumer") && text.contains("disks are full"), "{text}");
     }
 }
 
 #[test]
-fn a_member_of_a_group_does_not_wait_for_a_partition_without_a_leader() {
+fn group_consumer_times_out_on_a_leaderless_partition() {
     let mut three = Three::start(3);
     three.run(&["topic", "create", "u", "--partitions", "3", "--replication", "1"]);
-    // All of it is known to the group, so nothing is asked of the leaders when the next member begins.
+    // Commit all offsets first, so that the next member needs no offset lookup from the leaders.
     assert_eq!(three.run(&["consume", "u", "-g", "g", "--until-end"]).0, Some(0));
     three.kill(3);
     three.until_named(&["node 3 does not answer", "u/", "not in sync"], &[]);
@@ -128,13 +128,14 @@ fn a_member_of_a_group_does_not_wait_for_a_partition_without_a_leader() {
 }
 
 #[test]
-fn a_topic_that_lost_its_majority_bounds_every_command() {
+fn commands_time_out_after_a_topic_loses_its_majority() {
     let mut three = Three::start(3);
     let (code, _) = three.run(&["produce", "t", "/dev/null"]);
     assert_eq!(code, Some(0));
     three.kill(2);
     three.kill(3);
-    // What can be told without a majority is told: the broker that is left knows the topic, and its groups' topic is not made.
+    // Only these commands need a majority. The remaining broker can still describe the topic, and the offsets topic
+    // does not exist.
     let decided = |args: &&&[&str]| {
         args[0] == "produce" || (args[0] == "topic" && args[1] != "list") || args[0] == "bench"
     };
@@ -148,7 +149,7 @@ fn a_topic_that_lost_its_majority_bounds_every_command() {
 }
 
 #[test]
-fn a_consumer_whose_broker_stops_ends_and_says_so() {
+fn consumer_fails_when_its_broker_freezes() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t"], b"");
     let began = monotonic();
@@ -157,7 +158,7 @@ fn a_consumer_whose_broker_stops_ends_and_says_so() {
         .map(|args| {
             let args = [&["--timeout", TIMEOUT], args].concat();
             let mut child = broker.spawn(&args);
-            // It is at it once it has printed a record.
+            // The consumer is running once it has printed a record.
             let mut out = child.stdout.take().expect("piped");
             broker.ok(&["produce", "t", "-p", "0"], b"one\n");
             std::io::Read::read_exact(&mut out, &mut [0; 4]).expect("a record");

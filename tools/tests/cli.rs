@@ -1,4 +1,4 @@
-//! The command line without a cluster: what is refused, with which exit code, in which words.
+//! Tests the CLI without a cluster: argument errors, exit codes and messages.
 
 use raftline_broker::free_addresses::free_addresses;
 use std::io::Write;
@@ -14,7 +14,7 @@ fn raftline(args: &[&str]) -> Output {
         .expect("the binary runs")
 }
 
-/// An address where nothing listens.
+/// Returns an address on which nothing listens.
 fn nobody() -> String {
     free_addresses(1).expect("a free port").remove(0)
 }
@@ -29,7 +29,7 @@ fn check(args: &[&str], code: i32, named: &[&str]) {
 }
 
 #[test]
-fn a_command_line_that_makes_no_sense_is_refused() {
+fn invalid_arguments_exit_with_code_2() {
     check(&["nonsense"], 2, &["nonsense"]);
     check(&["topic", "create"], 2, &["NAME"]);
     check(&["topic", "create", "t", "--partitions", "0"], 2, &["--partitions"]);
@@ -53,7 +53,7 @@ fn a_command_line_that_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn a_cluster_that_is_not_there_is_named() {
+fn unreachable_cluster_error_names_the_address() {
     let address = nobody();
     let brokers = ["--brokers", &address, "--timeout", "0.2"];
     for command in [&["topic", "list"][..], &["cluster", "status"], &["consume", "t"], &["bench", "consume"]]
@@ -64,7 +64,7 @@ fn a_cluster_that_is_not_there_is_named() {
 }
 
 #[test]
-fn health_has_an_exit_code_of_its_own() {
+fn unhealthy_cluster_exits_with_code_10() {
     let address = nobody();
     let output = raftline(&["--brokers", &address, "--timeout", "0.2", "cluster", "health", "-o", "json"]);
     assert_eq!(output.status.code(), Some(10));
@@ -74,7 +74,7 @@ fn health_has_an_exit_code_of_its_own() {
 }
 
 #[test]
-fn offline_commands_name_what_they_want() {
+fn offline_commands_explain_an_invalid_directory() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().to_str().expect("UTF-8");
     check(&["log", "verify", path], 1, &[path, "data directory"]);
@@ -85,12 +85,12 @@ fn offline_commands_name_what_they_want() {
 }
 
 #[test]
-fn an_input_that_cannot_be_read_is_named() {
+fn unreadable_input_error_names_the_file() {
     check(&["demo", "--input", "/nonexistent/file"], 1, &["/nonexistent/file"]);
 }
 
 #[test]
-fn a_variable_that_nobody_reads_is_told_by_both_programs() {
+fn cli_and_broker_report_invalid_environment_variables() {
     for args in [&["log", "dump", "/nonexistent/folder"][..], &["broker", "--print-config"], &["broker"]] {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(args)
@@ -130,7 +130,7 @@ fn every_command_has_help() {
 }
 
 #[test]
-fn diagnostics_have_no_colours_where_nobody_sees_them() {
+fn diagnostics_have_no_colours_in_a_pipe() {
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
         .args(["--brokers", &nobody(), "--timeout", "0.1", "topic", "list"])
         .env("RAFTLINE_LOG", "debug")
@@ -141,7 +141,7 @@ fn diagnostics_have_no_colours_where_nobody_sees_them() {
 }
 
 #[test]
-fn the_version_names_the_commit_of_a_git_checkout() {
+fn version_includes_the_commit_in_a_git_checkout() {
     let text = |program: &str, arguments: &[&str]| {
         let output = std::process::Command::new(program).args(arguments).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())

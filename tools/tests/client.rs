@@ -1,5 +1,5 @@
-//! The client crate against a real broker: its examples as they stand, and what they promise.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+//! Tests the client crate against a real broker: its examples, unmodified, and the guarantees that they rely on.
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
 mod common;
 #[allow(dead_code, reason = "each has a main")]
@@ -27,7 +27,7 @@ use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// With so many records in each partition of `t`.
+/// Creates topic `t` with `records` records in each partition, and returns a client.
 async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
     let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
     client.admin().create_topic(&NewTopic::new("t").partitions(partitions)).await.unwrap();
@@ -45,7 +45,7 @@ async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
 }
 
 #[tokio::test]
-async fn the_examples_run() {
+async fn examples_run() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 0).await;
     timeout(PATIENCE, Box::pin(examples::worker_pool::run(&client))).await.unwrap().unwrap();
@@ -63,7 +63,7 @@ async fn the_examples_run() {
 }
 
 #[tokio::test]
-async fn the_example_of_the_readme_runs() -> anyhow::Result<()> {
+async fn readme_example_runs() -> anyhow::Result<()> {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "events"], b"");
     let client = Client::connect([&broker.address], ClientConfig::default()).await?;
@@ -78,7 +78,7 @@ async fn the_example_of_the_readme_runs() -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_heir_of_a_static_member_that_crashed_waits_for_its_place() {
+fn restarted_static_member_waits_for_the_crashed_ones_session() {
     let mut broker = Broker::start();
     broker.kill();
     broker.start_again(&[
@@ -87,7 +87,7 @@ fn the_heir_of_a_static_member_that_crashed_waits_for_its_place() {
     ]);
     broker.ok(&["produce", "t"], b"v\n");
     for _ in 0..2 {
-        // The member outlives its runtime, so nobody says that it leaves.
+        // The member outlives its runtime, so it never sends a leave request.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let _member = runtime.block_on(async {
             let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
@@ -101,7 +101,7 @@ fn the_heir_of_a_static_member_that_crashed_waits_for_its_place() {
 }
 
 #[tokio::test]
-async fn the_secured_example_runs() {
+async fn secured_example_runs() {
     let (mut broker, folder) = (Broker::start(), tempfile::tempdir().unwrap());
     let out = folder.path().to_str().unwrap();
     broker.ok(&["cert", "dev", "--out", out], b"");
@@ -118,7 +118,7 @@ async fn the_secured_example_runs() {
 }
 
 #[tokio::test]
-async fn no_commit_passes_a_record_that_is_not_acknowledged() {
+async fn commit_never_passes_an_unacknowledged_record() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 5).await;
     let config = GroupConsumerConfig::default().processed(Processed::WhenAcknowledged).unacknowledged_max(4);
@@ -135,9 +135,9 @@ async fn no_commit_passes_a_record_that_is_not_acknowledged() {
     assert_eq!(consumer.next().await.unwrap().offset, Offset(4));
 }
 
-/// No heartbeat is due while this runs: only those that are held can move the partition.
+/// No regular heartbeat is due during this test, so only the long poll can move the partition.
 #[tokio::test]
-async fn a_partition_moves_between_heartbeats_once_its_work_is_done() {
+async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
     let mut broker = Broker::start();
     broker.kill();
     broker.start_again(&[
@@ -161,7 +161,7 @@ async fn a_partition_moves_between_heartbeats_once_its_work_is_done() {
     }
     assert_eq!(told.try_recv().unwrap().kind, RebalanceKind::Assigned);
     let done = first.acknowledger();
-    // Calls that are dropped neither skip the hook nor run it again.
+    // Cancelled calls neither skip the hook nor run it again.
     tokio::spawn(async move { while timeout(Duration::from_millis(100), first.next()).await.is_err() {} });
 
     let mut second = client.group_consumer("g", ["t"], config);
@@ -175,7 +175,7 @@ async fn a_partition_moves_between_heartbeats_once_its_work_is_done() {
 }
 
 #[tokio::test]
-async fn no_offset_of_a_deleted_topic_counts_for_its_successor() {
+async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 1).await;
     let config = GroupConsumerConfig::default().auto_commit(AutoCommit::AtRelease);
@@ -195,7 +195,7 @@ async fn no_offset_of_a_deleted_topic_counts_for_its_successor() {
 }
 
 #[tokio::test]
-async fn a_hook_sets_positions_and_holds_no_call_beyond_its_time() {
+async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
     let broker = Broker::start();
     let (client, gate) = (filled(&broker, 1, 5).await, Arc::new(tokio::sync::Mutex::new(())));
     let closed = gate.clone().lock_owned().await;
@@ -218,7 +218,7 @@ async fn a_hook_sets_positions_and_holds_no_call_beyond_its_time() {
     assert_eq!(client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset, Some(2));
 }
 
-/// Counts by name, as a recorder and as an interceptor.
+/// Named counters, usable as a metrics recorder and as an interceptor.
 #[derive(Clone, Default)]
 struct Tally(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 
@@ -265,7 +265,7 @@ impl ConsumerInterceptor for Tally {
 }
 
 #[tokio::test]
-async fn interceptors_and_metrics_see_what_passes() {
+async fn interceptors_and_metrics_observe_records_and_commits() {
     let (broker, tally) = (Broker::start(), Tally::default());
     let _recording = metrics::set_default_local_recorder(&tally);
     let client = filled(&broker, 1, 0).await;

@@ -1,4 +1,4 @@
-//! The commands against a broker process, as a person would type them one after the other.
+//! Tests sequences of everyday commands against a broker process.
 
 mod common;
 
@@ -6,7 +6,7 @@ use common::Broker;
 use serde_json::Value;
 
 #[test]
-fn every_byte_comes_back() {
+fn produce_and_consume_preserve_every_byte() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "bytes", "--partitions", "1"], b"");
     let mut input =
@@ -66,7 +66,7 @@ fn records_are_found_by_offset_time_and_key() {
 }
 
 #[test]
-fn topics_are_made_changed_and_deleted() {
+fn topics_are_created_altered_and_deleted() {
     let broker = Broker::start();
     let create = ["topic", "create", "orders", "-p", "2", "--config", "retention.ms=60000"];
     assert_eq!(broker.json(&create, b"")["partitions"], 2);
@@ -123,7 +123,7 @@ fn topics_are_made_changed_and_deleted() {
 }
 
 #[test]
-fn the_bench_measures_and_the_files_verify() {
+fn bench_reports_results_and_the_logs_verify() {
     let broker = Broker::start();
     let short = ["--duration", "0.5", "--warmup", "0", "--size", "100", "--topic", "load"];
     let produced = broker.json(&[&["bench", "produce", "--rate", "2000"], &short[..]].concat(), b"");
@@ -143,12 +143,12 @@ fn the_bench_measures_and_the_files_verify() {
     let verified = broker.ok(&["log", "verify", data, "-o", "json"], b"");
     assert!(!verified.is_empty() && !String::from_utf8_lossy(&verified).contains("\"damage\":\""));
     let dumped = broker.ok(&["log", "dump", data, "--group", "0", "-o", "json"], b"");
-    assert!(String::from_utf8_lossy(&dumped).contains("load"), "the coordinator's log names the topic");
+    assert!(String::from_utf8_lossy(&dumped).contains("load"), "the metadata log names the topic");
     assert!(broker.refused(&["log", "dump", data, "--group", "99"], b"").contains("99"));
 }
 
 #[test]
-fn more_partitions_of_one_broker_are_read_than_a_connection_has_streams() {
+fn consumes_more_partitions_than_one_connection_has_streams() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "wide", "--partitions", "300", "--timeout", "60"], b"");
     let lines = (0..3000).map(|key| format!("{key}:v")).collect::<Vec<_>>().join("\n");
@@ -158,7 +158,7 @@ fn more_partitions_of_one_broker_are_read_than_a_connection_has_streams() {
 }
 
 #[test]
-fn the_bench_makes_the_load_that_is_asked_for_and_says_what_it_cost() {
+fn bench_generates_the_requested_load_and_reports_its_cost() {
     let broker = Broker::start();
     let page = broker.data().join("bench.html");
     let load = "--rate 400 --duration 1 --warmup 0 --topic mixed --topics 2 --partitions 2 --keys 3 --size 500 \
@@ -203,7 +203,7 @@ fn the_bench_makes_the_load_that_is_asked_for_and_says_what_it_cost() {
 }
 
 #[test]
-fn an_offset_that_only_some_partitions_have_is_read_there() {
+fn consume_from_an_offset_that_only_some_partitions_have() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "2"], b"");
     let lines = |count: usize| "x\n".repeat(count).into_bytes();

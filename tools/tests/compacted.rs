@@ -1,4 +1,4 @@
-//! The offline commands over a compacted log.
+//! Tests the offline log commands on a compacted log.
 
 use raftline_proto::batch::{Builder, Codec, stamped};
 use raftline_proto::entry::{EntryHeader, EntryKind};
@@ -13,7 +13,8 @@ use std::process::{Command, Stdio};
 
 const GROUP: GroupId = GroupId(5);
 
-/// A log of a no-op and ten batches, each with a record of its own key and one of a key that all have.
+/// Writes a log with a no-op and ten batches of two records. All batches share one key, and most also have a unique
+/// key.
 fn log_in(dir: &Path) -> Log<RealDisk> {
     let disk = RealDisk::new(dir).expect("there");
     let options = LogOptions { segment_bytes: 1 << 20, segment_ms: i64::MAX };
@@ -62,7 +63,7 @@ fn raftline(args: &[&str]) -> String {
 }
 
 #[test]
-fn a_compacted_log_is_shown_verified_and_compared() {
+fn compacted_log_is_dumped_verified_and_compared() {
     let dirs = [tempfile::tempdir().expect("made"), tempfile::tempdir().expect("made")];
     let [raw, compacted] = dirs.each_ref().map(tempfile::TempDir::path);
     drop(log_in(raw));
@@ -77,7 +78,7 @@ fn a_compacted_log_is_shown_verified_and_compared() {
     let places = [raw, compacted].map(|dir| find(dir, None).expect("a log").remove(0));
     let checked = places.each_ref().map(check);
     assert_eq!(checked.each_ref().map(|checked| checked.damage.clone()), [None, None]);
-    // Of the eight batches through entry 9, five have a key of their own, and the last one has the common key's last
+    // Of the eight batches through entry 9, five keep their unique key, and the last one keeps the shared key's latest
     // record.
     assert_eq!(checked.each_ref().map(|checked| (checked.entries, checked.records)), [(11, 20), (11, 10)]);
 

@@ -1,4 +1,5 @@
-//! The offline commands over damaged logs: what they find in a data directory they find in one group's directory, too.
+//! Tests the offline log commands on corrupt logs. They must find the same damage in one group's directory as in the
+//! whole data directory.
 
 mod common;
 
@@ -9,7 +10,7 @@ use raftline_tools::log::verify::{Checked, check};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A broker that was killed after a few acknowledged records, and the directory of the group that holds them.
+/// Returns a broker that was killed after acknowledging a few records, and the directory of their log.
 fn killed() -> (Broker, PathBuf) {
     let mut broker = Broker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
@@ -23,11 +24,11 @@ fn killed() -> (Broker, PathBuf) {
     (broker, dir)
 }
 
-/// The bytes of the last entry go bad: the record batch that was acknowledged last.
+/// Corrupts the last entry, which is the last acknowledged batch.
 fn damage(dir: &Path) {
     let place = find(dir, None).expect("a log").remove(0);
     let segments = place.open().expect("whole").recovery().segments.clone();
-    // The next segment's file may be there, made ahead.
+    // Skip the next segment's file, which may have been preallocated.
     let (file, end) =
         segments.iter().rev().find_map(|segment| Some((&segment.file, segment.end?.1))).expect("entries");
     let mut bytes = std::fs::read(file).expect("readable");
@@ -64,7 +65,7 @@ fn verify(path: &Path) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_groups_own_directory_tells_what_the_whole_tells() {
+fn group_directory_reports_the_same_damage_as_the_data_directory() {
     let (broker, dir) = killed();
     assert_eq!(one(&dir).damage, None);
     let other = tempfile::tempdir().expect("a folder");
@@ -76,7 +77,7 @@ fn a_groups_own_directory_tells_what_the_whole_tells() {
     assert_eq!(whole, [found]);
     assert_eq!(verify(&dir).0, Some(1));
 
-    // Replicas are compared in either way, and the damaged one does not hide how the others compare.
+    // Both kinds of directory can be compared, and the corrupt replica does not hide the result for the others.
     let name = |of: &Path| of.join("data/groups").join(dir.file_name().expect("a name"));
     let (here, there) = (broker.data().join("data"), other.path().join("data"));
     for dirs in [[dir.clone(), name(other.path()), name(other.path())], [here, there.clone(), there]] {
@@ -92,7 +93,7 @@ fn a_groups_own_directory_tells_what_the_whole_tells() {
 }
 
 #[test]
-fn a_log_without_its_state_file_is_not_called_sound() {
+fn log_without_its_state_file_is_not_reported_as_intact() {
     let (_broker, dir) = killed();
     let apart = tempfile::tempdir().expect("a folder");
     let apart = apart.path().join("copy");
@@ -105,7 +106,7 @@ fn a_log_without_its_state_file_is_not_called_sound() {
 }
 
 #[test]
-fn a_group_that_lost_its_segments_is_damaged() {
+fn group_that_lost_its_segments_is_reported_as_damaged() {
     let (broker, dir) = killed();
     for file in std::fs::read_dir(&dir).expect("listed") {
         std::fs::remove_file(file.expect("listed").path()).expect("removed");
@@ -119,7 +120,7 @@ fn a_group_that_lost_its_segments_is_damaged() {
 }
 
 #[test]
-fn a_directory_without_what_tells_how_much_was_durable_is_damaged() {
+fn missing_state_or_floors_file_is_reported_as_damage() {
     let (broker, dir) = killed();
     let data = broker.data().join("data");
     for lost in ["shard-0/floors", "shard-0/state", "shard-0"] {

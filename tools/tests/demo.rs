@@ -1,11 +1,11 @@
-//! `raftline demo`, shortened: the README's promise.
+//! Runs a short `raftline demo`, which checks the README's durability claim.
 
 use serde_json::Value;
 use std::io::Write;
 use std::process::Command;
 
 #[test]
-fn nothing_acknowledged_is_lost_when_a_leader_is_killed() {
+fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
     let mut input = tempfile::NamedTempFile::new().expect("a file");
     for number in 0..3000 {
         input.write_all(format!("line {number}\r \u{2028} \n").as_bytes()).expect("written");

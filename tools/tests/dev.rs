@@ -1,4 +1,4 @@
-//! `raftlined --dev` in front of somebody: it greets, what it proposes works as it stands, and its log is silent.
+//! Tests `raftlined --dev`: it prints a banner, the suggested commands work unchanged, and it logs nothing.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -14,7 +14,7 @@ impl Drop for Killed {
 }
 
 #[test]
-fn a_broker_for_development_greets_and_what_it_says_can_be_pasted() {
+fn dev_broker_prints_a_banner_whose_commands_work() {
     let folder = tempfile::tempdir().expect("a folder");
     let log = folder.path().join("log");
     let program = Path::new(env!("CARGO_BIN_EXE_raftline"));

@@ -1,4 +1,5 @@
-//! One flipped bit in any file of a data directory needs no operator while a majority is intact.
+//! Tests that a broker recovers by itself from one flipped bit in any file of its data directory, while a majority is
+//! intact.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Consumer groups against a broker process: by commands, as a person types them, and by the client.
+//! Tests consumer groups against a broker process, through the CLI and through the client crate.
 
 mod common;
 
@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
-/// Nothing here takes long; a test that waits for this has failed.
+/// A timeout that only a failing test reaches.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn numbers(range: std::ops::Range<u32>) -> Vec<u8> {
     range.map(|number| format!("{number}\n")).collect::<String>().into_bytes()
 }
 
-/// The numbers printed, in order of size.
+/// Parses the printed numbers, and sorts them.
 fn printed(stdout: &[u8]) -> Vec<u32> {
     let text = String::from_utf8(stdout.to_vec()).expect("text");
     let mut numbers: Vec<u32> = text.lines().map(|line| line.parse().expect("a number")).collect();
@@ -35,7 +35,7 @@ fn committed(broker: &Broker, group: &str) -> Vec<(Value, Value)> {
 }
 
 #[test]
-fn a_group_goes_on_where_it_stopped() {
+fn group_resumes_at_its_committed_offsets() {
     let mut broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "3"], b"");
     broker.ok(&["produce", "t"], &numbers(0..100));
@@ -55,7 +55,7 @@ fn a_group_goes_on_where_it_stopped() {
     assert!(text.contains("lag: 10") && text.contains("LOG END"), "{text}");
     assert_eq!(printed(&broker.ok(&until_end, b"")), (100..110).collect::<Vec<_>>());
     assert_eq!(printed(&broker.ok(&until_end, b"")), Vec::<u32>::new());
-    // Another group begins where it is told to, once: what comes while it is away is not passed over.
+    // `--from` applies only to a group's first run, so records produced between runs are not skipped.
     let other = ["consume", "t", "--group", "audit", "--from", "end", "--until-end"];
     assert_eq!(printed(&broker.ok(&other, b"")), Vec::<u32>::new());
     broker.ok(&["produce", "t"], &numbers(110..120));
@@ -69,7 +69,7 @@ fn a_group_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn a_group_is_reset_and_deleted_once_it_has_no_members() {
+fn group_can_be_reset_and_deleted_only_without_members() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "2"], b"");
     for partition in ["0", "1"] {
@@ -92,7 +92,7 @@ fn a_group_is_reset_and_deleted_once_it_has_no_members() {
     let of_topic = ["group", "delete", "g", "--topic", "t"];
     assert_eq!(broker.run(&of_topic, b"").status.code(), Some(1), "nothing to delete, or a member reads it");
 
-    // SIGTERM: it commits and leaves.
+    // On SIGTERM, the member commits and leaves the group.
     let pid = rustix::process::Pid::from_child(&member);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
     assert!(member.wait().expect("ended").success());
@@ -157,7 +157,7 @@ fn value(record: &ConsumedRecord) -> u32 {
     std::str::from_utf8(value).expect("text").parse().expect("a number")
 }
 
-/// Lets both do what the group tells until each has so many partitions. There is nothing to read meanwhile.
+/// Polls both consumers until they own `counts` partitions. No records may arrive meanwhile.
 async fn settle(first: &mut GroupConsumer, second: &mut GroupConsumer, counts: (usize, usize)) {
     let settled = async {
         let count = |consumer: &GroupConsumer| consumer.assignment().map_or(0, BTreeSet::len);
@@ -173,7 +173,7 @@ async fn settle(first: &mut GroupConsumer, second: &mut GroupConsumer, counts: (
 }
 
 #[tokio::test]
-async fn members_share_and_hand_over_where_they_stopped() {
+async fn members_share_partitions_and_take_over_without_duplicates() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "4"], b"");
     let client = client(&broker).await;
@@ -183,7 +183,7 @@ async fn members_share_and_hand_over_where_they_stopped() {
     for _ in 0..100 {
         assert!(seen.insert(read(&mut first).await), "each once");
     }
-    // What moves is committed when it moves: nothing comes twice.
+    // A revoked partition is committed before it moves, so no record is delivered twice.
     let mut second = member(&client, AutoCommit::Every(Duration::from_secs(3600)));
     settle(&mut first, &mut second, (2, 2)).await;
     assert!(first.assignment().expect("joined").is_disjoint(second.assignment().expect("joined")));
@@ -208,7 +208,7 @@ async fn members_share_and_hand_over_where_they_stopped() {
 }
 
 #[tokio::test]
-async fn only_what_was_committed_is_not_read_again() {
+async fn only_uncommitted_records_are_redelivered() {
     let mut broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "1"], b"");
     let client = client(&broker).await;
@@ -226,13 +226,13 @@ async fn only_what_was_committed_is_not_read_again() {
     for expected in 5..9 {
         assert_eq!(read(&mut consumer).await, expected);
     }
-    // In the background, while it waits for more: all count as read, as the next one is asked for.
+    // The background commit covers every record, because requesting the next one marks them as processed.
     assert_eq!(read(&mut consumer).await, 9);
     while committed(&broker, "g")[0].0 != 10 {
         let nothing = tokio::time::timeout(Duration::from_millis(20), consumer.next()).await;
         assert!(nothing.is_err(), "{nothing:?}");
     }
-    // The member lives through its coordinator's death.
+    // The member survives a restart of its coordinator.
     broker.kill_and_restart();
     produce(&client, 1, 10..12).await;
     assert_eq!((read(&mut consumer).await, read(&mut consumer).await), (10, 11));
@@ -241,7 +241,7 @@ async fn only_what_was_committed_is_not_read_again() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_put_out_commits_nothing_and_joins_again() {
+async fn removed_member_cannot_commit_and_rejoins() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "2"], b"");
     let client = client(&broker).await;
@@ -252,7 +252,7 @@ async fn a_member_that_is_put_out_commits_nothing_and_joins_again() {
         .rebalance_timeout(Duration::from_millis(200));
     let mut slow = client.group_consumer("g", ["t"], config.clone());
     read(&mut slow).await;
-    // It works on that record for so long that its partitions are taken away: the other member gets all of them.
+    // The slow member stalls beyond the rebalance timeout, so the other member gets all partitions.
     let mut fast = client.group_consumer("g", ["t"], config);
     let mut seen = BTreeSet::new();
     while seen.len() < 4 {

@@ -1,11 +1,11 @@
-//! A cluster that grows and shrinks, by commands.
+//! Tests the commands that grow and shrink a cluster.
 
 mod common;
 
 use common::Broker;
 use serde_json::{Value, json};
 
-/// How many replicas each broker holds, by the cluster's own account.
+/// Returns the number of replicas on each of brokers 1 to 3, according to `partition list`.
 fn held(broker: &Broker) -> Vec<u64> {
     let partitions = broker.json(&["partition", "list"], b"");
     let replicas = partitions.as_array().expect("a list").iter().map(|found| found["replicas"].clone());
@@ -15,7 +15,7 @@ fn held(broker: &Broker) -> Vec<u64> {
 }
 
 #[test]
-fn partitions_follow_their_brokers() {
+fn add_drain_and_replication_changes_move_replicas() {
     let first = Broker::start();
     first.ok(&["topic", "create", "t", "--partitions", "6"], b"");
     let lines: String = (0..600).map(|number| format!("{number}\n")).collect();

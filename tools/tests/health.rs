@@ -1,4 +1,5 @@
-//! `cluster health` and the log, on three brokers: what goes wrong is named, once, and by topic and partition.
+//! Tests `cluster health` and the brokers' logs on three brokers: each problem is reported once, by topic and
+//! partition.
 
 mod common;
 
@@ -6,16 +7,16 @@ use common::three::{PATIENCE, Three};
 use raftline_tools::clock::monotonic;
 use serde_json::Value;
 
-/// Enough that a line for each would be many.
+/// Enough partitions that one log line per partition would be noticed.
 const PARTITIONS: usize = 36;
 
 #[test]
-fn a_death_is_a_few_lines_and_health_names_what_is_left() {
+fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     let mut three = Three::start(PARTITIONS);
     assert_eq!(three.under_replicated(), 0);
     let before = three.log(1).len();
     three.kill(3);
-    // Each leader says so for its own partitions, in its own time.
+    // Each leader reports its own partitions, at its own pace.
     three.until_named(&["node 3 does not answer", "node 3 is not in sync in t/0, t/1, t/2 and 33 more"], &[]);
     assert_eq!(three.under_replicated(), PARTITIONS);
     let began = monotonic();
@@ -30,7 +31,7 @@ fn a_death_is_a_few_lines_and_health_names_what_is_left() {
     assert!(log.lines().count() <= 8, "not a line for each partition: {log}");
     assert!(!three.log(1).contains("group="), "{}", three.log(1));
 
-    // It is tried again and again, and said once.
+    // An unreachable peer is retried repeatedly, but logged only once.
     three.start_one(3, &[]);
     three.until_healthy();
     assert_eq!(three.under_replicated(), 0);
@@ -51,16 +52,16 @@ fn a_death_is_a_few_lines_and_health_names_what_is_left() {
 }
 
 #[test]
-fn what_is_wrong_with_one_broker_is_named() {
+fn health_reports_each_problem_of_a_broker() {
     let mut three = Three::start(PARTITIONS);
-    // Another group's file in a log: that replica is closed, and is not rebuilt as a damaged one would be.
+    // Another group's segment in a log closes the replica. Unlike corruption, this does not trigger a rebuild.
     let (_, described) = three.run(&["topic", "describe", "t"]);
     let group = described["partitions"][4]["group"].as_u64().expect("a group");
     three.kill(2);
     let segment = three.data_dir(2).join(format!("groups/{group}/0000000000000001.segment"));
     std::fs::copy(three.data_dir(2).join("groups/0/0000000000000001.segment"), segment).expect("writable");
     three.start_one(2, &["--disk-reserve", "1024TiB"]);
-    // A full disk hands over what it leads; whether that leaves the leaders uneven is a warning.
+    // A broker with a full disk transfers its leaderships. Any resulting imbalance is only a warning.
     three.until_named(&["node 2 has closed t/4", "it rejects produce requests"], &[]);
     assert_eq!(three.under_replicated(), 1);
     let (_, topics) = three.run(&["topic", "list"]);
@@ -69,7 +70,7 @@ fn what_is_wrong_with_one_broker_is_named() {
     let refused = three.text(&["partition", "transfer", "t/4", "--to", "2"]);
     assert!(refused.contains("t/4 on node 2 is closed, so it cannot lead"), "{refused}");
 
-    // Descriptors run out: there is one left, which whoever asks for the health takes.
+    // Leave one free file descriptor, which the health request's connection takes.
     let pid = rustix::process::Pid::from_child(three.brokers[0].as_ref().expect("it runs"));
     let nofile = rustix::process::Resource::Nofile;
     let own = rustix::process::getrlimit(nofile);
@@ -91,7 +92,7 @@ fn what_is_wrong_with_one_broker_is_named() {
         "rejected connections",
     ];
     three.until_named(&["node 2 has closed t/4", "descriptors open"], &others);
-    // Logs wait for one, be it to be opened or to be written, and go on as soon as there is.
+    // Logs wait for a descriptor, to be opened or written, and resume as soon as one is available.
     three.run(&["topic", "create", "u", "--partitions", "9", "--replication", "3"]);
     let began = monotonic();
     let waits = |log: &str| {
@@ -106,13 +107,13 @@ fn what_is_wrong_with_one_broker_is_named() {
 }
 
 #[test]
-fn leaders_that_one_broker_has_all_are_told() {
+fn health_warns_if_one_broker_leads_all_partitions() {
     let three = Three::start(PARTITIONS);
     for partition in 0..PARTITIONS {
         let place = format!("t/{partition}");
         let began = monotonic();
         while three.run(&["partition", "transfer", &place, "--to", "1"]).0 != Some(0) {
-            // A hand-over was under way. That it leads one already is no error.
+            // Another transfer was in progress. A transfer to the current leader succeeds.
             assert!(began.elapsed() < PATIENCE);
         }
     }

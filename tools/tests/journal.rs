@@ -1,4 +1,4 @@
-//! Records that are durable in the brokers' journals alone, as a power cut may leave them.
+//! Tests records that are durable only in the brokers' journals, as after a power failure.
 
 mod common;
 
@@ -9,7 +9,7 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Takes out of a killed broker's segments what its journals have. Says how many bytes that was.
+/// Zeroes the bytes of a killed broker's segments that are also in its journals, and returns their number.
 fn lose_unsynced(data_dir: &Path) -> usize {
     let journals =
         Overlay::of(RealDisk::new(data_dir).expect("it is there"), data_dir, None).expect("readable");
@@ -25,7 +25,7 @@ fn lose_unsynced(data_dir: &Path) -> usize {
     lost
 }
 
-/// Writes the next numbers, to all partitions at once.
+/// Produces the next 500 numbers, spread over all partitions.
 fn write_more(cluster: &Three, written: &mut u32) {
     for _ in 0..5 {
         let lines: Vec<String> =
@@ -38,9 +38,9 @@ fn write_more(cluster: &Three, written: &mut u32) {
 }
 
 #[test]
-fn what_the_journals_alone_have_is_verified_restored_and_served() {
+fn records_only_in_journals_are_verified_restored_and_served() {
     let (mut cluster, mut written) = (Three::start(16), 0);
-    // Journals are made when they are first missed, and a checkpoint may have just emptied one.
+    // Retry, because a journal is created on first need and a checkpoint may have just emptied it.
     for attempt in 0.. {
         assert!(attempt < 10, "nothing goes through the journals");
         write_more(&cluster, &mut written);
@@ -71,9 +71,9 @@ fn what_the_journals_alone_have_is_verified_restored_and_served() {
 }
 
 #[test]
-fn killed_brokers_start_with_other_numbers_of_shards() {
+fn killed_brokers_restart_with_a_different_shard_count() {
     let (mut cluster, mut written) = (Three::start_all_with(16, &["--shards", "1"]), 0);
-    // One by one, beside peers that remember how much each had on record.
+    // First one broker at a time, while its peers remember how much it had recorded.
     for node in 1..=3 {
         write_more(&cluster, &mut written);
         cluster.kill(node);
@@ -83,10 +83,10 @@ fn killed_brokers_start_with_other_numbers_of_shards() {
         cluster.until_healthy();
         assert!(cluster.data_dir(node).join("shard-2/state").exists());
     }
-    // All at once, so that nobody can make up for what another loses.
+    // Then all brokers at once, so that none can make up for another's loss.
     write_more(&cluster, &mut written);
     (1..=3).for_each(|node| cluster.kill(node));
-    // As if node 1 had died before the last step of its change.
+    // Simulate a crash of node 1 before the last step of its resharding.
     let dir = cluster.data_dir(1);
     std::fs::rename(dir.join("shard-2"), dir.join("shard-2.of-3")).expect("renamed");
     let verify = ["log", "verify", dir.to_str().expect("UTF-8")];
@@ -104,7 +104,7 @@ fn killed_brokers_start_with_other_numbers_of_shards() {
         assert!(!cluster.data_dir(node).join("shard-2").exists());
     }
 
-    // A broker that has lost its vote about the metadata is readmitted first.
+    // A broker that has lost its vote in the metadata group is readmitted before resharding.
     cluster.kill(1);
     std::fs::remove_file(dir.join("shard-0/state")).expect("removed");
     cluster.start_one(1, &["--shards", "1"]);

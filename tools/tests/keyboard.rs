@@ -1,5 +1,5 @@
-//! The command line as docs/cli.md shows it, the commands that stay up, and the files that are generated.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+//! Tests the examples in docs/cli.md, the long-running commands, and the generated files.
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
 mod common;
 
@@ -19,7 +19,7 @@ fn read(path: &str) -> String {
 }
 
 #[test]
-fn the_guide_prints_what_it_says() {
+fn cli_guide_examples_print_the_documented_output() {
     let (broker, guide) = (Broker::start(), read("docs/cli.md"));
     let path =
         format!("{}:{}", Path::new(RAFTLINE).parent().unwrap().display(), std::env::var("PATH").unwrap());
@@ -48,7 +48,7 @@ fn the_guide_prints_what_it_says() {
 }
 
 #[test]
-fn generated_files_are_current_and_name_metrics_that_there_are() {
+fn generated_files_are_current_and_use_existing_metrics() {
     let (metrics, name) = (
         read("docs/metrics.md"),
         regex::Regex::new(r"\b((?:raftline|process)_\w+?)(?:_bucket|_sum|_count)?\b").unwrap(),
@@ -69,7 +69,7 @@ fn generated_files_are_current_and_name_metrics_that_there_are() {
 }
 
 #[test]
-fn reading_ends_though_compaction_has_taken_the_last_records() {
+fn until_end_stops_after_compaction_removed_the_last_records() {
     let mut broker = Broker::start();
     broker.kill();
     broker.start_again(&["--cleanup-interval-ms=100"]);
@@ -82,7 +82,7 @@ fn reading_ends_though_compaction_has_taken_the_last_records() {
     until_said("[a]", || format!("[{}]", run("consume t --until-end -f %k", b"")));
 }
 
-/// A command that stays up until it is dropped.
+/// A command that runs in the background until it is dropped.
 struct Staying {
     child: Child,
     lines: mpsc::Receiver<String>,
@@ -103,7 +103,7 @@ impl Staying {
         Self { child, lines }
     }
 
-    /// The next line with these words.
+    /// Waits for the next output line that contains `words`.
     fn until(&self, words: &str) -> String {
         std::iter::repeat_with(|| self.lines.recv_timeout(PATIENCE).expect(words))
             .find(|line| line.contains(words))
@@ -119,7 +119,7 @@ impl Drop for Staying {
 }
 
 #[test]
-fn a_cluster_for_development_is_watched_typed_into_and_started_again() {
+fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let start = || {
         let dev = Staying::start(&format!(
@@ -164,7 +164,7 @@ fn a_cluster_for_development_is_watched_typed_into_and_started_again() {
 }
 
 #[test]
-fn brokers_end_when_dev_is_killed() {
+fn brokers_exit_when_dev_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let mut dev = Staying::start(&format!("dev --port 0 -o json --data-dir {}", folder.path().display()));
     let ready: Value = dev.until("ready").parse().unwrap();

@@ -1,4 +1,4 @@
-//! Commands and starts that would destroy healthy data are refused, or verify first.
+//! Tests that commands and starts which would destroy healthy data are rejected, or verify the data first.
 
 mod common;
 
@@ -8,9 +8,9 @@ use raftline_client::{Client, ClientConfig};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
-/// The order that `partition recover --empty` sends when it cannot reach the partition's brokers.
+/// Sends the request that `partition recover --empty` sends when it cannot reach the partition's brokers.
 #[test]
-fn the_controller_refuses_to_empty_a_partition_whose_broker_it_hears() {
+fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     let mut three = Three::start(1);
     three.write("t", "1\n2\n");
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,2"]));
@@ -27,7 +27,7 @@ fn the_controller_refuses_to_empty_a_partition_whose_broker_it_hears() {
     };
     let refusal = || empty_on_node_3().expect_err("the records would be lost").to_string();
     until_said("leads it", refusal);
-    // Without a leader, the one copy that answers still counts.
+    // Without a leader, the one reachable copy still blocks the request.
     three.kill(2);
     three.kill(1);
     three.start_one(1, &[]);
@@ -71,7 +71,7 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
 }
 
 #[test]
-fn a_move_to_a_copy_that_cannot_be_repaired_keeps_the_other_and_says_so() {
+fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
     let mut three = Three::start(1);
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,2"]));
     three.write("t", "1\n2\n");
@@ -144,7 +144,7 @@ fn a_token_adopts_one_copy_once() {
 }
 
 #[test]
-fn the_switch_that_adopts_every_copy_is_warned_of() {
+fn adopt_copy_flag_logs_a_warning() {
     let mut cluster = Three::unstarted();
     cluster.start_one(1, &["--adopt-copy"]);
     until_said("--adopt-copy disables the check", || cluster.log(1));

@@ -1,4 +1,4 @@
-//! What messages tell an operator to do is done here, as they say it, and helps.
+//! Follows the advice in the broker's messages literally, and checks that it works.
 
 mod common;
 
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 const RECORDS: &[u8] = b"one\ntwo\nthree\n";
 
-/// A broker that was stopped after some records were stored.
+/// Returns a broker that was killed after storing some records.
 fn stopped() -> Broker {
     let mut broker = Broker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
@@ -16,14 +16,14 @@ fn stopped() -> Broker {
     broker
 }
 
-/// It starts, and has what was stored.
+/// Asserts that the broker starts and still has the stored records.
 fn is_whole(broker: &mut Broker, more: &[&str]) {
     broker.start_again(more);
     assert_eq!(broker.ok(&["consume", "t", "--until-end"], b""), RECORDS, "{more:?}");
     broker.kill();
 }
 
-/// It does not start, and says all of this.
+/// Asserts that the broker fails to start, with a message that contains everything in `named`.
 fn says(broker: &Broker, named: &[&str]) {
     let log = broker.refuses_to_start();
     for what in named {
@@ -38,7 +38,7 @@ fn aside(file: &Path) -> PathBuf {
 }
 
 #[test]
-fn an_identity_file_is_put_back_and_adopted() {
+fn restored_identity_file_can_be_adopted() {
     let mut broker = stopped();
     let file = broker.data().join("data/identity");
     let kept = broker.data().join("identity.kept");
@@ -55,7 +55,7 @@ fn an_identity_file_is_put_back_and_adopted() {
 }
 
 #[test]
-fn a_state_file_is_put_back() {
+fn restored_state_file_lets_the_broker_start() {
     let mut broker = stopped();
     let file = broker.data().join("data/shard-0/state");
     let kept = aside(&file);
@@ -70,7 +70,7 @@ fn a_state_file_is_put_back() {
 }
 
 #[test]
-fn a_damaged_segment_is_put_back() {
+fn restored_segment_reopens_the_replica() {
     let mut broker = stopped();
     broker.start_again(&[]);
     let described = broker.json(&["topic", "describe", "t"], b"");
@@ -89,7 +89,7 @@ fn a_damaged_segment_is_put_back() {
     is_whole(&mut broker, &[]);
 }
 
-/// Every command that a message, a comment or a page names in backticks: the words after `raftline`.
+/// Returns the words after `raftline` in every command that a message, comment or page quotes in backticks.
 fn named_commands() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found = Vec::new();
@@ -118,7 +118,7 @@ fn named_commands() -> Vec<(PathBuf, String)> {
 }
 
 #[test]
-fn every_command_that_is_named_exists_with_its_flags() {
+fn every_quoted_command_exists_with_its_flags() {
     let help = |words: &[&str]| {
         let output = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(words)
@@ -133,7 +133,7 @@ fn every_command_that_is_named_exists_with_its_flags() {
         let words: Vec<&str> = command.split_whitespace().collect();
         let is_name = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
         let names: Vec<&str> = words.iter().take(2).take_while(is_name).copied().collect();
-        // One word may be followed by its first argument: `consume t`.
+        // The second word may be an argument rather than a subcommand, as in `consume t`.
         let text = help(&names).or_else(|| help(&names[..names.len().min(1)]));
         let Some(text) = text else { panic!("{}: `raftline {command}`: no such command", file.display()) };
         for flag in words.iter().filter(|word| word.starts_with("--")) {

@@ -1,4 +1,4 @@
-//! A broker whose data directory is lost, and one that is to go, by commands.
+//! Tests replacing, removing and recovering brokers after lost or corrupt data.
 
 mod common;
 
@@ -19,7 +19,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     three.write("large", &format!("{}\n", "x".repeat(1000)).repeat(4000));
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
-    // Until the others know that it is down.
+    // Retry until the other brokers have noticed that it is down.
     let given_up = loop {
         let said = three.text(&["cluster", "replace", "3", "--no-wait"]);
         if !said.contains("it answers") {
@@ -72,7 +72,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
 }
 
 #[test]
-fn a_broker_goes_for_good_once_others_have_its_replicas() {
+fn broker_is_removed_once_others_have_its_replicas() {
     let mut three = Three::start(2);
     let stuck = three.text(&["cluster", "remove", "2"]);
     assert!(stuck.contains("nothing was moved") && stuck.contains("t/0"), "{stuck}");
@@ -91,13 +91,13 @@ fn a_broker_goes_for_good_once_others_have_its_replicas() {
 }
 
 #[test]
-fn a_drain_is_not_done_while_replicas_are_on_their_way() {
+fn drain_waits_for_replicas_that_are_already_moving() {
     let mut three = Three::start(1);
     three.write("t", "1\n");
     three.join(4, 1);
     until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
     three.until_healthy();
-    // It is taken for alive for a moment more, and copies nothing.
+    // A frozen broker still counts as alive for a moment, but copies nothing.
     let pid = Pid::from_child(three.brokers[3].as_ref().expect("it runs"));
     let moves = || {
         kill_process(pid, Signal::CONT).expect("it runs");
@@ -133,7 +133,7 @@ fn a_cordoned_broker_gets_no_new_replicas() {
     assert_eq!(three.run(&["partition", "move", "u/0", "--replicas", "1,2"]).0, Some(0));
 }
 
-/// Waits until each replica of t/0 knows so many records to be committed.
+/// Waits until every replica of t/0 has a high watermark of `records`.
 fn until_all_hold(three: &Three, records: u64) {
     let holds = |replica: &serde_json::Value| replica["high_watermark"] == records;
     until_said("true", || {
@@ -145,7 +145,7 @@ fn until_all_hold(three: &Three, records: u64) {
 }
 
 #[test]
-fn the_last_of_three_brokers_is_recovered_and_the_others_come_back_empty() {
+fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     let mut three = Three::start(1);
     three.write("t", "1\n2\n");
     assert!(three.text(&["cluster", "recover"]).contains("a majority is reachable"));
@@ -184,7 +184,7 @@ fn the_last_of_three_brokers_is_recovered_and_the_others_come_back_empty() {
 }
 
 #[test]
-fn a_new_cluster_is_restored_from_directories_of_different_moments() {
+fn new_cluster_is_restored_from_backups_of_different_ages() {
     let mut three = Three::start(2);
     let id = |three: &Three| three.run(&["cluster", "status"]).1["cluster_id"].clone();
     let (old_id, folder) = (id(&three), tempfile::tempdir().expect("a folder"));
@@ -213,7 +213,7 @@ fn a_new_cluster_is_restored_from_directories_of_different_moments() {
     assert_eq!(three.numbers(), [1, 2, 3, 4]);
 }
 
-/// Turns a byte of a file in a data directory.
+/// Flips a bit of a file in a node's data directory.
 fn flip(three: &Three, node: usize, file: &str, at: impl Fn(&[u8]) -> Option<usize>) {
     let path = three.data_dir(node).join(file);
     let mut bytes = std::fs::read(&path).expect("readable");
@@ -223,7 +223,7 @@ fn flip(three: &Three, node: usize, file: &str, at: impl Fn(&[u8]) -> Option<usi
 }
 
 #[test]
-fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
+fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
     let mut three = Three::start(3);
     three.write("t", "1\n");
     for (node, file, says) in [
@@ -236,7 +236,7 @@ fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
         three.start_one(node, &[]);
         until_said(says, || three.log(node));
         three.until_healthy();
-        // Answered when all brokers have applied it.
+        // The response is sent once all brokers have applied the change.
         assert_eq!(three.run(&["topic", "create", &format!("after-{node}")]).0, Some(0));
     }
     three.kill(3);
@@ -246,7 +246,7 @@ fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
 }
 
 #[test]
-fn a_broker_without_its_votes_comes_back_while_another_is_down() {
+fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     let mut three = Three::start(2);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"]));
@@ -261,7 +261,7 @@ fn a_broker_without_its_votes_comes_back_while_another_is_down() {
 }
 
 #[test]
-fn votes_of_different_shards_that_are_lost_on_a_majority_stop_nothing() {
+fn cluster_survives_lost_votes_of_different_shards_on_a_majority() {
     let shards = ["--shards", "2"];
     let mut three = Three::start_all_with(4, &shards);
     three.write("t", "1\n2\n3\n4\n");
@@ -278,7 +278,7 @@ fn votes_of_different_shards_that_are_lost_on_a_majority_stop_nothing() {
 }
 
 #[test]
-fn a_partition_whose_replicas_have_all_lost_their_votes_is_recovered_without_loss() {
+fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
     let shards = ["--shards", "2"];
     let mut three = Three::start_all_with(1, &shards);
     three.write("t", "1\n2\n");
@@ -295,7 +295,7 @@ fn a_partition_whose_replicas_have_all_lost_their_votes_is_recovered_without_los
 }
 
 #[test]
-fn a_replica_that_waits_for_a_term_holds_up_no_other_and_waits_on_after_a_restart() {
+fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
     let mut three = Three::start(2);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,4"]));
@@ -316,7 +316,7 @@ fn a_replica_that_waits_for_a_term_holds_up_no_other_and_waits_on_after_a_restar
 }
 
 #[test]
-fn a_replica_that_waits_for_a_broker_which_is_gone_is_recovered() {
+fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     let mut three = Three::start(1);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
@@ -333,14 +333,14 @@ fn a_replica_that_waits_for_a_broker_which_is_gone_is_recovered() {
 }
 
 #[test]
-fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
+fn replicas_corrupted_at_different_places_repair_each_other() {
     let mut three = Three::start(1);
     (7_000_000..7_000_012).for_each(|number| three.write("t", &format!("{number}\n")));
     until_all_hold(&three, 12);
     (1..=3).for_each(|node| three.kill(node));
     for node in 1..=3 {
         let record = (7_000_000 + 3 * node).to_string();
-        // The cluster's first record names it, and each broker's has its address.
+        // The first metadata record has the cluster's name, and each broker's record has its address.
         let named = ["health", "127.0.0.1", "health"][node - 1].as_bytes();
         flip(&three, node, "groups/0/0000000000000001.segment", |bytes| {
             bytes.windows(named.len()).rposition(|it| it == named)
@@ -356,7 +356,7 @@ fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
 }
 
 #[test]
-fn a_damaged_log_that_waits_for_terms_is_not_offered_as_sound() {
+fn corrupt_voteless_log_is_not_offered_for_recovery() {
     let mut three = Three::start(1);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
@@ -374,7 +374,7 @@ fn a_damaged_log_that_waits_for_terms_is_not_offered_as_sound() {
     until_said("CLOSED COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
 }
 
-/// Has w/0 go on with one copy and a witness. Gives the node that was killed and lacks a record, the one that has it, and the witness.
+/// Leaves w/0 running on one copy and a witness. Returns the killed, stale node, the current one and the witness.
 fn leave_a_copy_behind(three: &mut Three) -> [usize; 3] {
     three.run(&["topic", "create", "w", "--partitions", "1", "--replication", "2"]);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
@@ -398,7 +398,7 @@ fn leave_a_copy_behind(three: &mut Three) -> [usize; 3] {
 }
 
 #[test]
-fn the_disk_with_the_last_copy_beside_a_witness_is_not_replaced() {
+fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
     let mut three = Three::start(1);
     let [behind, whole, _] = leave_a_copy_behind(&mut three);
     three.kill(whole);
@@ -409,16 +409,16 @@ fn the_disk_with_the_last_copy_beside_a_witness_is_not_replaced() {
     three.until_healthy();
 }
 
-/// Node 3 was away when the topic was made, and is asked before there is a majority to tell it.
+/// Node 3 was down when the topic was created, and gets the request before it can catch up.
 #[test]
-fn a_broker_that_has_not_heard_of_a_partition_lets_no_disk_of_it_go() {
+fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let mut three = Three::start(1);
     three.join(4, 1);
     until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
     three.run(&["cluster", "cordon", "3"]);
     three.run(&["topic", "delete", "t"]);
     until_said("deleted: true", || format!("deleted: {}", !three.data_dir(3).join("groups/1").exists()));
-    // It notes how much is committed when it stops in order.
+    // A graceful shutdown records the commit index.
     let mut third = three.brokers[2].take().expect("it runs");
     kill_process(Pid::from_child(&third), Signal::TERM).expect("it runs");
     third.wait().expect("ended");
@@ -452,11 +452,11 @@ fn a_broker_that_has_not_heard_of_a_partition_lets_no_disk_of_it_go() {
 }
 
 #[test]
-fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
+fn witness_votes_but_stores_no_records() {
     let mut three = Three::start(1);
     let [first, second, witness] = leave_a_copy_behind(&mut three);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
-    // One of the two that vote now loses its votes.
+    // One of the two remaining voters loses its votes.
     three.kill(second);
     flip(&three, second, "shard-0/state", |_| Some(20));
     [first, second].into_iter().for_each(|node| three.start_one(node, &[]));
@@ -476,7 +476,7 @@ fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
 }
 
 #[test]
-fn an_only_copy_is_not_cut_where_its_floor_is_lost_with_the_votes() {
+fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
     let mut three = Three::start(1);
     three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
     ["first\n", "second\n"].into_iter().for_each(|line| three.write("one", line));
@@ -492,14 +492,14 @@ fn an_only_copy_is_not_cut_where_its_floor_is_lost_with_the_votes() {
 }
 
 #[test]
-fn an_only_copy_is_held_to_the_floor_in_its_state_file_where_the_file_of_floors_is_lost() {
+fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
     for shards in [["--shards", "1"], ["--shards", "2"]] {
         let mut three = Three::start_all_with(2, &shards);
         three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
         three.write("one", "first\n");
         let placed = three.run(&["partition", "list", "--topic", "one"]).1;
         let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
-        // A start takes the floors into the state file, and empties the journal.
+        // A restart moves the floors into the state file, and empties the journal.
         three.kill(node);
         three.start_one(node, &shards);
         three.until_healthy();
@@ -516,7 +516,7 @@ fn an_only_copy_is_held_to_the_floor_in_its_state_file_where_the_file_of_floors_
 }
 
 #[test]
-fn a_partition_that_has_lost_all_replicas_waits_for_the_operator_and_says_so() {
+fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
     let mut three = Three::start(1);
     three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
     three.until_healthy();
@@ -545,7 +545,7 @@ fn a_partition_that_has_lost_all_replicas_waits_for_the_operator_and_says_so() {
     three.until_healthy();
 }
 
-/// Node 1 has taken the metadata over, and has the only copy of t/0, which is damaged. The others are back with empty disks.
+/// Recovers the metadata on node 1, whose only copy of t/0 is corrupt. The others rejoin with empty disks.
 fn with_a_damaged_last_copy() -> Three {
     let mut three = Three::start(1);
     three.write("t", "1\n2\n");
@@ -565,7 +565,7 @@ fn with_a_damaged_last_copy() -> Three {
 }
 
 #[test]
-fn a_partition_whose_last_copy_is_damaged_begins_again_when_that_is_asked_for() {
+fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     let three = with_a_damaged_last_copy();
     until_said("--empty to recreate the partition", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
@@ -580,7 +580,7 @@ fn a_partition_whose_last_copy_is_damaged_begins_again_when_that_is_asked_for() 
 }
 
 #[test]
-fn an_only_copy_is_named_before_it_is_given_up_though_others_are_awaited() {
+fn replace_warns_of_an_only_copy_even_if_other_replicas_are_awaited() {
     let mut three = with_a_damaged_last_copy();
     until_said("voters: 3", || {
         let nodes = three.run(&["cluster", "nodes"]).1.to_string();

@@ -1,4 +1,5 @@
-//! Brokers that come back otherwise than they went: all at once, elsewhere, or without a part of their data directory.
+//! Tests brokers that restart under changed conditions: all at once, at new addresses, or with parts of their data
+//! directory missing.
 
 mod common;
 
@@ -8,7 +9,7 @@ use raftline_client::{Client, ClientConfig};
 use raftline_proto::ids::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Nodes 4, 5 and 6 have joined, and the three that the cluster began with are removed.
+/// Returns a cluster of nodes 4, 5 and 6, from which the three founding brokers have been removed.
 fn without_founders() -> Three {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n");
@@ -29,7 +30,7 @@ fn without_founders() -> Three {
 }
 
 #[test]
-fn brokers_that_have_joined_start_again_by_themselves() {
+fn joined_brokers_restart_without_the_founders() {
     let mut cluster = without_founders();
     for _ in 0..5 {
         (4..=6).for_each(|node| cluster.kill(node));
@@ -40,14 +41,14 @@ fn brokers_that_have_joined_start_again_by_themselves() {
 }
 
 #[test]
-fn brokers_that_have_joined_come_back_at_other_addresses() {
+fn joined_brokers_restart_at_new_addresses() {
     let mut cluster = without_founders();
-    // Two of the three that vote: nothing can be registered before they are dialled.
+    // Move two of the three voters, so that no new address can be committed until they are connected.
     for node in [4, 5] {
         cluster.kill(node);
         cluster.addresses[node - 1] = free_addresses(1).expect("a free port").remove(0);
     }
-    // Nor does the third lead, and tell them so.
+    // Restart the third too, so that it is not a leader that contacts them.
     cluster.kill(6);
     [6, 4, 5].into_iter().for_each(|node| cluster.join(node, 6));
     until_said(&cluster.addresses[3], || {
@@ -60,7 +61,7 @@ fn brokers_that_have_joined_come_back_at_other_addresses() {
 }
 
 #[test]
-fn a_founder_comes_back_at_another_address_that_nobody_is_configured_with() {
+fn founder_restarts_at_an_address_that_no_peer_has_configured() {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n");
     let (before, now) = (cluster.addresses[2].clone(), free_addresses(1).expect("a free port").remove(0));
@@ -72,7 +73,7 @@ fn a_founder_comes_back_at_another_address_that_nobody_is_configured_with() {
     });
     cluster.until_healthy();
 
-    // Node 1 starts with the flags that it had, and has no majority but with node 3.
+    // Node 1 restarts with its old flags, and needs node 3 for a majority.
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
     cluster.addresses[2] = before;
     cluster.start_one(1, &[]);
@@ -81,7 +82,7 @@ fn a_founder_comes_back_at_another_address_that_nobody_is_configured_with() {
 }
 
 #[test]
-fn founders_that_have_all_moved_find_each_other_by_their_flags() {
+fn founders_that_all_moved_find_each_other_through_their_flags() {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n");
     (1..=3).for_each(|node| cluster.kill(node));
@@ -92,7 +93,7 @@ fn founders_that_have_all_moved_find_each_other_by_their_flags() {
 }
 
 #[test]
-fn the_survivor_of_a_recovery_gets_the_metadata_anew_from_a_log_that_begins_with_it_alone() {
+fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sole_voter() {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n");
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
@@ -123,9 +124,9 @@ fn the_survivor_of_a_recovery_gets_the_metadata_anew_from_a_log_that_begins_with
     until_said("Some(0)", || format!("{:?}", cluster.run(&create)));
 }
 
-/// Its partitions are idle, and it has all their records: their leaders see nothing amiss.
+/// The partitions are idle and the voteless broker has all their records, so their leaders see no problem.
 #[test]
-fn no_broker_is_safe_to_stop_while_another_one_is_without_its_votes() {
+fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
     let mut cluster = Three::start(30);
     cluster.kill(3);
     std::fs::remove_file(cluster.data_dir(3).join("shard-0/state")).expect("removed");
@@ -149,7 +150,7 @@ fn no_broker_is_safe_to_stop_while_another_one_is_without_its_votes() {
 }
 
 #[test]
-fn a_directory_in_the_place_of_a_segment_is_put_aside() {
+fn directory_in_place_of_a_segment_is_moved_aside() {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
@@ -164,7 +165,7 @@ fn a_directory_in_the_place_of_a_segment_is_put_aside() {
 }
 
 #[test]
-fn a_broker_without_its_votes_and_its_metadata_comes_back_by_itself() {
+fn broker_that_lost_its_votes_and_metadata_recovers_by_itself() {
     let mut cluster = Three::start(2);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
@@ -179,7 +180,7 @@ fn a_broker_without_its_votes_and_its_metadata_comes_back_by_itself() {
 }
 
 #[test]
-fn a_founder_without_its_votes_finds_the_others_by_join() {
+fn founder_that_lost_its_votes_finds_its_peers_through_join() {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n");
     for node in [3, 2] {
@@ -188,7 +189,7 @@ fn a_founder_without_its_votes_finds_the_others_by_join() {
         cluster.join(node, 1);
         cluster.until_healthy();
         if cluster.brokers.len() == 3 {
-            // The next one remembers this broker, and no other.
+            // The next broker to restart then has this one as its only remembered peer.
             cluster.join(4, 1);
             until_said("node 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
             cluster.until_healthy();
@@ -198,7 +199,7 @@ fn a_founder_without_its_votes_finds_the_others_by_join() {
 }
 
 #[test]
-fn a_segment_of_another_group_is_put_aside() {
+fn segment_of_another_group_is_moved_aside() {
     let mut cluster = Three::start(2);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
@@ -215,7 +216,7 @@ fn a_segment_of_another_group_is_put_aside() {
 }
 
 #[test]
-fn an_only_copy_that_is_lost_with_the_votes_and_the_metadata_gives_no_offset_out_again() {
+fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
     let shards = ["--shards", "2"];
     let mut cluster = Three::start_all_with(2, &shards);
     cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
@@ -232,7 +233,7 @@ fn an_only_copy_that_is_lost_with_the_votes_and_the_metadata_gives_no_offset_out
 }
 
 #[test]
-fn a_leader_that_comes_back_without_a_majority_is_told_of_as_none() {
+fn former_leader_without_a_majority_is_not_reported_as_leader() {
     for loses_votes in [false, true] {
         let mut cluster = Three::start(1);
         cluster.join(4, 1);
@@ -248,7 +249,7 @@ fn a_leader_that_comes_back_without_a_majority_is_told_of_as_none() {
         until_said(&cluster.addresses[2], || {
             cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
         });
-        // Each by itself, as a client asks them.
+        // Query each broker separately, as a client would.
         for (address, node) in cluster.addresses.iter().zip(1..=3) {
             until_said(&format!("({node}, None)"), || format!("{:?}", leader_told_by(address)));
         }
@@ -256,7 +257,7 @@ fn a_leader_that_comes_back_without_a_majority_is_told_of_as_none() {
     }
 }
 
-/// Which broker answers there, and whom it takes for the leader of `t/0`.
+/// Returns the id of the broker at `address`, and the leader that it reports for `t/0`.
 fn leader_told_by(address: &str) -> (u32, Option<u32>) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
@@ -267,13 +268,13 @@ fn leader_told_by(address: &str) -> (u32, Option<u32>) {
 }
 
 #[test]
-fn the_plan_of_a_recovery_counts_the_logs_of_a_shard_without_votes() {
+fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     let shards = ["--shards", "2"];
     let mut cluster = Three::start_all_with(1, &shards);
     cluster.write("t", "1\n2\n");
     cluster.until_healthy();
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
-    // In order, so that it has noted how far the metadata are committed.
+    // Stop it gracefully, so that it records the metadata's commit index.
     let mut last = cluster.brokers[2].take().expect("it runs");
     kill_process(Pid::from_child(&last), Signal::TERM).expect("it runs");
     last.wait().expect("ended");
@@ -285,7 +286,7 @@ fn the_plan_of_a_recovery_counts_the_logs_of_a_shard_without_votes() {
 }
 
 #[test]
-fn a_founder_that_has_lost_its_log_does_not_go_on_alone() {
+fn original_replica_that_lost_its_log_does_not_lead_alone() {
     let mut cluster = Three::start(1);
     cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
     cluster.write("one", "1\n");
@@ -307,7 +308,7 @@ fn a_founder_that_has_lost_its_log_does_not_go_on_alone() {
 }
 
 #[test]
-fn a_copy_that_was_left_behind_is_not_elected_by_one_that_has_lost_its_log() {
+fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     let mut cluster = Three::start(1);
     cluster.join(4, 1);
     until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "1,2", "--witness", "4"]));
@@ -327,7 +328,7 @@ fn a_copy_that_was_left_behind_is_not_elected_by_one_that_has_lost_its_log() {
 }
 
 #[test]
-fn an_old_copy_of_a_shard_is_not_readmitted_for_lack_of_its_state_file() {
+fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n");
     cluster.kill(3);
@@ -342,7 +343,7 @@ fn an_old_copy_of_a_shard_is_not_readmitted_for_lack_of_its_state_file() {
 }
 
 #[test]
-fn files_that_go_under_a_running_broker_are_missed_and_made_anew() {
+fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
     let mut three = Three::start(2);
     three.write("t", "1\n2\n3\n4\n");
     three.until_healthy();
@@ -360,10 +361,10 @@ fn files_that_go_under_a_running_broker_are_missed_and_made_anew() {
 }
 
 #[test]
-fn a_broker_whose_directory_is_emptied_ends_and_says_what_to_do() {
+fn broker_with_an_emptied_directory_exits_with_advice() {
     let mut three = Three::start(1);
     until_said("has lost its identity file", || {
-        // A broker that has just begun may write it anew.
+        // Repeat the deletion, since a broker that has just started may write the file again.
         drop(std::fs::remove_file(three.data_dir(3).join("identity")));
         three.log(3)
     });

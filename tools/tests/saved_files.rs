@@ -1,4 +1,4 @@
-//! Input files as editors, spreadsheets and Windows tools save them.
+//! Tests input files in the forms that editors, spreadsheets and Windows tools save.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
 mod common;

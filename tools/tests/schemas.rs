@@ -1,4 +1,4 @@
-//! `raftline schema`, and records that are written and read by schemas.
+//! Tests `raftline schema`, and producing and consuming records with schemas.
 
 mod common;
 
@@ -12,7 +12,7 @@ const WITHOUT_DEFAULT: &[u8] =
     br#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"more","type":"string"}]}"#;
 
 #[test]
-fn subjects_are_kept_checked_and_deleted() {
+fn subjects_are_registered_checked_and_deleted() {
     let broker = Broker::start();
     let registered = broker.json(&["schema", "register", "orders-value"], ORDER);
     assert_eq!(registered, json!({ "subject": "orders-value", "version": 1, "id": 1 }));
@@ -56,7 +56,7 @@ fn subjects_are_kept_checked_and_deleted() {
 }
 
 #[test]
-fn records_go_through_their_schemas() {
+fn records_round_trip_through_their_schemas() {
     let broker = Broker::start();
     broker.ok(
         &[
@@ -108,7 +108,7 @@ fn records_go_through_their_schemas() {
 }
 
 #[test]
-fn every_float_that_is_written_is_shown_though_a_later_record_is_unreadable() {
+fn floats_are_printed_even_if_a_later_record_is_undecodable() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     broker.ok(&["schema", "register", "t-value"], b"\"float\"");

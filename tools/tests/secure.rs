@@ -1,5 +1,5 @@
-//! Security as an operator meets it: switched on in a cluster under load, and the commands for it.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+//! Tests security from an operator's view: enabling it in a cluster under load, and the commands that manage it.
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
 mod common;
 
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 const PASSWORD: &str = "planted-password";
 const ADMIN: &str = "--ca-cert @/ca.pem --client-cert @/admin.pem";
 
-/// In a command line `@` is the folder of the certificates.
+/// A cluster with certificates. In a command line, `@` stands for their directory.
 struct Securing {
     three: Three,
     folder: PathBuf,
@@ -33,7 +33,7 @@ impl Securing {
         securing
     }
 
-    /// All that the command prints; if it reads anything, that is the password.
+    /// Runs a command with the password on its stdin, and returns all its output.
     fn say(&self, line: &str) -> String {
         self.three.typing(&self.placed(line).split(' ').collect::<Vec<_>>(), PASSWORD)
     }
@@ -54,7 +54,7 @@ impl Securing {
         ))
     }
 
-    /// Clients are shown the first broker's certificate by all of them.
+    /// Starts a broker with ACLs enforced. Every broker presents node 1's certificate to clients.
     fn start_enforcing(&mut self, node: usize, place: &[String]) {
         let flags = self
             .flags(node, "sasl+tls", "--acls=enforce")
@@ -64,7 +64,7 @@ impl Securing {
         self.three.start_with(node, place, &flags.split(' ').collect::<Vec<_>>());
     }
 
-    /// The super user repeats a command, and agrees to what it asks, until it says these words.
+    /// Repeats a command as the super user, confirming any prompt, until its output contains `words`.
     fn until(&self, line: &str, words: &str) -> String {
         let line = self.placed(&format!("{line} {ADMIN}"));
         until_said(words, || self.three.typing(&line.split(' ').collect::<Vec<_>>(), "accept data loss"))
@@ -78,7 +78,7 @@ impl Securing {
         });
     }
 
-    /// One broker after the other. Records are acknowledged while each is away, which takes both others.
+    /// Restarts the brokers one at a time. Records must be acknowledged while each is down, which needs both others.
     fn roll(&mut self, load: &Load, (scheme, more): (&str, &str), asking: &str) {
         for node in 1..=3 {
             self.signal(node, Signal::TERM);
@@ -89,7 +89,7 @@ impl Securing {
         }
     }
 
-    /// What the first broker's listener answers to plain text, until it closes.
+    /// Sends plaintext to a listener of the first broker, and returns the response up to the close or `bytes_max`.
     fn plainly(&self, listener: &str, request: &[u8], bytes_max: u64) -> String {
         let address =
             std::fs::read_to_string(self.three.data_dir(1).join(format!("{listener}.addr"))).unwrap();
@@ -103,7 +103,7 @@ impl Securing {
     }
 }
 
-/// Sends rising numbers to `t` without a pause. None may fail.
+/// A producer that continuously sends increasing numbers to `t`. No send may fail.
 struct Load {
     runtime: Runtime,
     acknowledged: watch::Receiver<u32>,
@@ -147,7 +147,7 @@ impl Load {
 }
 
 #[test]
-fn security_is_switched_on_under_load_and_no_secret_shows() {
+fn security_is_enabled_under_load_without_leaking_secrets() {
     let mut cluster = Securing::start();
     let load = Load::start(&cluster.three, ClientConfig::default(), 0);
     cluster.roll(&load, ("optional+sasl+tls", "--peer-tls=optional --acls=log"), "");
@@ -199,7 +199,7 @@ fn security_is_switched_on_under_load_and_no_secret_shows() {
         assert!(format!("{told:?}").contains(said), "{told:?}");
     }
     let mut output = the_commands_do_what_they_say(&cluster);
-    // ann:planted-password
+    // The Base64 form of `ann:planted-password`.
     let basic = "YW5uOnBsYW50ZWQtcGFzc3dvcmQ";
     for authorization in ["Bearer planted-token".to_owned(), format!("Basic {basic}=")] {
         output += &cluster.plainly(
@@ -222,7 +222,7 @@ fn security_is_switched_on_under_load_and_no_secret_shows() {
     }
 }
 
-/// Gives all that they have printed.
+/// Runs the security commands, checks each result, and returns their combined output.
 fn the_commands_do_what_they_say(cluster: &Securing) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, PASSWORD).unwrap();
@@ -281,7 +281,7 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
 }
 
 #[test]
-fn rights_outlast_a_join_a_recovery_and_a_restore_and_these_are_written_down() {
+fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     let mut cluster = Securing::start();
     let mode = |cluster: &Securing| {
         std::fs::metadata(cluster.three.data_dir(1)).unwrap().permissions().mode() & 0o777
@@ -340,7 +340,7 @@ fn rights_outlast_a_join_a_recovery_and_a_restore_and_these_are_written_down() {
 }
 
 #[test]
-fn a_producer_that_a_quota_holds_up_beyond_its_time_is_slow_and_does_not_fail() {
+fn producer_throttled_beyond_its_timeout_does_not_fail() {
     let broker = common::Broker::start();
     broker.ok(&["topic", "create", "t"], b"");
     broker.ok(&["quota", "create", "--default", "user", "producer_byte_rate=1MiB"], b"");

@@ -1,4 +1,4 @@
-//! What the CLI does for a person at a terminal: it escapes text from clients, and asks before `trace produce` writes.
+//! Tests the CLI on a terminal: it escapes text from clients, and asks before `trace produce` writes.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
 mod common;

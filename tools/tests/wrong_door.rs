@@ -1,5 +1,5 @@
-//! A Kafka client at the gRPC port, and `raftline` at Kafka's: closed at once, and told with both ports. And clients that want
-//! what there is not: named in the log.
+//! Tests clients at the wrong listener, which are disconnected at once with a message that names both ports. Also tests
+//! that requests for unsupported features are logged.
 
 mod common;
 
@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-/// ApiVersions 0 with correlation id 7 and no client id, as kcat begins.
+/// An ApiVersions v0 request with correlation id 7 and no client id, like kcat's first request.
 const API_VERSIONS: &[u8] = &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255];
 
 fn closed_after(address: &str, first: &[u8]) {
@@ -24,7 +24,7 @@ fn closed_after(address: &str, first: &[u8]) {
 }
 
 #[test]
-fn both_ports_are_named_to_whoever_comes_to_the_wrong_one() {
+fn client_at_the_wrong_port_is_shown_both_ports() {
     let broker = Broker::start_with_log("warn");
     let (grpc, kafka) = (broker.address.clone(), broker.kafka());
     for _ in 0..3 {
@@ -51,7 +51,7 @@ fn both_ports_are_named_to_whoever_comes_to_the_wrong_one() {
     }
 }
 
-/// Of an API in a version, with correlation id 7.
+/// Encodes a Kafka request with correlation id 7.
 fn request(api: i16, version: i16, client: &str, body: &[u8]) -> Vec<u8> {
     let header = [&api.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 7], &short(client)].concat();
     let size = u32::try_from(header.len() + body.len()).expect("small");
@@ -62,9 +62,9 @@ fn short(text: &str) -> Vec<u8> {
     [&i16::try_from(text.len()).expect("short").to_be_bytes()[..], text.as_bytes()].concat()
 }
 
-/// They may show their users no more than a number.
+/// The log must explain it, since such clients may show their users only an error code.
 #[test]
-fn whoever_wants_transactions_is_named_in_the_log() {
+fn clients_that_request_transactions_are_named_in_the_log() {
     let broker = Broker::start_with_log("warn");
     let (no_topics, timeout) = ([0; 4], 60_000_i32.to_be_bytes());
     let find = request(10, 1, "seeks", &[short("x"), vec![1]].concat());

@@ -1,4 +1,4 @@
-//! `raftline bench consume`.
+//! `raftline bench consume`: measures how fast a topic is read, by one consumer or by consumer groups.
 
 use super::partitions_of;
 use super::produce::show;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What to read.
+/// The options of `raftline bench consume`.
 #[derive(Clone, Debug, Args)]
 pub struct ConsumeBenchArgs {
     /// Topic to read. Fill it with `raftline bench produce`.
@@ -40,19 +40,19 @@ pub struct ConsumeBenchArgs {
     members: u16,
 }
 
-/// What is to be read, and how much of it has been by all who read.
+/// The read target, and the totals across all consumers.
 struct Reading {
-    /// Of each partition, when it began. What was added since is not counted.
+    /// Each partition's end offset at the start. Later records are not counted.
     ends: Vec<Offset>,
-    /// Records for each group.
+    /// The number of records that each group must read.
     wanted: u64,
     records: Arc<AtomicU64>,
     bytes: AtomicU64,
 }
 
-/// How far one group has come.
+/// The progress of one consumer group.
 struct GroupProgress {
-    /// Of each partition. A record that comes again after a rebalance counts once.
+    /// The next offset in each partition, so that a record redelivered after a rebalance counts once.
     next: Vec<AtomicU64>,
     records: AtomicU64,
     is_done: watch::Sender<bool>,
@@ -64,7 +64,7 @@ impl Reading {
         Arc::new(GroupProgress { next, records: AtomicU64::new(0), is_done: watch::Sender::new(false) })
     }
 
-    /// Says whether the group has more to read.
+    /// Counts a record, and returns true if the group has more to read.
     fn count(&self, group: &GroupProgress, record: &ConsumedRecord) -> bool {
         let (partition, offset) = (record.partition.get() as usize, record.offset.get());
         let is_new = self.ends.get(partition).is_some_and(|end| record.offset < *end)
@@ -79,10 +79,10 @@ impl Reading {
     }
 }
 
-/// Runs the command.
+/// Runs the consume benchmark.
 ///
 /// # Errors
-/// The topic cannot be read, or is empty.
+/// The topic is empty or cannot be read.
 pub async fn run(common: &Common, args: &ConsumeBenchArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
     let admin = client.admin();
@@ -139,7 +139,7 @@ pub async fn run(common: &Common, args: &ConsumeBenchArgs) -> anyhow::Result<()>
     print_result(common, "consume", settings, &Measured { records, bytes, time, ..Measured::default() })
 }
 
-/// Says how long it took until the last group was done.
+/// Reads the topic with several groups, and returns the time until the last one finished.
 async fn read_in_groups(
     client: &Client,
     args: &ConsumeBenchArgs,

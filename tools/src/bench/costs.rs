@@ -1,4 +1,4 @@
-//! What brokers and load have spent in the measured time.
+//! Measures the CPU and disk usage of the brokers and the load generator during a benchmark.
 
 use super::load::Schedule;
 use raftline_client::Client;
@@ -9,26 +9,26 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For whatever the brokers did meanwhile, also for other clients.
+/// The resources used during the measurement. The brokers' figures include their work for other clients.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Costs {
-    /// Processor time of this process.
+    /// The CPU time of this process.
     pub load_cpu_seconds: f64,
-    /// `None` unless all brokers have told theirs, and none was started anew meanwhile.
+    /// `None` unless every broker reported its usage and none restarted.
     pub brokers: Option<BrokerCosts>,
 }
 
-/// Of all brokers together.
+/// The resource usage summed over all brokers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct BrokerCosts {
     pub cpu_seconds: f64,
     pub sync_rounds: u64,
     pub synced_files: u64,
-    /// To logs, of all replicas.
+    /// The bytes appended to the logs of all replicas.
     pub appended_bytes: u64,
 }
 
-/// Asks at the beginning and at the end of the measured time.
+/// Samples the resource usage at the start and end of the measurement, and returns the difference.
 pub async fn measure(client: Client, schedule: Schedule) -> Costs {
     let brokers = client.admin().cluster(Vec::new()).await.map(|cluster| cluster.brokers).unwrap_or_default();
     let nodes: Vec<NodeId> = brokers.iter().map(|broker| NodeId(broker.node)).collect();
@@ -60,7 +60,7 @@ fn between(mut told: impl Iterator<Item = (Option<Spent>, Option<Spent>)>) -> Op
 }
 
 impl Costs {
-    /// Lines for people, of so many records in so many seconds.
+    /// Formats the costs as text, for a run of `records` records in `seconds`.
     pub fn lines(&self, records: u64, seconds: f64) -> String {
         let load = self.load_cpu_seconds / seconds;
         let Some(brokers) = &self.brokers else {
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sum_is_of_all_brokers_or_of_none() {
+    fn sum_needs_both_samples_from_every_broker() {
         let at = |boot, count: u64| {
             Some(
                 Spent::default()

@@ -1,4 +1,4 @@
-//! The disk by itself, measured in the same run: what a figure of the cluster has to be held against.
+//! Measures the disk's own fsync latency, as a baseline for the cluster's figures from the same run.
 
 use crate::clock;
 use crate::output::count;
@@ -9,21 +9,21 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// How fast one thread makes small writes durable, one after the other.
+/// The speed of sequential small writes from one thread, each followed by an fsync.
 #[derive(Clone, Debug, Serialize)]
 pub struct DiskRate {
-    /// `pwrite` and `fdatasync` of 4 KiB into a zero-filled file, a second.
+    /// The rate of 4 KiB `pwrite` and `fdatasync` pairs on a zero-filled file.
     pub syncs_per_second: f64,
-    /// The middle one's time.
+    /// The median latency in microseconds.
     pub sync_us_p50: u64,
-    /// 99 of 100 took at most this.
+    /// The 99th percentile latency in microseconds.
     pub sync_us_p99: u64,
 }
 
 /// Measures the disk that holds `folder`.
 ///
 /// # Errors
-/// The folder cannot be written to.
+/// The folder is not writable.
 pub fn measure(folder: &Path) -> anyhow::Result<DiskRate> {
     let file = tempfile::tempfile_in(folder).with_context(|| {
         format!("cannot write to {}: name another folder with --disk-dir", folder.display())
@@ -61,7 +61,7 @@ fn time_syncs(file: &File) -> std::io::Result<Vec<Duration>> {
 }
 
 impl DiskRate {
-    /// A line for people.
+    /// Formats the result as one line of text.
     pub fn line(&self) -> String {
         format!(
             "disk baseline: {} sequential 4 KiB writes with fsync per second; p50 {:.2} ms, p99 {:.2} ms\n",
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_that_is_not_there_is_named() {
+    fn error_names_a_missing_folder() {
         let error = measure(Path::new("/nowhere/at/all")).expect_err("it is not there");
         assert!(format!("{error:#}").contains("/nowhere/at/all"), "{error:#}");
     }

@@ -1,5 +1,5 @@
-//! `raftline bench e2e`: each record carries when it was due; a consumer in the same process reads it and looks at
-//! the same clock.
+//! `raftline bench e2e`: measures the latency from producer to consumer. Each record carries its scheduled time, and
+//! the consumer runs in the same process, so both use one clock.
 
 use super::latency_log::LatencyLog;
 use super::load::{self, Schedule, Settled};
@@ -17,16 +17,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Records a second where none are set: latency is of interest, not queueing.
+/// The default records per second, low enough to measure latency rather than queueing.
 const RATE_DEFAULT: f64 = 1000.0;
 
-/// A record's mark: which run, and when it was due in nanoseconds since the run's start.
+/// The size of each value's header: the run's id, and the scheduled time in nanoseconds since the run started.
 const MARK_BYTES: usize = 16;
 
-/// Runs the command.
+/// Runs the end-to-end benchmark.
 ///
 /// # Errors
-/// The cluster cannot be reached, or nothing arrived.
+/// The cluster is unreachable, or records did not arrive.
 pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     if args.size < MARK_BYTES {
         bail!("--size has to be at least {MARK_BYTES} for e2e: every record carries a mark of that size");
@@ -39,7 +39,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     let mut consumer = client.consumer(ConsumerConfig::default());
     for (topic, count) in args.targets().topics.iter().zip(&partitions) {
         for partition in (0..*count).map(PartitionIndex) {
-            // Where the end is now, so that nothing of this run is missed while the subscription is on its way.
+            // Resolve the end offset now, so that no record is missed while the subscription starts.
             let end = client.admin().offset(topic, partition, StartAt::End).await?;
             consumer.assign(&**topic, partition, StartAt::Offset(end));
         }
@@ -69,7 +69,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
         settled.add(of_one);
         acknowledged += acknowledged_one;
     }
-    // The reader ends by itself once this many have arrived.
+    // The reader stops once this many records have arrived.
     let _ = total.send(Some(acknowledged));
     let read = tokio::time::timeout(common.timeout(), reader).await;
     let (latencies, bytes) = read.with_context(|| {
@@ -102,7 +102,7 @@ fn marked(run: u64, due: Duration, filling: &[u8]) -> Bytes {
     value.freeze()
 }
 
-/// When a record of this run was due.
+/// Returns the scheduled time from a value's header, or `None` if the record is from another run.
 fn due(run: u64, value: &[u8]) -> Option<Duration> {
     let (found, rest) = value.split_first_chunk::<8>()?;
     let (due, _) = rest.split_first_chunk::<8>()?;

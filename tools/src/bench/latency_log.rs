@@ -1,4 +1,4 @@
-//! The latency of each record, for who wants to lay it beside something else that happened.
+//! Writes each record's latency to a CSV file, for correlation with other events.
 
 use crate::clock;
 use anyhow::Context as _;
@@ -8,18 +8,21 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// A CSV file that all tasks of a bench write to. By default there is none, and nothing is done.
+/// A CSV file shared by all tasks of a benchmark. The default value has no file and discards everything.
 #[derive(Clone, Debug, Default)]
 pub struct LatencyLog(Option<Arc<LatencyFile>>);
 
 #[derive(Debug)]
 struct LatencyFile {
     path: PathBuf,
-    /// Or the first failure, which waits for the end: the figures are good without the file.
+    /// The writer, or the first write error. The error is reported at the end, since the results are valid without the
+    /// file.
     lines: Mutex<io::Result<BufWriter<File>>>,
 }
 
 impl LatencyLog {
+    /// Creates the file and writes its header, if there is a path.
+    ///
     /// # Errors
     /// The file cannot be written.
     pub fn create(path: Option<&Path>) -> anyhow::Result<Self> {
@@ -30,7 +33,7 @@ impl LatencyLog {
         log.flush().map(|()| log)
     }
 
-    /// Adds a record that has been `acknowledged` or `consumed` just now.
+    /// Logs a record that was just `acknowledged` or `consumed`, as given by `until`.
     pub fn note(&self, until: &str, latency: Duration) {
         self.write(|lines| {
             let due = clock::wall().saturating_sub(latency);
@@ -38,8 +41,10 @@ impl LatencyLog {
         });
     }
 
+    /// Writes the buffered lines.
+    ///
     /// # Errors
-    /// Some line so far was not written.
+    /// This or any earlier write failed.
     pub fn flush(&self) -> anyhow::Result<()> {
         self.write(BufWriter::flush);
         let Some(file) = &self.0 else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Sending at a pace, or as fast as it goes, and settling what was sent.
+//! The load generator: sends records at a fixed rate or as fast as possible, and collects their results.
 
 use super::Filling;
 use super::latency_log::LatencyLog;
@@ -16,45 +16,45 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// When to send.
+/// One producer's timing and rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     /// When the first record is due.
     pub start: Instant,
-    /// What is acknowledged from here on is measured.
+    /// The end of the warmup and the start of the measurement.
     pub measure_from: Instant,
     /// The last record is due before this.
     pub end: Instant,
-    /// Records a second of this one producer; `None`: as fast as it goes.
+    /// This producer's records per second, or `None` for no limit.
     pub rate: Option<f64>,
 }
 
-/// Into so many parts the measured time is cut for its curves.
+/// The number of intervals into which the timeline divides the measurement.
 const SPANS: u32 = 40;
 
 impl Schedule {
-    /// Rounded up, so that there is none more.
+    /// Returns the length of one interval, rounded up so that there are at most `SPANS`.
     fn span(&self) -> Duration {
         (self.end - self.measure_from) / SPANS + Duration::from_nanos(1)
     }
 
-    /// `None` outside the measured time.
+    /// Returns the index of the interval that contains `at`, or `None` outside the measurement.
     fn span_of(&self, at: Instant) -> Option<usize> {
         let since = at.checked_duration_since(self.measure_from).filter(|_| at < self.end)?;
         usize::try_from(since.as_nanos() / self.span().as_nanos()).ok()
     }
 }
 
-/// Where records go, in turn.
+/// The topics and keys over which records are spread round-robin.
 #[derive(Clone, Debug)]
 pub struct Targets {
-    /// At least one.
+    /// The topic names. Never empty.
     pub topics: Vec<Arc<str>>,
-    /// How many keys each topic gets; `None`: records have none.
+    /// The number of keys per topic, or `None` for keyless records.
     pub keys: Option<u64>,
 }
 
-/// What one producer's load came to.
+/// The results of one producer's load.
 #[derive(Debug, Default)]
 pub struct Settled {
     /// Latencies of the measured records.
@@ -63,11 +63,12 @@ pub struct Settled {
     pub records: u64,
     /// The bytes of their values.
     pub bytes: u64,
-    /// For each part of the measured time, how many were acknowledged in it, and the latencies of those that were due.
+    /// For each interval: the number of records acknowledged in it, and the latencies of the records scheduled in it.
     spans: Vec<(u64, Latencies)>,
-    /// Records that failed, measured or not.
+    /// The number of failed records, including during the warmup.
     pub failed: u64,
-    /// Due in the measured time, and still held back at its end. Latencies count them with their wait until then.
+    /// The number of records scheduled during the measurement but never sent. Their wait until the end counts as their
+    /// latency.
     pub unsent: u64,
     /// The first failure.
     pub failure: Option<DeliveryError>,
@@ -75,7 +76,7 @@ pub struct Settled {
 }
 
 impl Settled {
-    /// Adds another's.
+    /// Merges another producer's results into these.
     pub fn add(&mut self, other: Self) {
         self.latencies.add(&other.latencies);
         self.records += other.records;
@@ -89,7 +90,7 @@ impl Settled {
         }
     }
 
-    /// The measured time, part by part.
+    /// Returns the throughput and p99 latency of each interval.
     pub fn timeline(&self, schedule: &Schedule) -> Vec<Span> {
         let seconds = schedule.span().as_secs_f64();
         let span = |(nth, (records, latencies)): (u32, &(u64, Latencies))| Span {
@@ -105,13 +106,13 @@ impl Settled {
         &mut self.spans[nth]
     }
 
-    /// Counts what a producer that is behind has left when it stops at `now`, after `sent` records.
+    /// Accounts for the unsent records of a producer that stops at `now`, behind schedule, after `sent` records.
     fn give_up(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
         let Some(rate) = schedule.rate else { return };
         let due_before = |at: Instant| rounded(((at - schedule.start).as_secs_f64() * rate).ceil());
         let (mut next, all) = (sent.max(due_before(schedule.measure_from)), due_before(schedule.end));
         self.unsent = all.saturating_sub(next);
-        // In steps: at a rate that nothing can keep there are billions.
+        // Record them in groups, since an unreachable rate can leave billions.
         while next < all {
             let count = self.unsent.div_ceil(10_000).min(all - next);
             next += count;
@@ -127,7 +128,7 @@ impl Settled {
             self.bytes += bytes as u64;
             self.span(nth).0 += 1;
         }
-        // By when it was due: a record that was due in the measured time counts however late it is.
+        // Attribute latency by scheduled time, so that a record counts no matter how late it is acknowledged.
         if let Some(nth) = schedule.span_of(due) {
             self.latencies.note(now.duration_since(due));
             self.span(nth).1.note(now.duration_since(due));
@@ -136,7 +137,7 @@ impl Settled {
     }
 }
 
-/// A few megabytes, of which each value is a slice.
+/// A generator of values, which are slices of a shared pool of a few megabytes.
 #[derive(Clone, Debug)]
 pub struct Values {
     bytes: Bytes,
@@ -145,7 +146,7 @@ pub struct Values {
 }
 
 impl Values {
-    /// Of so many bytes each.
+    /// Creates a generator of values whose sizes in bytes are uniformly distributed over `sizes`.
     pub fn new(sizes: RangeInclusive<usize>, filling: Filling) -> Self {
         const POOL: usize = 4 << 20;
         let (mut bytes, mut rng) = (Vec::new(), rand::rng());
@@ -167,9 +168,9 @@ impl Values {
         Self { bytes: bytes.into(), sizes, at: 0 }
     }
 
-    /// The next one.
+    /// Returns the next value.
     pub fn take(&mut self) -> Bytes {
-        // A prime step: neighbours in a batch do not overlap in a pattern that packs well.
+        // A prime step keeps the values in a batch from overlapping in a way that compresses well.
         const STEP: usize = 65_537;
         self.at = (self.at + STEP) % (self.bytes.len() - self.sizes.end() + 1);
         let size = rand::rng().random_range(self.sizes.clone());
@@ -177,11 +178,11 @@ impl Values {
     }
 }
 
-/// Sends until the schedule's end, `value` making each record's value from when it is due. Returns once all is
-/// settled. `acknowledged` counts for a progress bar.
+/// Sends records until the schedule ends, and waits for their results. `value` builds each value from its scheduled
+/// time. `acknowledged` feeds the progress bar.
 ///
 /// # Errors
-/// A record was not even taken.
+/// The producer rejected a record before sending it.
 pub async fn run(
     producer: Producer,
     targets: Targets,
@@ -214,14 +215,14 @@ pub async fn run(
             record = record.key(format!("key-{}", sent / targets.topics.len() as u64 % keys));
         }
         let ticket = producer.send(record).await?;
-        // One settler a partition: a slow partition must not hide when the others' records were acknowledged.
+        // Use one task per partition, so that a slow partition does not delay the others' acknowledgement times.
         let settler = settlers.entry((nth, ticket.partition())).or_insert_with(|| {
-            // No bound of its own: the producer's bytes in flight bound what waits here.
+            // The producer's in-flight limit bounds this channel.
             let (tickets, receiver) = mpsc::unbounded_channel();
             let task = tokio::spawn(settle(receiver, schedule, Arc::clone(&settled), acknowledged.clone()));
             Settler { tickets, task }
         });
-        // The settler reads until its sender is dropped.
+        // Cannot fail: the task receives until this sender is dropped.
         let _ = settler.tickets.send((due, bytes, ticket));
         sent += 1;
     }
@@ -232,7 +233,7 @@ pub async fn run(
     Ok(std::mem::take(&mut settled.lock().unwrap_or_else(PoisonError::into_inner)))
 }
 
-/// The task that awaits one partition's tickets, each with when its record was due and the size of its value.
+/// The task that awaits one partition's tickets. Each ticket comes with its record's scheduled time and value size.
 struct Settler {
     tickets: mpsc::UnboundedSender<(Instant, usize, Ticket)>,
     task: JoinHandle<()>,
@@ -273,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_that_a_stall_holds_back_until_the_end_count_with_their_wait() {
+    fn unsent_records_count_with_their_wait_as_latency() {
         let start = clock::monotonic();
         let [measure_from, end] = [1, 11].map(|seconds| start + Duration::from_secs(seconds));
         for (sent, unsent, p50_seconds) in [(700_000, 400_000, 2), (0, 1_000_000, 5)] {

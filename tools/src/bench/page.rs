@@ -1,10 +1,10 @@
-//! A result as one page of HTML that needs nothing else: the figures, and their curves as SVG.
+//! Renders a benchmark result as a self-contained HTML page with SVG charts.
 
 use super::report::{Measured, Span};
 use serde_json::Value;
 use std::fmt::Write as _;
 
-/// `figures` is the result as it is printed for people.
+/// Returns the page. `figures` is the text form of the result.
 pub fn render(bench: &str, settings: &Value, figures: &str, measured: &Measured) -> String {
     let ms = |us: u64| us as f64 / 1000.0;
     let over_time = |figure: &dyn Fn(&Span) -> f64| -> Vec<(String, f64)> {
@@ -39,7 +39,7 @@ const TOP: f64 = 10.0;
 const HEIGHT: f64 = 200.0;
 const LABELS_MAX: usize = 10;
 
-/// Named values side by side, over a scale from zero.
+/// Draws labelled points as a line chart whose scale starts at zero.
 fn curve(title: &str, points: &[(String, f64)]) -> String {
     let most = points.iter().map(|(_, value)| *value).fold(f64::MIN_POSITIVE, f64::max);
     let y = |value: f64| TOP + HEIGHT * (1.0 - value / most);

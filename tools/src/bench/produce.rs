@@ -1,4 +1,4 @@
-//! `raftline bench produce`.
+//! `raftline bench produce`: measures the throughput and acknowledgement latency of producers.
 
 use super::latency_log::LatencyLog;
 use super::load::{self, Schedule, Settled};
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Runs the command.
+/// Runs the produce benchmark.
 ///
 /// # Errors
-/// The cluster cannot be reached, or nothing was acknowledged.
+/// The cluster is unreachable, or no record was acknowledged.
 pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
     let (values, disk) = (args.values(0)?, args.measure_disk()?);
     let log = LatencyLog::create(args.latency_log.as_deref())?;
@@ -73,7 +73,7 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
     log.flush()
 }
 
-/// For each producer, and how long it takes in all.
+/// Returns each producer's schedule, and the total duration including the warmup.
 pub fn schedule(args: &LoadArgs, rate: Option<f64>) -> (Schedule, Duration) {
     let start = clock::monotonic();
     let warmup = Duration::from_secs_f64(args.warmup);
@@ -82,7 +82,7 @@ pub fn schedule(args: &LoadArgs, rate: Option<f64>) -> (Schedule, Duration) {
     (Schedule { start, measure_from: start + warmup, end: start + time, rate }, time)
 }
 
-/// What was set, for a report.
+/// Returns the benchmark's settings as JSON, for the report.
 pub fn settings(args: &LoadArgs, partitions: u32, rate: Option<f64>) -> Value {
     json!({
         "topic": args.topic,
@@ -105,7 +105,7 @@ pub fn settings(args: &LoadArgs, partitions: u32, rate: Option<f64>) -> Value {
     })
 }
 
-/// A bar that moves every second and says the last second's rate.
+/// Updates a progress bar every second with the last second's rate.
 pub async fn show(time: Duration, counted: Arc<AtomicU64>) {
     let Some(bar) = progress(time) else { return };
     let mut before = 0;

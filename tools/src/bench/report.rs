@@ -1,4 +1,4 @@
-//! Latencies and rates, and how they are printed.
+//! The results of a benchmark, and their text and JSON output.
 
 use super::costs::Costs;
 use super::disk::DiskRate;
@@ -14,7 +14,7 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Latencies in microseconds, three digits kept.
+/// A histogram of latencies in microseconds, with three significant digits.
 #[derive(Clone, Debug)]
 pub struct Latencies(Histogram<u64>);
 
@@ -24,37 +24,37 @@ impl Default for Latencies {
     }
 }
 
-/// Anything above an hour counts as an hour.
+/// The histogram's upper bound. Longer latencies count as one hour.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 
 impl Latencies {
-    /// Adds one.
+    /// Records one latency.
     pub fn note(&mut self, latency: Duration) {
         self.note_many(latency, 1);
     }
 
-    /// Adds so many of the same.
+    /// Records the same latency `count` times.
     pub fn note_many(&mut self, latency: Duration, count: u64) {
         self.0.saturating_record_n(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1), count);
     }
 
-    /// Adds all of another.
+    /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         self.0.add(&other.0).expect("both have the same bounds");
     }
 
-    /// How many there are.
+    /// Returns the number of recorded latencies.
     pub fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// Percentiles, each with its latency.
+    /// Returns a fixed set of percentiles, each with its latency.
     pub fn curve(&self) -> impl Iterator<Item = (f64, u64)> {
         let ranks = [0.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99, 100.0];
         ranks.into_iter().map(|rank| (rank, self.0.value_at_percentile(rank)))
     }
 
-    /// For a report.
+    /// Returns the mean, the maximum and the reported percentiles.
     pub fn summary(&self) -> LatencySummary {
         let at = |percentile| self.0.value_at_percentile(percentile);
         LatencySummary {
@@ -69,7 +69,7 @@ impl Latencies {
     }
 }
 
-/// In microseconds.
+/// Latency statistics, in microseconds.
 #[derive(Clone, Debug, Serialize)]
 pub struct LatencySummary {
     pub mean: f64,
@@ -81,47 +81,47 @@ pub struct LatencySummary {
     pub max: u64,
 }
 
-/// A part of the measured time.
+/// One interval of the measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct Span {
     pub from_second: f64,
-    /// Acknowledged in it.
+    /// The rate of acknowledgements in this interval.
     pub records_per_second: f64,
-    /// Until the acknowledgement, of the records that were due in it; 0 if none was.
+    /// The p99 acknowledgement latency of the records scheduled in this interval, or 0 if there were none.
     pub p99_us: u64,
 }
 
-/// What was measured.
+/// The result of a benchmark.
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
     /// Records within the measured time.
     pub records: u64,
     /// Bytes of their values.
     pub bytes: u64,
-    /// The measured time.
+    /// The duration of the measurement.
     pub time: Duration,
-    /// Records that were due, and still held back at the end.
+    /// The number of records that were scheduled but never sent.
     pub unsent: u64,
     /// Records that failed.
     pub failed: u64,
-    /// Why the first did.
+    /// The error of the first failed record.
     pub failure: Option<String>,
-    /// If latency was measured.
+    /// The latencies, if this benchmark measures them.
     pub latencies: Option<Latencies>,
-    /// What the disk did by itself, just before.
+    /// The disk baseline, measured just before the run.
     pub disk: Option<DiskRate>,
-    /// If they were asked for.
+    /// The resource usage, if this benchmark measures it.
     pub(super) costs: Option<Costs>,
-    /// Empty if nothing was produced.
+    /// The figures per interval. Empty if nothing was produced.
     pub timeline: Vec<Span>,
-    /// Where the page is to go.
+    /// The path of the HTML report, if requested.
     pub html: Option<PathBuf>,
 }
 
-/// Prints the result: what was set, then what came out.
+/// Prints the result, and writes the HTML report if requested.
 ///
 /// # Errors
-/// Stdout is closed, or records failed: a figure without them is no success.
+/// The output cannot be written, or some records failed, which makes the run invalid.
 pub fn print_result(
     common: &Common,
     bench: &str,
@@ -144,7 +144,7 @@ pub fn print_result(
 }
 
 impl Measured {
-    /// Its seconds, and records and megabytes in each.
+    /// Returns the duration in seconds, the records per second and the megabytes per second.
     fn rates(&self) -> (f64, f64, f64) {
         let seconds = self.time.as_secs_f64().max(f64::MIN_POSITIVE);
         (seconds, self.records as f64 / seconds, self.bytes as f64 / seconds / 1e6)
@@ -215,7 +215,7 @@ pub(super) fn rounded(rate: f64) -> u64 {
     rate.round() as u64
 }
 
-/// A bar of seconds, on a terminal only.
+/// Creates a progress bar that counts seconds, or returns `None` if stderr is not a terminal.
 pub fn progress(time: Duration) -> Option<ProgressBar> {
     let style = ProgressStyle::with_template("{bar:40} {elapsed} of {len} s  {msg}");
     let bar = std::io::stderr().is_terminal().then(|| ProgressBar::new(time.as_secs().max(1)))?;
@@ -231,7 +231,7 @@ mod tests {
     use clap::Parser as _;
 
     #[test]
-    fn a_run_that_lost_records_is_no_success() {
+    fn run_with_failed_records_is_an_error() {
         let common = crate::cli::Cli::parse_from(["raftline", "bench", "produce"]).common;
         let mut measured =
             Measured { records: 9, bytes: 9, time: Duration::from_secs(1), ..Measured::default() };

@@ -1,5 +1,5 @@
-//! Waiting for less than a millisecond. The runtime's own timer rounds up to the next one, and a record's latency counts from when it
-//! was due: half of it would be the bench's own.
+//! A timer with sub-millisecond precision. Tokio's timer rounds up to a millisecond. Since latency counts from a
+//! record's scheduled time, that delay would make up half of the measured latency.
 
 use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
 use std::io;
@@ -7,24 +7,26 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 
-/// A timer of the kernel, which is read as a pipe is.
+/// A Linux `timerfd`, which Tokio reads like a pipe.
 pub struct Timer(Receiver);
 
 impl Timer {
+    /// Creates an unarmed timer.
+    ///
     /// # Errors
-    /// No descriptor is left.
+    /// No file descriptor is available.
     pub fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Monotonic, flags)?;
         Receiver::from_owned_fd_unchecked(timer).map(Self)
     }
 
-    /// Returns once that much time has passed.
+    /// Waits for `time`.
     ///
     /// # Errors
-    /// The time is longer than the kernel counts.
+    /// The duration exceeds the kernel's range.
     pub async fn sleep(&mut self, time: Duration) -> io::Result<()> {
-        // Zero would switch it off.
+        // A zero duration would disarm the timer.
         let it_value = Timespec::try_from(time.max(Duration::from_nanos(1))).map_err(io::Error::other)?;
         let once = Itimerspec { it_interval: Timespec::default(), it_value };
         rustix::time::timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
@@ -37,7 +39,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_rings_each_time_and_never_early() {
+    async fn fires_every_time_and_never_early() {
         let mut timer = Timer::new().unwrap();
         for micros in [0, 300, 1, 2500] {
             let (began, time) = (crate::clock::monotonic(), Duration::from_micros(micros));

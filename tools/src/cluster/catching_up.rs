@@ -1,4 +1,4 @@
-//! How far replicas are that catch up, as their leaders tell it.
+//! The remaining data and copy rate of replicas that are catching up, as reported by their leaders.
 
 use super::Sight;
 use crate::output;
@@ -10,11 +10,11 @@ use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What each replica that is up and not in sync lacks, by group and node.
+/// The backlog of each replica that is up but not in sync, by Raft group and node.
 #[derive(Debug, Default)]
 pub struct Backlogs(BTreeMap<(u64, u32), Backlog>);
 
-/// What is left to copy, and how fast that goes.
+/// The bytes left to copy, and the current copy rate.
 #[derive(Clone, Copy, Debug)]
 pub struct Backlog {
     bytes: u64,
@@ -22,7 +22,7 @@ pub struct Backlog {
 }
 
 impl Backlogs {
-    /// Asks the brokers, if a replica on one that is up is not in sync. Who does not answer soon is left out.
+    /// Queries the brokers, but only if a live broker has an out-of-sync replica. Omits brokers that respond slowly.
     pub async fn ask(admin: &Admin, metadata: &ClusterMetadata) -> Self {
         let is_up = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
         let lags = |partition: &PartitionInfo| {
@@ -37,7 +37,7 @@ impl Backlogs {
             .unwrap_or_default()
     }
 
-    /// By what the brokers have said.
+    /// Extracts the backlogs from the brokers' statuses.
     #[must_use]
     pub fn of(sight: &Sight) -> Self {
         let partitions = sight.metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -58,13 +58,13 @@ impl Backlogs {
         Self(backlogs)
     }
 
-    /// Of all replicas on a broker together.
+    /// Returns the total backlog of a broker's replicas.
     #[must_use]
     pub fn of_node(&self, node: u32) -> Option<Backlog> {
         sum(self.0.iter().filter(|((_, on), _)| *on == node))
     }
 
-    /// Of all replicas of these partitions together.
+    /// Returns the total backlog of these partitions' replicas.
     pub fn of_partitions<'p>(
         &self,
         partitions: impl IntoIterator<Item = &'p PartitionInfo>,
@@ -83,19 +83,19 @@ fn sum<'b>(backlogs: impl Iterator<Item = (&'b (u64, u32), &'b Backlog)>) -> Opt
     backlogs.map(|(_, backlog)| *backlog).reduce(add)
 }
 
-/// To follow a sentence about the replicas: nothing, if nothing is left to copy.
+/// Formats a backlog as a parenthesised suffix for a sentence. Returns an empty string for `None`.
 #[must_use]
 pub fn remark(backlog: Option<Backlog>) -> String {
     backlog.map(|backlog| format!(" ({backlog})")).unwrap_or_default()
 }
 
 impl Backlog {
-    /// If nothing more were produced.
+    /// Estimates the remaining seconds, assuming that nothing more is produced.
     fn seconds_left(self) -> Option<u64> {
         (self.bytes_per_second > 0).then(|| self.bytes.div_ceil(self.bytes_per_second))
     }
 
-    /// For scripts.
+    /// Returns the backlog for JSON output.
     #[must_use]
     pub fn json(self) -> Value {
         json!({ "bytes": self.bytes, "bytes_per_second": self.bytes_per_second, "seconds_left": self.seconds_left() })

@@ -1,7 +1,7 @@
-//! What is not as it should be, by what each broker says of itself and of its replicas.
+//! Derives the cluster's health from each broker's report about itself and its replicas.
 //!
-//! Problems make a cluster unhealthy: something is lost, stands still, or will when one more thing goes wrong. Warnings do
-//! not: all is served, but not as well as it could be.
+//! A problem makes the cluster unhealthy: something is lost or stalled, or will be after one more failure. A warning
+//! does not: everything is served, but not optimally.
 
 use super::upgrade::Levels;
 use super::{NOT_FORMED, Sight, place};
@@ -11,12 +11,12 @@ use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a cluster is.
+/// The problems and warnings found in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Everything that is wrong.
+    /// The findings that make the cluster unhealthy.
     pub problems: Vec<String>,
-    /// Everything that could be better.
+    /// The findings that leave the cluster healthy.
     pub warnings: Vec<String>,
 }
 
@@ -27,18 +27,18 @@ pub(super) struct HealthReport {
     pub(super) document: serde_json::Value,
 }
 
-/// Entries that a replica may be behind without being called so: under load a few are always on the way. Of one that is
-/// behind by fewer its leader says after ten seconds that it is not in sync.
+/// The lag in entries that is tolerated, since some entries are always in flight under load. The leader reports a
+/// smaller lag that lasts ten seconds as out of sync.
 const LAG_ENTRIES: u64 = 1000;
 
-/// More problems than this are counted instead of listed.
+/// The maximum number of problems listed. The rest are only counted.
 const PROBLEMS_LISTED: usize = 50;
 
-/// So many partitions are named of many that have the same problem.
+/// The maximum number of partitions named for one problem.
 const PLACES_NAMED: usize = 3;
 
 impl Health {
-    /// Of a cluster as seen at one moment.
+    /// Evaluates a snapshot of the cluster.
     #[must_use]
     pub fn of(sight: &Sight) -> Self {
         let mut problems = Vec::new();
@@ -95,7 +95,7 @@ impl Health {
         HealthReport { is_healthy, text, document }
     }
 
-    /// What is wrong with one broker and its replicas, by what it says itself.
+    /// Returns the problems that one broker reports about itself and its replicas.
     pub(super) fn of_broker(status: &NodeStatus) -> Vec<String> {
         let mut problems = of_node(status);
         problems.extend(closed(status));
@@ -104,7 +104,8 @@ impl Health {
     }
 }
 
-/// Brokers that are to vote about the metadata and do not yet: until they do, less may fail than it seems.
+/// Reports designated metadata voters that do not vote yet. Until they do, the cluster tolerates fewer failures than it
+/// appears to.
 fn voters_to_come(sight: &Sight) -> Option<String> {
     let (now, wanted) = (sight.voters(), sight.voters_wanted());
     wanted.iter().any(|node| !now.contains(node)).then(|| {
@@ -116,7 +117,7 @@ fn voters_to_come(sight: &Sight) -> Option<String> {
     })
 }
 
-/// There are brokers enough for the metadata to outlast the loss of one, and they would not.
+/// Warns if the metadata group cannot survive the loss of one voter, although the cluster has enough brokers.
 fn few_voters(sight: &Sight) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
@@ -129,13 +130,13 @@ fn few_voters(sight: &Sight) -> Option<String> {
     })
 }
 
-/// What it says itself of why clients should not be sent there.
+/// Reports a broker's own reasons for not being ready for clients.
 fn unready(status: &NodeStatus) -> Option<String> {
     let reasons = &status.health.as_ref()?.not_ready;
     (!reasons.is_empty()).then(|| format!("node {} is not ready: {}", status.node, reasons.join("; ")))
 }
 
-/// Each partition takes two files and more: a disk that has fewer left than this is told of.
+/// The number of free inodes below which a disk may be reported. Each partition needs at least two files.
 const FILES_FEW: u64 = 1000;
 
 fn of_node(status: &NodeStatus) -> Vec<String> {
@@ -225,7 +226,8 @@ fn slow_sync(status: &NodeStatus) -> Option<String> {
     ))
 }
 
-/// What it says of others; of one that does not answer here either, that alone is told.
+/// Reports the peers that a broker cannot reach. Skips peers that do not respond to this command either, which are
+/// reported once.
 fn of_peers(sight: &Sight, status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let answers = |peer: u32| !matches!(sight.nodes.get(&peer), Some(Err(_)));
@@ -239,7 +241,7 @@ fn of_peers(sight: &Sight, status: &NodeStatus) -> Vec<String> {
         .collect()
 }
 
-/// Replicas that are closed, and those that are not open yet. Of what hangs, [`of_node`] tells.
+/// Reports replicas that are closed or not yet open. [`of_node`] reports stalled shards.
 fn closed(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
@@ -250,7 +252,7 @@ fn closed(status: &NodeStatus) -> Vec<String> {
     status.replicas.iter().filter_map(told).collect()
 }
 
-/// Replicas that may hold all, and would not help to elect a leader.
+/// Reports replicas that cannot vote yet, even though they may hold all the data.
 fn joining(status: &NodeStatus) -> Option<String> {
     let places: Vec<String> = status.replicas.iter().filter(|it| it.role == "joining").map(place).collect();
     (!places.is_empty()).then(|| {
@@ -265,7 +267,7 @@ fn partitions(sight: &Sight) -> impl Iterator<Item = (String, &PartitionInfo)> {
     })
 }
 
-/// A line for each set of nodes that have too few up.
+/// Reports the leaderless partitions, with one line per replica set.
 fn leaderless(sight: &Sight) -> Vec<String> {
     let mut among: BTreeMap<(Vec<u32>, bool), Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight).filter(|(_, partition)| partition.leader_node.is_none()) {
@@ -286,7 +288,7 @@ fn leaderless(sight: &Sight) -> Vec<String> {
     among.into_iter().map(line).collect()
 }
 
-/// A line for each node that lacks what the leaders of its partitions hold.
+/// Reports the out-of-sync replicas, with one line per node.
 fn out_of_sync(sight: &Sight) -> Vec<String> {
     let mut lacking: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight) {
@@ -309,7 +311,7 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
     lacking.into_iter().map(line).chain(last_copies(sight)).collect()
 }
 
-/// Partitions that go on with a witness and one copy of their records.
+/// Reports partitions whose in-sync replicas are a witness and a single copy of the records.
 fn last_copies(sight: &Sight) -> Option<String> {
     let is_at_risk = |partition: &PartitionInfo| {
         let witnesses = partition.in_sync.iter().filter(|node| partition.witnesses.contains(node)).count();
@@ -335,7 +337,7 @@ pub(crate) fn replica(sight: &Sight, node: u32, group: u64) -> Option<&ReplicaSt
     status.replicas.iter().find(|replica| replica.group == group)
 }
 
-/// `t/0, t/1, t/2 and 9 more`.
+/// Joins partition names into a short list, such as `t/0, t/1, t/2 and 9 more`.
 fn named(places: &[String]) -> String {
     match places.len().checked_sub(PLACES_NAMED) {
         None | Some(0) => places.join(", "),
@@ -343,8 +345,8 @@ fn named(places: &[String]) -> String {
     }
 }
 
-/// Replicas that say themselves that they lack much of what their leaders have committed. What a leader believes of them is
-/// not asked: it may be wrong.
+/// Reports replicas far behind their leader's commit index. Uses each replica's own last index, because the leader's
+/// view of it may be wrong.
 fn behind(sight: &Sight) -> Vec<String> {
     let all = || sight.nodes.iter().filter_map(|(node, status)| Some((*node, status.as_ref().ok()?)));
     let mut committed: BTreeMap<u64, u64> = BTreeMap::new();
@@ -355,10 +357,10 @@ fn behind(sight: &Sight) -> Vec<String> {
         }
     }
     let mut problems = Vec::new();
-    // Others have told nothing of their logs.
+    // Replicas in these roles report no log indexes.
     let is_open = |replica: &&ReplicaStatus| {
         let is_told = !matches!(replica.role.as_str(), "stuck" | "opening" | "busy");
-        // Nor has one that has only just begun.
+        // A replica in term 0 has only just started.
         replica.failure.is_empty() && is_told && replica.term > 0
     };
     for (node, status) in all() {
@@ -373,7 +375,7 @@ fn behind(sight: &Sight) -> Vec<String> {
     problems
 }
 
-/// All brokers run a newer version, and write as the older one did.
+/// Warns if all brokers support a higher feature level than the cluster uses.
 fn unfinished(sight: &Sight) -> Option<String> {
     let levels = Levels::of(sight)?;
     let next = levels.next()?;
@@ -384,13 +386,13 @@ fn unfinished(sight: &Sight) -> Option<String> {
     ))
 }
 
-/// Whether leaders could be spread better over the brokers that answer.
+/// Warns if leaders are spread unevenly over the responding brokers.
 fn uneven(sight: &Sight) -> Option<String> {
     if sight.metadata.brokers.windows(2).any(|pair| pair[0].leader_priority != pair[1].leader_priority) {
-        // The operator wants it so.
+        // Different priorities mean that the imbalance is intended.
         return None;
     }
-    // Whoever cannot lead is no place for leaders.
+    // Ignore brokers that are unfit to lead.
     let is_fit = |status: &&NodeStatus| {
         let condition = status.condition.clone().unwrap_or_default();
         !condition.disk_full && !condition.disk_slow && condition.stuck_shards.is_empty()
@@ -400,7 +402,7 @@ fn uneven(sight: &Sight) -> Option<String> {
     for (node, status) in
         sight.nodes.iter().filter_map(|(node, status)| Some((*node, status.as_ref().ok().filter(is_fit)?)))
     {
-        // Where there is one replica there is nothing to choose.
+        // A partition with one replica has no other possible leader.
         let movable = |replica: &&ReplicaStatus| {
             replica.group != 0 && replica.role == "leader" && replica.voters.len() > 1
         };

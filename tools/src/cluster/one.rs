@@ -1,4 +1,4 @@
-//! `raftline cluster health --broker`: one broker, for whoever is about to stop it or waits for it to come back.
+//! `raftline cluster health --broker`: checks one broker, before stopping it or while waiting for it to return.
 
 use super::health::{Health, HealthReport};
 use crate::global_options::{Common, is_access_error};
@@ -9,10 +9,10 @@ use raftline_client::descriptions::NodeStatus;
 use raftline_proto::ids::NodeId;
 use serde_json::json;
 
-/// A broker that does not answer is not healthy; one that there is not is an error.
+/// Checks a broker. An unresponsive broker is unhealthy, and an unknown broker is an error.
 pub(super) async fn health(common: &Common, node: NodeId) -> anyhow::Result<HealthReport> {
     let asked = async {
-        // Where it is the only one that is named, nobody else can say that it is away.
+        // If this broker is the only bootstrap address, a failed connection is the only sign that it is down.
         let client = match common.client().await {
             Ok(client) => client,
             Err(error) if is_access_error(&error) => return Err(error),
@@ -104,7 +104,7 @@ mod tests {
     use raftline_client::descriptions::NodeHealth;
 
     #[test]
-    fn what_is_against_a_broker_is_said_and_only_stopping_does_not_count() {
+    fn reports_all_checks_and_safe_to_stop_does_not_affect_health() {
         let status = |health| NodeStatus::default().health(health).descriptors_max(10);
         let last = NodeHealth::default().not_safe_to_stop(vec!["t/0".into()]);
         let judged = Judged::of(Ok(status(Some(last))));

@@ -1,17 +1,17 @@
-//! Which partitions move when brokers come, go, or are to hold more copies: as few as have to, so that all brokers hold alike,
-//! and each partition is in as many racks as it can be.
+//! Plans replica moves when a broker is added or drained, or a replication factor changes. It moves as few replicas as
+//! possible, balances the brokers, and spreads each partition over as many racks as it can.
 
 use crate::partition::{destination, is_moving};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A partition, and the brokers that are to have it, the preferred leader first.
+/// A partition and its target replicas, with the preferred leader first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
     pub topic: String,
     pub partition: u32,
     pub replicas: Vec<u32>,
-    /// Brokers that are or were its witnesses, and so can keep none of its records.
+    /// The brokers that are or were the partition's witnesses, and so cannot store its records.
     pub witnesses: Vec<u32>,
 }
 
@@ -35,7 +35,7 @@ impl Placed {
         })
     }
 
-    /// The partitions that have a replica on this broker still, and are to have none.
+    /// Returns the partitions that still have a replica on this broker but are moving off it.
     pub fn leaving(metadata: &ClusterMetadata, node: u32) -> impl Iterator<Item = Self> {
         metadata.topics.iter().flat_map(move |topic| {
             let held = topic.partitions.iter().filter(move |found| found.replicas.contains(&node));
@@ -44,19 +44,19 @@ impl Placed {
     }
 }
 
-/// What is where, and the brokers that can take replicas.
+/// The placement of all partitions, and the brokers that can accept replicas.
 #[derive(Clone, Debug)]
 pub struct Layout {
     partitions: Vec<Placed>,
     takers: BTreeSet<u32>,
-    /// How many replicas each broker has.
+    /// The number of replicas on each broker.
     held: BTreeMap<u32, usize>,
-    /// Of the brokers that name one.
+    /// The rack of each broker that has one.
     racks: BTreeMap<u32, String>,
 }
 
 impl Layout {
-    /// As the cluster tells it: partitions that move already count where they are wanted.
+    /// Builds the layout from the metadata. A partition that is already moving counts at its destination.
     #[must_use]
     pub fn of(metadata: &ClusterMetadata) -> Self {
         let partitions = metadata
@@ -80,13 +80,14 @@ impl Layout {
         Self { partitions, takers, held, racks: BTreeMap::new() }
     }
 
-    /// How many of the replicas are in the rack of `node`, once the one on `goes` has gone.
+    /// Counts the replicas in the same rack as `node`, ignoring the one on `goes`.
     fn neighbours(&self, node: u32, replicas: &[u32], goes: Option<u32>) -> usize {
         let staying = replicas.iter().filter(|other| Some(**other) != goes);
         staying.filter(|other| self.racks.get(other) == self.racks.get(&node)).count()
     }
 
-    /// Of the brokers that lack this partition, in the racks that have least of it, the one with the fewest replicas.
+    /// Picks a broker for a new replica: one in the racks with the fewest replicas of the partition, and among those
+    /// the least loaded.
     fn taker(&self, Placed { replicas, witnesses, .. }: &Placed, except: Option<u32>) -> Option<u32> {
         let others = self
             .takers
@@ -104,10 +105,10 @@ impl Layout {
         }
     }
 
-    /// Moves that leave a broker without any replica.
+    /// Plans the moves that take all replicas off a broker.
     ///
     /// # Errors
-    /// The partitions that nobody else can take.
+    /// Returns the partitions that no other broker can take.
     pub fn without(mut self, node: u32) -> Result<Vec<Placed>, Vec<String>> {
         let (mut moves, mut stuck) = (Vec::new(), Vec::new());
         for mut placed in self.partitions.clone() {
@@ -124,10 +125,10 @@ impl Layout {
         if stuck.is_empty() { Ok(moves) } else { Err(stuck) }
     }
 
-    /// Moves that give a broker as many replicas as the others have on average, and as many to lead.
+    /// Plans the moves that give a broker the average number of replicas and of preferred leaders.
     #[must_use]
     pub fn with_share(mut self, node: u32) -> Vec<Placed> {
-        // Those that take no more keep their share.
+        // Cordoned and offline brokers count too, and keep their share.
         let brokers = self.held.len().max(1);
         let share = self.held.values().sum::<usize>() / brokers;
         let leads = |placed: &Placed| placed.replicas.first() == Some(&node);
@@ -136,7 +137,7 @@ impl Layout {
         let mut left = self.partitions.clone();
         let mut moves = Vec::new();
         while self.held.get(&node).is_none_or(|held| *held < share) {
-            // From whoever has most, as far as that one has any that this one lacks.
+            // Take from the most loaded broker that has a partition which this broker lacks.
             let mut donors: Vec<(usize, u32)> = self
                 .held
                 .iter()
@@ -169,10 +170,11 @@ impl Layout {
         moves
     }
 
-    /// Moves that give each partition of a topic so many copies of its records, and no witness if that is news. The preferred leaders stay.
+    /// Plans the moves that give each partition of a topic `count` full replicas. A partition that changes loses its
+    /// witness. Preferred leaders are kept.
     ///
     /// # Errors
-    /// How many there can be at most.
+    /// Returns the highest possible count if there are too few brokers.
     pub fn with_replicas(mut self, topic: &str, count: usize) -> Result<Vec<Placed>, usize> {
         let mut moves = Vec::new();
         for mut placed in self.partitions.clone().into_iter().filter(|placed| placed.topic == topic) {
@@ -203,7 +205,7 @@ impl Layout {
 mod tests {
     use super::*;
 
-    /// Partitions of a topic `t` with these replicas.
+    /// Builds a layout of one topic `t`, whose partitions have these replicas.
     fn layout(replicas: &[&[u32]], takers: &[u32]) -> Layout {
         let placed = |(replicas, partition): (&&[u32], u32)| Placed {
             witnesses: Vec::new(),
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_being_rebuilt_is_not_dropped_by_the_drain_of_another() {
+    fn drain_keeps_a_replica_that_is_being_rebuilt() {
         let (replicas, destination) = (vec![1, 3, 2], vec![1, 2, 3]);
         let partitions =
             vec![PartitionInfo::default().replicas(replicas).removing(vec![2]).destination(destination)];
@@ -233,24 +235,24 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_is_to_go_is_replaced_by_those_that_hold_least() {
+    fn drain_moves_replicas_to_the_least_loaded_brokers() {
         let layout = layout(&[&[1, 2], &[2, 3], &[3, 1]], &[1, 2, 3, 4]);
         assert_eq!(replicas(layout.without(3).unwrap()), [(1, vec![2, 4]), (2, vec![4, 1])]);
         let stuck = self::layout(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3]).without(3).unwrap_err();
         assert_eq!(stuck, ["t/0"]);
         let down = self::layout(&[&[1, 3]], &[1, 3]).without(3);
-        assert_eq!(down.unwrap_err(), ["t/0"], "who does not answer takes nothing");
+        assert_eq!(down.unwrap_err(), ["t/0"], "an offline broker takes no replicas");
     }
 
     #[test]
-    fn a_former_witness_is_passed_over_by_a_drain() {
+    fn drain_skips_a_former_witness() {
         let placed = Placed { witnesses: vec![3], topic: "t".to_owned(), partition: 0, replicas: vec![1, 2] };
         let layout = Layout::new(vec![placed], (1..=4).collect());
         assert_eq!(replicas(layout.without(2).unwrap()), [(0, vec![1, 4])]);
     }
 
     #[test]
-    fn a_new_broker_gets_its_share_and_no_more() {
+    fn new_broker_gets_exactly_its_share() {
         let all = [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 2], [2, 1, 3]];
         let all: Vec<&[u32]> = all.iter().map(|replicas| &replicas[..]).collect();
         let moves = layout(&all, &[1, 2, 3, 4]).with_share(4);
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn no_move_costs_a_partition_a_rack() {
+    fn moves_never_reduce_rack_diversity() {
         let racks: BTreeMap<u32, String> = (1..).zip(["a", "b", "c", "a", "c"].map(str::to_owned)).collect();
         let racked = |all: &[&[u32]]| Layout { racks: racks.clone(), ..layout(all, &[1, 2, 3, 4, 5]) };
         assert_eq!(replicas(racked(&[&[1, 2, 3]]).without(3).unwrap()), [(0, vec![1, 2, 5])]);
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_come_and_go_and_the_preferred_leaders_stay() {
+    fn replication_change_keeps_the_preferred_leaders() {
         let two: &[&[u32]] = &[&[1, 2], &[2, 3]];
         let three = replicas(layout(two, &[1, 2, 3, 4]).with_replicas("t", 3).unwrap());
         assert_eq!(three, [(0, vec![1, 2, 4]), (1, vec![2, 3, 1])]);

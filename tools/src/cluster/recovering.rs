@@ -1,4 +1,5 @@
-//! `raftline partition recover` and `raftline cluster recover`: going on where a majority is gone for good (docs/decisions/0026).
+//! `raftline partition recover` and `raftline cluster recover`: unsafe recovery after the permanent loss of a majority
+//! (docs/decisions/0026).
 
 use super::removing::tell;
 use super::{Sight, formed, look};
@@ -14,7 +15,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// With whose copy, and whether really.
+/// The options that both recovery commands share.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct RecoverArgs {
     /// Broker whose copy to keep [default: the most complete copy].
@@ -25,7 +26,7 @@ pub struct RecoverArgs {
     dry_run: bool,
 }
 
-/// A group's replicas that answer and are open, or lack nothing but their votes; the most complete one last.
+/// A group's reachable replicas that are open or have lost only their votes, sorted with the most complete last.
 struct Survivors<'s>(Vec<(u32, &'s ReplicaStatus)>);
 
 impl<'s> Survivors<'s> {
@@ -39,12 +40,14 @@ impl<'s> Survivors<'s> {
         Self(open)
     }
 
-    /// Whether the group goes on by itself. Replicas that are enough but have no leader may be barred from voting: the operator's word counts then.
+    /// Returns true if a survivor knows a leader. Counting survivors is not enough, since they may be barred from
+    /// voting, so a leaderless group is left to the operator.
     fn is_led(&self) -> bool {
         self.0.iter().any(|(_, replica)| replica.leader_node.is_some())
     }
 
-    /// The one on `to`, or the most complete one. No other is taken: that would lose more than is lost.
+    /// Chooses the replica on `to`, or else the most complete one. Rejects a less complete replica, which would lose
+    /// more data than necessary.
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
@@ -66,17 +69,17 @@ impl<'s> Survivors<'s> {
     }
 }
 
-/// Which partitions are to be recovered, and how.
+/// The selection of partitions to recover, and the recovery options.
 #[derive(Clone, Copy, Debug, Default)]
 struct Scope {
-    /// That of this group alone.
+    /// Restricts the recovery to this Raft group.
     only: Option<u64>,
     to: Option<u32>,
-    /// Also those of which no copy can be had.
+    /// Whether to recreate, empty, the partitions that have no surviving copy.
     may_be_empty: bool,
 }
 
-/// The recovery of one partition, and what the operator reads of it.
+/// The recovery request for one partition, and the description shown to the operator.
 #[derive(Clone, Debug)]
 struct Order {
     request: PartitionRecovery,
@@ -84,27 +87,28 @@ struct Order {
 }
 
 impl Order {
-    /// Whether who accepts the one accepts the other. Terms go up for as long as replicas try to elect somebody.
+    /// Returns true if confirming one recovery also covers the other. Terms are ignored, since failed elections keep
+    /// raising them.
     fn costs_the_same(&self, other: &Self) -> bool {
         self.line == other.line && self.request.change == other.request.change
     }
 }
 
-/// What a recovery costs one partition.
+/// The data that a recovery may lose in one partition.
 struct Loss<'s> {
     topic: &'s str,
     partition: &'s PartitionInfo,
     survivor: anyhow::Result<(u32, &'s ReplicaStatus)>,
-    /// Who answers with a copy that cannot be taken.
+    /// The reachable brokers whose copy is closed and cannot be used.
     closed: Vec<u32>,
-    /// Whether any can be.
+    /// Whether any usable copy exists.
     has_copy: bool,
-    /// Where it begins again, empty, for lack of a survivor.
+    /// The broker on which the partition restarts empty, if there is no survivor.
     anew: Option<u32>,
 }
 
 impl<'s> Loss<'s> {
-    /// Of the partitions without a leader.
+    /// Returns the loss for each leaderless partition in the scope.
     fn all(sight: &'s Sight, Scope { only, to, may_be_empty }: Scope) -> Vec<Self> {
         let mut losses = Vec::new();
         for topic in &sight.metadata.topics {
@@ -163,7 +167,7 @@ impl<'s> Loss<'s> {
         }
     }
 
-    /// What the survivor does not know to be committed, the others may have replaced.
+    /// Returns the survivor's high watermark. The lost replicas may have committed different records from there on.
     fn unsure_from(&self) -> Option<u64> {
         self.survivor.as_ref().ok().map(|(_, replica)| replica.high_watermark)
     }
@@ -191,7 +195,8 @@ impl<'s> Loss<'s> {
     }
 }
 
-/// A broker on which the partition can begin again: `to`, or one that is to have it anyway, or any. None that has files of it.
+/// Picks a broker on which to recreate a partition: `to`, or one that awaits a replica of it, or any other. The broker
+/// must have none of its files.
 fn new_home(sight: &Sight, partition: &PartitionInfo, to: Option<u32>) -> Option<u32> {
     let answering = sight.nodes.iter().filter(|(_, status)| status.is_ok()).map(|(node, _)| *node);
     let is_free = |node: &u32| {
@@ -202,10 +207,11 @@ fn new_home(sight: &Sight, partition: &PartitionInfo, to: Option<u32>) -> Option
     awaited.or(free.get(usize::try_from(partition.group).ok()?.checked_rem(free.len())?)).copied()
 }
 
-/// Recovers the partition of one group, or all that have no leader. With `may_be_empty` also those of which no copy can be had.
+/// Recovers the partition with Raft group `only`, or all leaderless partitions. With `may_be_empty`, also recreates
+/// those that have no surviving copy.
 ///
 /// # Errors
-/// What the cluster says; or that it was not confirmed.
+/// A request fails, or the operator does not confirm.
 pub async fn partitions(
     common: &Common,
     only: Option<u64>,
@@ -265,7 +271,8 @@ pub async fn partitions(
     Ok(())
 }
 
-/// Gives each order that still holds: brokers may come back, or an election end, while the operator thinks and while orders are given.
+/// Submits each confirmed recovery after checking that it is still accurate. Brokers may return or an election may end,
+/// both during the confirmation and between requests.
 async fn give_orders(common: &Common, accepted: &[Order], scope: Scope) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let (mut current, mut looked) = (Vec::<Order>::new(), Instant::now());
@@ -279,7 +286,7 @@ async fn give_orders(common: &Common, accepted: &[Order], scope: Scope) -> anyho
             {
                 break &same.request;
             }
-            // A replica that an unfinished recovery has given up leads for a moment after each election.
+            // Look several times: a replica abandoned by an unfinished recovery leads briefly after each election.
             ensure!(
                 looks < LOOKS,
                 "{so_far}: the replicas of {topic}/{partition} have changed meanwhile. Run the command again"
@@ -298,7 +305,7 @@ async fn give_orders(common: &Common, accepted: &[Order], scope: Scope) -> anyho
     Ok(())
 }
 
-/// Recovers the coordinator group.
+/// Recovers the metadata group.
 ///
 /// # Errors
 /// As [`partitions`].
@@ -344,14 +351,14 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
     tell(common, &document, next)
 }
 
-/// However long the command has run.
+/// Takes a snapshot of the cluster with a fresh timeout, regardless of how long the command has run.
 async fn look_now(common: &Common) -> anyhow::Result<Sight> {
     let sight = look(&common.client().await?.admin(), Instant::now() + LEADERS_WAIT).await?;
     formed(&sight.metadata)?;
     Ok(sight)
 }
 
-/// Tells what will be lost, and has the operator type that he accepts it.
+/// Prints what will be lost, and requires the operator to type the confirmation phrase.
 pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     writeln!(
         io::stderr(),
@@ -370,10 +377,10 @@ const CONFIRMATION: &str = "accept data loss";
 const LEADERS_WAIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 
-/// For so long orders are given by one look at the cluster.
+/// How long one snapshot of the cluster may be used to submit recoveries.
 const LOOK_HOLDS: Duration = Duration::from_millis(500);
 
-/// So often it is looked before an order counts as out of date.
+/// The number of snapshots taken before a confirmed recovery counts as outdated.
 const LOOKS: u32 = 3;
 
 #[cfg(test)]
@@ -381,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_accepted_loss_outlasts_elections_and_no_other_change() {
+    fn confirmation_survives_elections_but_no_other_change() {
         let order = |term, change, line: &str| Order {
             request: PartitionRecovery::default().term(term).change(change),
             line: line.to_owned(),

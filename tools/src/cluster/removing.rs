@@ -1,4 +1,4 @@
-//! Brokers that go for good, and those whose data directory is lost.
+//! The subcommands that change a broker's membership: cordon, priority, remove, replace and voters.
 
 use super::formed;
 use super::recovering::confirm;
@@ -14,20 +14,20 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Keeps new replicas from a broker, or lets them come again.
+/// Cordons or uncordons a broker.
 ///
 /// # Errors
-/// What the cluster says.
+/// The request fails.
 pub async fn set_cordoned(common: &Common, node: u32, cordoned: bool) -> anyhow::Result<()> {
     common.client().await?.admin().set_cordoned(NodeId(node), cordoned).await?;
     let gets = if cordoned { "no new replicas" } else { "new replicas again" };
     tell(common, &json!({ "node": node, "cordoned": cordoned }), &format!("node {node} gets {gets}"))
 }
 
-/// Says how much a broker is wanted as a leader.
+/// Sets a broker's leader priority.
 ///
 /// # Errors
-/// What the cluster says.
+/// The request fails.
 pub async fn set_priority(common: &Common, node: u32, priority: u32) -> anyhow::Result<()> {
     common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
     let follows = if priority == 0 {
@@ -42,10 +42,10 @@ pub async fn set_priority(common: &Common, node: u32, priority: u32) -> anyhow::
     )
 }
 
-/// Takes a broker out of the cluster, once its replicas are on others.
+/// Drains a broker, and then removes it from the cluster.
 ///
 /// # Errors
-/// What the cluster says; or the partitions that nobody else can take.
+/// A request fails, or no other broker can take some partitions.
 pub async fn remove(common: &Common, node: u32) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
@@ -60,19 +60,19 @@ pub async fn remove(common: &Common, node: u32) -> anyhow::Result<()> {
     tell(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
 }
 
-/// Gives a broker's data directory up, and waits until its replicas are made anew.
+/// Abandons a broker's data directory, and waits until its replicas are rebuilt.
 ///
 /// # Errors
-/// What the cluster says.
+/// A request fails.
 pub async fn replace(common: &Common, node: u32, removal: Removal, no_wait: bool) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     formed(&metadata)?;
     let alone = only_copies(&metadata, node);
     match find_broker(&metadata, node) {
-        // It was given up before, and is back: what is left is to wait.
+        // The directory was abandoned earlier and the broker is back, so only the wait remains.
         Ok(broker) if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
-        // The operator is asked only where his word is all that is missing.
+        // Ask for confirmation only if accepting the loss is the last unmet condition.
         Ok(broker) => match admin.remove_broker(broker, Removal::Lost).await {
             Err(refused)
                 if removal == Removal::LostWithRecords && refused.to_string().contains("--accept-loss") =>
@@ -82,7 +82,7 @@ pub async fn replace(common: &Common, node: u32, removal: Removal, no_wait: bool
             }
             answer => answer?,
         },
-        // The same before it is back.
+        // The directory was abandoned earlier, and the broker is not back yet.
         Err(_) if partitions(&metadata).any(|found| found.replicas.contains(&node)) => {}
         Err(unknown) => return Err(unknown),
     }
@@ -129,10 +129,10 @@ pub async fn replace(common: &Common, node: u32, removal: Removal, no_wait: bool
     )
 }
 
-/// Has so many brokers decide about the metadata.
+/// Sets the number of voters in the metadata group.
 ///
 /// # Errors
-/// What the cluster says.
+/// The request fails.
 pub async fn count_voters(common: &Common, count: u32) -> anyhow::Result<()> {
     common.client().await?.admin().count_voters(count).await?;
     tell(
@@ -149,7 +149,7 @@ fn partitions(metadata: &ClusterMetadata) -> impl Iterator<Item = &PartitionInfo
     metadata.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
-/// The partitions that have no replica but on this node.
+/// Returns the partitions whose only replica is on this node.
 fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
     let is_alone =
         |found: &&PartitionInfo| found.replicas.iter().filter(|on| !found.awaited.contains(on)).eq([&node]);
@@ -161,7 +161,7 @@ fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
     names
 }
 
-/// Whether the node is to get a replica from others that is in sync and votes, and has none yet.
+/// Returns true if the node's replica of this partition is still being rebuilt: it is not yet an in-sync voter.
 fn lacks(partition: &PartitionInfo, node: u32) -> bool {
     let counts = partition.in_sync.contains(&node) && !partition.adding.contains(&node);
     partition.replicas.contains(&node) && partition.replicas.len() > 1 && !counts
@@ -175,9 +175,9 @@ pub(super) fn tell(common: &Common, document: &Value, text: &str) -> anyhow::Res
     Ok(())
 }
 
-/// Without it, a broker that reaches nobody who knows it begins a cluster of its own.
+/// The advice for starting a replacement. Without `--join`, a broker that reaches no known peer starts a new cluster.
 const JOIN: &str = "with --join HOST:PORT of a running broker and no --peer";
 
-/// How often it is looked whether the replicas are there, and how often something is said.
+/// The intervals for polling the replicas and for printing progress.
 const POLL: Duration = Duration::from_millis(200);
 const SAY_EVERY: Duration = Duration::from_secs(2);

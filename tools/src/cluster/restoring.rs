@@ -1,4 +1,4 @@
-//! `raftline cluster restore`: the way back from a backup.
+//! `raftline cluster restore`: creates the data directories of a new cluster from backups.
 
 use super::removing::tell;
 use crate::global_options::Common;
@@ -9,7 +9,7 @@ use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// From where, and where to.
+/// The options of `raftline cluster restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
     /// Backups of the old data directories, one per new broker. They are not modified.

@@ -1,4 +1,4 @@
-//! Many partitions that move: a few at a time, until all are where they are to be.
+//! Reassigns many partitions, a few at a time, for `cluster add`, `drain` and `cancel` and for replication changes.
 
 use super::formed;
 use super::placing::{Layout, Placed};
@@ -18,26 +18,26 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a broker's replicas are moved for.
+/// The kind of reassignment for a broker.
 #[derive(Clone, Copy, Debug)]
 pub enum Shift {
-    /// It gets its share.
+    /// Give the broker its share of the replicas.
     Add,
-    /// It is left without any.
+    /// Move all replicas off the broker.
     Drain,
-    /// What is on its way to it or from it goes back.
+    /// Cancel the moves to and from the broker.
     Cancel,
 }
 
-/// Moves replicas to a broker, or from it.
+/// Moves replicas to or from a broker.
 ///
 /// # Errors
-/// What the cluster says; or the partitions that nobody else can take.
+/// A request fails, or no other broker can take some partitions.
 pub async fn run(common: &Common, shift: Shift, node: u32, no_wait: bool) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     formed(&metadata)?;
-    // One whose disk is given up is no broker any more, but partitions wait for it.
+    // A broker whose disk was abandoned is no longer registered, but partitions may still list it.
     let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     if !partitions.any(|found| found.replicas.contains(&node)) {
         find_broker(&metadata, node)?;
@@ -60,10 +60,10 @@ pub async fn run(common: &Common, shift: Shift, node: u32, no_wait: bool) -> any
     tell(common, json!({ "node": node }), &moved, no_wait, &said)
 }
 
-/// The broker of this number.
+/// Returns the broker with this node id.
 ///
 /// # Errors
-/// There is none; names those that there are.
+/// There is no such broker. The message lists the existing ones.
 pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&BrokerInfo> {
     metadata.brokers.iter().find(|broker| broker.node == node).ok_or_else(|| {
         let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
@@ -71,17 +71,18 @@ pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&Bro
     })
 }
 
-/// Moves all replicas from a broker, and says how many partitions that were.
+/// Moves all replicas off a broker, and returns the number of partitions moved.
 ///
 /// # Errors
-/// What the cluster says; or the partitions that nobody else can take.
+/// A request fails, or no other broker can take some partitions.
 pub async fn drain(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyhow::Result<usize> {
     let moved = carry_out(admin, drained(metadata, node)?, false).await?;
     until_empty(admin, node).await?;
     Ok(moved.len() + Placed::leaving(metadata, node).count())
 }
 
-/// Waits for replicas that were on their way from a broker already, or that stay because the one in their place was lost.
+/// Waits until the broker has no replicas. Some may belong to an earlier move, or remain because their replacement was
+/// lost.
 async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
     let mut said = Instant::now();
     loop {
@@ -126,7 +127,7 @@ fn drained(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<Vec<Placed>>
     })
 }
 
-/// The partitions that have a replica on this broker, and cannot decide to move.
+/// Returns the partitions on this broker that cannot commit a move, for lack of a leader and a usable majority.
 fn without_majority(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
     let answers = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
     let is_stuck = |found: &&PartitionInfo| {
@@ -150,10 +151,10 @@ fn some_of(names: &[String]) -> String {
     }
 }
 
-/// Has each partition of a topic copied to so many brokers.
+/// Changes a topic's replication factor to `count`.
 ///
 /// # Errors
-/// What the cluster says; or that there are too few brokers.
+/// A request fails, or there are too few brokers.
 pub async fn replicate(
     common: &Common,
     admin: &Admin,
@@ -205,7 +206,7 @@ async fn cancel(common: &Common, admin: &Admin, metadata: &ClusterMetadata, node
     Ok(())
 }
 
-/// Moves them; gives them back once they are there, or at once, if nobody waits.
+/// Performs the moves, and returns them once they are complete. With `no_wait`, returns once all have started.
 async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::Result<Vec<Placed>> {
     let mut waiting = moves.iter();
     let (mut under_way, mut done): (Vec<&Placed>, usize) = (Vec::new(), 0);
@@ -242,7 +243,7 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
             find(placed).map_or(Ok(()), |found| check_aim(&placed.topic, found, &placed.replicas))?;
         }
         let before = under_way.len();
-        // One that is deleted meanwhile is nowhere.
+        // A partition that was deleted meanwhile counts as done.
         under_way.retain(|placed| find(placed).is_some_and(|found| !has_arrived(found)));
         done += before - under_way.len();
         if said.elapsed() >= SAY_EVERY && !under_way.is_empty() {
@@ -291,12 +292,12 @@ fn tell(
     Ok(())
 }
 
-/// So many partitions move at once.
+/// The number of concurrent partition moves.
 const AT_ONCE: usize = 8;
 
-/// So many are named of those that cannot.
+/// The maximum number of stuck partitions named in an error.
 const NAMED: usize = 5;
 
-/// How often it is looked whether they are there, and how often something is said.
+/// The intervals for polling the moves and for printing progress.
 const POLL: Duration = Duration::from_millis(200);
 const SAY_EVERY: Duration = Duration::from_secs(2);

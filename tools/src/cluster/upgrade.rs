@@ -1,7 +1,7 @@
-//! `raftline cluster upgrade`: which feature level the cluster is at, and raising it.
+//! `raftline cluster upgrade`: shows and raises the cluster's feature level.
 //!
-//! Brokers are replaced by newer ones one after the other, and write what the older ones can read. Once none shall go back, the
-//! upgrade is finalized: then they write what is new.
+//! During a rolling upgrade, new brokers write only formats that the old ones can read. Finalizing the upgrade enables
+//! the new formats, and rules out a rollback.
 
 use super::Sight;
 use crate::global_options::Common;
@@ -12,7 +12,7 @@ use raftline_client::descriptions::NodeStatus;
 use serde_json::json;
 use std::process::ExitCode;
 
-/// What to do about it.
+/// The subcommands of `raftline cluster upgrade`.
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub enum UpgradeCommand {
     /// Show the cluster's feature level and the highest level that each broker supports.
@@ -27,17 +27,17 @@ pub enum UpgradeCommand {
     },
 }
 
-/// The levels that a cluster is at and could be at.
+/// The current feature level, and the highest one possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
-    /// What it may write.
+    /// The cluster's current level.
     pub now: u32,
-    /// What all brokers know; `None` if one does not answer.
+    /// The highest level that all brokers support, or `None` if a broker did not respond.
     pub known_by_all: Option<u32>,
 }
 
 impl Levels {
-    /// Of a cluster as seen at one moment; `None` if no broker says anything.
+    /// Extracts the levels from a snapshot. Returns `None` if no broker responded.
     #[must_use]
     pub fn of(sight: &Sight) -> Option<Self> {
         let told = sight.nodes.values().filter_map(|status| status.as_ref().ok());
@@ -47,14 +47,14 @@ impl Levels {
         Some(Self { now, known_by_all: known.and_then(|known| known.into_iter().min()) })
     }
 
-    /// The level that could be reached now.
+    /// Returns the level to which the cluster could be raised now, if any.
     #[must_use]
     pub fn next(self) -> Option<u32> {
         self.known_by_all.filter(|known| *known > self.now)
     }
 }
 
-/// Versions that do not say so know the first.
+/// Returns a broker's highest supported level. Versions that do not report one support level 1.
 fn knows(status: &NodeStatus) -> u32 {
     status.feature_level_max.max(1)
 }

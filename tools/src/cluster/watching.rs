@@ -1,4 +1,4 @@
-//! `raftline cluster health`: asked once, until all is well, or on and on.
+//! `raftline cluster health`: checks once, waits until the cluster is healthy, or watches it continuously.
 
 use super::health::{Health, HealthReport};
 use super::{look, one};
@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Whose health, and for how long.
+/// The options of `raftline cluster health`.
 #[derive(Clone, Debug, Args)]
 pub struct HealthArgs {
     /// Check only this broker: whether it is live, ready and safe to stop. The last does not affect the exit code.
@@ -26,7 +26,7 @@ pub struct HealthArgs {
 }
 
 pub(super) async fn run(common: &Common, args: &HealthArgs) -> anyhow::Result<ExitCode> {
-    // A file that is missing here says nothing of the cluster.
+    // Fail early on a missing credential file, which says nothing about the cluster's health.
     common.login.client_config()?;
     let report = match args {
         HealthArgs { watch: true, .. } => return watch(common, args).await,
@@ -37,10 +37,10 @@ pub(super) async fn run(common: &Common, args: &HealthArgs) -> anyhow::Result<Ex
     Ok(if report.is_healthy { ExitCode::SUCCESS } else { ExitCode::from(NOT_HEALTHY) })
 }
 
-/// Gives the last answer.
+/// Checks repeatedly until the report is healthy or the timeout expires, and returns the last result.
 async fn wait(common: &Common, args: &HealthArgs) -> anyhow::Result<HealthReport> {
     let mut last = ask(&anew(common), args).await;
-    // An error may pass, too: a broker that has not joined yet is unknown.
+    // Retry errors too: a broker that has not joined yet is reported as unknown.
     while !last.as_ref().is_ok_and(|report| report.is_healthy) {
         let again = async {
             sleep(PAUSE / 4).await;
@@ -69,7 +69,7 @@ async fn watch(common: &Common, args: &HealthArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// One of many questions has a time of its own: a broker that is silent at first must not use up all of a long wait.
+/// Returns options with a fresh, capped timeout for one check, so that a silent broker cannot use up a long wait.
 fn anew(common: &Common) -> Common {
     Common { began: Instant::now(), timeout: common.timeout.min(QUESTION_SECONDS_MAX), ..common.clone() }
 }
@@ -81,9 +81,9 @@ async fn ask(common: &Common, args: &HealthArgs) -> anyhow::Result<HealthReport>
     }
 }
 
-/// A cluster that cannot be reached, or does not answer in time, is not healthy either. A rejected login is an error instead.
+/// Checks the whole cluster. An unreachable or slow cluster is unhealthy, but a rejected login is an error.
 async fn of_cluster(common: &Common) -> anyhow::Result<Health> {
-    // Time is left to say who has said nothing.
+    // Reserve time to report the brokers that did not respond.
     let until = common.deadline() - common.left() / 6;
     let looked = patience::within(common, async { look(&common.client().await?.admin(), until).await }).await;
     let looked = looked.unwrap_or_else(|| {

@@ -1,4 +1,4 @@
-//! Keys and values that are no text. Numbers are big-endian, and are named as Kafka's serializers are.
+//! Decoders for binary keys and values. Numbers are big-endian, and the names follow Kafka's serializers.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
@@ -21,7 +21,7 @@ pub(super) enum Decoder {
 }
 
 impl Decoder {
-    /// `None` if there are more or fewer bytes than it reads.
+    /// Decodes the bytes as text. Returns `None` if their length is wrong for this decoder.
     pub(super) fn decode(self, bytes: &[u8]) -> Option<String> {
         Some(match self {
             Self::Hex => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),

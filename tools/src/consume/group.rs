@@ -1,4 +1,4 @@
-//! `raftline consume --group`: as a member of a consumer group, which notes how far it got.
+//! `raftline consume --group`: reads as a member of a consumer group, and commits its progress.
 
 use super::range::{End, starts};
 use super::{ConsumeArgs, LOOK_AGAIN, Printer};
@@ -19,10 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::stops::Stops;
 use std::time::{Duration, Instant};
 
-/// Prints records until told to stop; then commits and leaves, so that the next member goes on exactly here.
+/// Prints records until a stop condition or signal. Then commits and leaves the group, so that the next member resumes
+/// exactly here.
 ///
 /// # Errors
-/// What cannot be read, and a last commit that failed.
+/// A partition cannot be read, or the final commit fails.
 pub(super) async fn run(
     common: &Common,
     client: &Client,
@@ -32,7 +33,7 @@ pub(super) async fn run(
     let admin = client.admin();
     let places = async {
         let all = args.topics.find(&admin).await?.partitions();
-        // Wherever the group stands: all that is there counts.
+        // Find the ends from the start of the log, regardless of the group's offsets.
         let from_start = all.iter().map(|partition| (partition.clone(), StartAt::Start)).collect();
         let end = End::find(&admin, &args, &from_start).await?;
         Ok((all, end))
@@ -50,7 +51,7 @@ pub(super) async fn run(
             .iter()
             .all(|committed| !topics.contains(&*committed.topic))
     {
-        // For what it says.
+        // Called only for its warnings and its out-of-range error.
         starts(&admin, &all, &args).await?;
     }
     let config = GroupConsumerConfig::default().start(args.from).join_timeout(common.left());
@@ -65,14 +66,14 @@ pub(super) async fn run(
         let next = tokio::select! {
             next = next(&mut consumer, until.as_mut(), &own) => next,
             () = stops.asked() => break Ok(()),
-            // There is nobody who would take the last commit.
+            // The cluster is unreachable, so a final commit would fail too.
             error = patience::out_of_reach(common, &admin, since, source) => return Err(error),
         };
         since = tokio::time::Instant::now();
         let record = match next {
             Ok(Some(record)) => record,
             Ok(None) => break Ok(()),
-            // Nothing was read, and there is nobody who would hear that it leaves.
+            // Nothing was read, and no coordinator would receive the leave request.
             Err(error @ GroupConsumeError::NotJoined { .. }) => return Err(error.into()),
             Err(error) => break Err(error),
         };
@@ -87,9 +88,9 @@ pub(super) async fn run(
             },
             None => record,
         };
-        // At once: a record whose text is still in here when this process is killed may have been committed.
+        // Flush every record. If the process were killed, a buffered record could be committed but never printed.
         if let Err(error) = printer.print(record).and_then(|()| Ok(printer.flush()?)) {
-            // Nobody saw this one. Why it was not printed is said; whether the rest was committed comes second.
+            // Do not commit the unprinted record. The print error takes precedence over a commit error.
             let _ = consumer.close_without_last().await;
             return Err(error);
         }
@@ -109,7 +110,7 @@ pub(super) async fn run(
     })??)
 }
 
-/// The next record; `None` once the group has read all that was there.
+/// Returns the next record, or `None` once the group has reached the end offsets.
 async fn next(
     consumer: &mut GroupConsumer,
     mut until: Option<&mut Until>,
@@ -136,7 +137,7 @@ async fn next(
     }
 }
 
-/// The partitions that this member reads. One that has none waits for the others, and says so.
+/// This member's assignment, and the notice shown while it is empty.
 struct Own {
     partitions: RefCell<Vec<TopicPartition>>,
     idle: RefCell<Notice>,
@@ -159,7 +160,7 @@ impl Own {
     }
 }
 
-/// What a person is told on stderr, once, if it has been so for `--timeout`.
+/// A message that is printed to stderr once, after a condition has held for `--timeout`.
 struct Notice {
     text: Option<String>,
     patience: Duration,
@@ -182,15 +183,15 @@ impl Notice {
     }
 }
 
-/// The end of the topic as it was, for the group as a whole.
+/// Tracks whether the group as a whole has reached the end offsets from the start of the command.
 struct Until {
     admin: Admin,
     group: String,
-    /// The offset after the last record to read.
+    /// For each partition, the offset after the last record to read.
     missing: BTreeMap<TopicPartition, Offset>,
-    /// Whether it may have been reached since the last look.
+    /// True if the end may have been reached since the last check.
     news: bool,
-    /// When the others' offsets were asked for.
+    /// When the other members' offsets were last fetched.
     asked: Option<Instant>,
     others_are_late: Notice,
 }
@@ -204,14 +205,14 @@ impl Until {
         Self { admin, group: group.to_owned(), missing, news: true, asked: None, others_are_late }
     }
 
-    /// Only the last record of a partition makes a difference.
+    /// Notes a record. Only the last record of a partition triggers a check.
     fn note(&mut self, record: &ConsumedRecord) {
         let partition = TopicPartition::new(record.topic.clone(), record.partition);
         self.news = self.missing.get(&partition).is_none_or(|end| record.offset.next() >= *end);
     }
 
-    /// Whether this member has read its partitions to the end and the others have committed that they have. Partitions
-    /// move: one that another member did not finish may come to this one.
+    /// Returns true if this member has finished its partitions and the other members have committed the end of theirs.
+    /// An unfinished partition may still move to this member.
     async fn reached(&mut self, consumer: &GroupConsumer) -> bool {
         if !std::mem::take(&mut self.news) {
             return false;
@@ -232,7 +233,7 @@ impl Until {
         let others: Vec<(TopicPartition, Offset)> =
             others.into_iter().map(|(of, end)| (of.clone(), *end)).collect();
         let partitions: Vec<TopicPartition> = others.iter().map(|(of, _)| of.clone()).collect();
-        // One that cannot be asked now is asked again.
+        // A failed request is retried at the next check.
         let Ok(found) = self.admin.committed_offsets(&self.group, &partitions).await else { return false };
         let read = |(found, (_, end)): (&CommittedOffset, (TopicPartition, Offset))| {
             found.offset.is_some_and(|offset| offset >= end.get())
@@ -243,7 +244,7 @@ impl Until {
     }
 }
 
-/// What a person does about it.
+/// Adds the command that fixes an out-of-range error to its message.
 fn explained(error: GroupConsumeError, group: &str) -> anyhow::Error {
     match error {
         GroupConsumeError::Consume(ref error @ ConsumeError::OffsetOutOfRange { ref topic, .. }) => anyhow!(

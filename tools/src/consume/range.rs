@@ -1,4 +1,4 @@
-//! Where reading begins and ends in each partition.
+//! Determines the start and end offsets of each partition for `raftline consume`.
 
 use super::ConsumeArgs;
 use crate::partition::offset_ranges;
@@ -7,11 +7,11 @@ use raftline_proto::ids::Offset;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-/// Where to begin in each partition. Partitions are of different length: one that does not have the offset that was asked
-/// for is read from the nearest that it has, and named on stderr.
+/// Returns each partition's start position. A partition that lacks the requested offset starts at its nearest one, with
+/// a note on stderr.
 ///
 /// # Errors
-/// None of the partitions has the offset, or one has no leader.
+/// No partition has the offset, or a partition has no leader.
 pub(super) async fn starts(
     admin: &Admin,
     partitions: &[TopicPartition],
@@ -38,7 +38,7 @@ pub(super) async fn starts(
     }
     for (partition, (first, end)) in &outside {
         let how = if asked > *end { "ends before" } else { "begins after" };
-        // If stderr is gone, the records are still worth printing.
+        // Print the records even if stderr is closed.
         let _ = writeln!(
             io::stderr(),
             "{partition} {how} offset {asked}: it has {first} up to {end} (exclusive)"
@@ -48,15 +48,15 @@ pub(super) async fn starts(
     Ok(inside.into_iter().chain(outside).map(nearest).collect())
 }
 
-/// What is still to be read until the end as it was.
+/// The end offsets that have not been reached yet.
 #[derive(Debug)]
 pub(super) struct End {
-    /// The offset after the last record to read.
+    /// For each unfinished partition, the offset after the last record to read.
     pub(super) missing: BTreeMap<TopicPartition, Offset>,
 }
 
 impl End {
-    /// `None` where reading has no end.
+    /// Looks up the end offsets. Returns `None` if the command reads indefinitely.
     pub(super) async fn find(
         admin: &Admin,
         args: &ConsumeArgs,
@@ -81,13 +81,13 @@ impl End {
             }
         }
         if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) && args.until.is_none() {
-            // If stderr is gone, the outcome is the same.
+            // A closed stderr does not change the result.
             let _ = writeln!(io::stderr(), "{}: no record at or after that time", args.topics);
         }
         Ok(Some(Self { missing }))
     }
 
-    /// Whether the record lies before the end.
+    /// Notes a record, and returns true if it lies before the end offset.
     pub(super) fn note(&mut self, record: &ConsumedRecord) -> bool {
         let partition = TopicPartition::new(record.topic.clone(), record.partition);
         let Some(end) = self.missing.get(&partition).copied() else { return false };
@@ -97,7 +97,8 @@ impl End {
         record.offset < end
     }
 
-    /// A consumer passes batches without records, too.
+    /// Returns true if the consumer's positions have reached all end offsets, which can happen without records after
+    /// compaction.
     pub(super) fn is_passed_by(&self, consumer: &Consumer) -> bool {
         self.missing.iter().all(|(of, end)| consumer.position(&of.topic, of.partition) >= Some(*end))
     }

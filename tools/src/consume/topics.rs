@@ -1,4 +1,4 @@
-//! Which partitions `raftline consume` reads.
+//! Selects the partitions that `raftline consume` reads, and follows changes to them.
 
 use anyhow::{bail, ensure};
 use clap::Args;
@@ -26,16 +26,16 @@ pub(super) struct TopicsArgs {
     partition: Vec<u32>,
 }
 
-/// The partitions at one moment.
+/// The matching partitions at one moment.
 #[derive(Clone)]
 pub(super) struct Matched {
     topic_ids: BTreeMap<TopicPartition, String>,
-    /// Of the metadata: another broker may know less.
+    /// The metadata index of this result, used to ignore older results from other brokers.
     applied: u64,
 }
 
 impl TopicsArgs {
-    /// At least one.
+    /// Returns the matching partitions, and fails if there are none.
     pub(super) async fn find(&self, admin: &Admin) -> anyhow::Result<Matched> {
         let found = self.look(admin).await?;
         ensure!(
@@ -67,12 +67,12 @@ impl TopicsArgs {
         Ok(Matched { topic_ids, applied })
     }
 
-    /// Tells when partitions or topics have come or gone.
+    /// Spawns a task that sends the new set whenever partitions or topics are added or deleted.
     pub(super) fn watch(&self, admin: &Admin, mut known: Matched) -> mpsc::Receiver<Matched> {
         let (this, admin, (sender, changes)) = (self.clone(), admin.clone(), mpsc::channel(1));
         tokio::spawn(async move {
             while tokio::time::timeout(LOOK_EVERY, sender.closed()).await.is_err() {
-                // Whoever reads finds out by itself what is wrong with the cluster.
+                // Ignore errors: the consumer detects cluster problems itself.
                 if let Ok(found) = this.look(&admin).await
                     && found.topic_ids != known.topic_ids
                 {
@@ -100,7 +100,8 @@ impl Matched {
         self.topic_ids.keys().cloned().collect()
     }
 
-    /// Has the consumer read what there is now: what is new, from its start. Gives the topics that were deleted, or made anew.
+    /// Updates the consumer's assignment to `now`, reading new partitions from their start. Returns the topics that
+    /// were deleted or recreated.
     pub(super) fn follow(&mut self, now: Self, consumer: &mut Consumer) -> BTreeSet<Arc<str>> {
         let mut gone = BTreeSet::new();
         if now.applied < self.applied {

@@ -1,4 +1,4 @@
-//! What the demo writes: the lines of a file, or access-log lines made here, the same every time.
+//! The demo's input: the lines of a file, or deterministic generated access log lines.
 
 use crate::lines::Lines;
 use anyhow::{Context as _, bail};
@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::fs::File;
 use std::path::Path;
 
-/// Lines that are made where no file is given.
+/// The number of lines generated when no file is given.
 pub const GENERATED_LINES: usize = 200_000;
 
 /// Reads a file's lines.
@@ -24,7 +24,7 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<Bytes>> {
     Ok(lines)
 }
 
-/// Makes `count` lines of a web server's access log.
+/// Generates `count` lines of a web server's access log.
 pub fn generate(count: usize) -> Vec<Bytes> {
     let mut rng = Random(0x5eed);
     let mut seconds = 0;
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_the_same_every_time() {
+    fn generated_lines_are_deterministic() {
         let lines = generate(1000);
         assert_eq!(lines, generate(1000));
         assert!(lines.iter().all(|line| line.len() > 60 && !line.contains(&b'\n')));

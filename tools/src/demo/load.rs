@@ -1,4 +1,4 @@
-//! Writing: every line is sent at a set pace, and what comes of it is kept for the comparison.
+//! The demo's producer: sends every line at a fixed pace, and records each result for the later comparison.
 
 use super::story::Progress;
 use crate::clock;
@@ -11,29 +11,29 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// What became of one line.
+/// The delivery result of one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// Acknowledged at this offset.
     Stored(Offset),
-    /// Failed for good; it may be there or not.
+    /// Failed, and may or may not be stored.
     Unknown(String),
-    /// Failed for good; it must not be there.
+    /// Failed, and must not be stored.
     NotStored(String),
 }
 
-/// The lines of one partition in the order of sending, and when they were acknowledged.
+/// One partition's lines in sending order, with their results and the longest pause.
 #[derive(Debug, Default)]
 pub struct PartitionHistory {
-    /// Line numbers with their fates.
+    /// Each line's number and result.
     pub sent: Vec<(usize, Fate)>,
-    /// The longest time between two acknowledgements, and when it began.
+    /// The longest time between two acknowledgements.
     pub pause: Duration,
-    /// When it began.
+    /// When that pause began.
     pub pause_from: Option<Instant>,
 }
 
-/// Counts that the conductor looks at while lines are written.
+/// Progress counters that the demo reads while lines are being written.
 #[derive(Debug)]
 pub struct Counts {
     /// Lines handed to the producer.
@@ -43,12 +43,12 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Of all partitions.
+    /// Returns the number of acknowledged lines across all partitions.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// The partition with the most acknowledgements.
+    /// Returns the partition with the most acknowledgements.
     pub fn busiest(&self) -> PartitionIndex {
         let counts = self.acknowledged.iter().map(|count| count.load(Ordering::Relaxed));
         let busiest = (0..).zip(counts).max_by_key(|(_, count)| *count);
@@ -56,9 +56,9 @@ impl Counts {
     }
 }
 
-/// A load on its way.
+/// A running load.
 pub struct Load {
-    /// Shared with the tasks.
+    /// The counters that the load's tasks update.
     pub counts: Arc<Counts>,
     task: JoinHandle<anyhow::Result<Vec<PartitionHistory>>>,
 }
@@ -78,20 +78,20 @@ impl Load {
         Self { counts, task }
     }
 
-    /// Whether every line is settled.
+    /// Returns true once every line is acknowledged or has failed.
     pub fn is_finished(&self) -> bool {
         self.task.is_finished()
     }
 
-    /// The histories, partition 0's first.
+    /// Waits for the load, and returns the histories in partition order.
     ///
     /// # Errors
-    /// A line was not even taken.
+    /// The producer rejected a line before sending it.
     pub async fn finish(self) -> anyhow::Result<Vec<PartitionHistory>> {
         self.task.await?
     }
 
-    /// Tells how far it has come.
+    /// Updates the progress display.
     pub fn show(&self, progress: &Progress) {
         progress.at(self.counts.sent.load(Ordering::Relaxed), self.counts.acknowledged());
     }
@@ -108,14 +108,14 @@ async fn write(
     let mut collectors = Vec::new();
     let mut tasks = Vec::new();
     for partition in 0..counts.acknowledged.len() {
-        // No bound of its own: the producer's bytes in flight bound what waits here.
+        // The producer's in-flight limit bounds this channel.
         let (sender, receiver) = mpsc::unbounded_channel();
         collectors.push(sender);
         tasks.push(tokio::spawn(collect(receiver, counts.clone(), partition)));
     }
     let began = clock::monotonic();
     for (number, line) in lines.iter().enumerate() {
-        // Ahead of the pace: wait. Late: go on without catching up breath.
+        // Wait when ahead of schedule, and send immediately when behind.
         let due = spread.mul_f64(fraction(number, lines.len()));
         let early = due.saturating_sub(began.elapsed());
         if early >= PACE_STEP {
@@ -124,12 +124,12 @@ async fn write(
         let key = number.to_string();
         let partition = partition_of_key(key.as_bytes(), partitions);
         let ticket = producer.send(Record::to(topic.clone()).key(key).value(line.clone())).await?;
-        // The collector reads until its sender is dropped.
+        // Cannot fail: the collector receives until this sender is dropped.
         let _ = collectors[partition.get() as usize].send((number, ticket));
         counts.sent.store(number as u64 + 1, Ordering::Relaxed);
     }
     drop(collectors);
-    // Failures are in the tickets.
+    // The tickets report any failures.
     let _ = producer.close().await;
     let mut histories = Vec::new();
     for task in tasks {
@@ -138,7 +138,7 @@ async fn write(
     Ok(histories)
 }
 
-/// Lines are sent in spurts about this far apart.
+/// The approximate interval between bursts of lines.
 const PACE_STEP: Duration = Duration::from_millis(5);
 
 #[allow(clippy::cast_precision_loss, reason = "a pace need not be exact")]

@@ -1,4 +1,4 @@
-//! What the demo says: a story for people, one document for programs.
+//! The demo's output: progress messages, and the final report as text or JSON.
 
 use super::verify::Findings;
 use crate::clock;
@@ -9,27 +9,27 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Tells the story as it happens: on stdout for people, on stderr beside a JSON document.
+/// Prints progress messages: to stdout in text mode, and to stderr in JSON mode.
 pub struct Teller {
     output: OutputFormat,
     began: Instant,
 }
 
 impl Teller {
-    /// The story begins now.
+    /// Starts the clock for the messages' timestamps.
     pub fn new(output: OutputFormat) -> Self {
         Self { output, began: clock::monotonic() }
     }
 
-    /// Says one thing, with the time since the beginning.
+    /// Prints a message with the time since the start.
     pub fn say(&self, text: &str) {
         let line = format!("{:6.1} s  {text}\n", self.began.elapsed().as_secs_f64());
         self.print(&line);
     }
 
-    /// Says something without a time.
+    /// Prints text without a timestamp.
     pub fn print(&self, text: &str) {
-        // Whoever stopped listening does not stop the demo: its exit code still counts.
+        // A closed pipe does not stop the demo, since its exit code still matters.
         let _ = match self.output {
             OutputFormat::Text => io::stdout().lock().write_all(text.as_bytes()),
             OutputFormat::Json => io::stderr().lock().write_all(text.as_bytes()),
@@ -37,7 +37,7 @@ impl Teller {
     }
 }
 
-/// How far writing has come: a bar on a terminal, a line every second or so elsewhere.
+/// The display of the write progress: a bar on a terminal, and otherwise a line about every second.
 pub struct Progress {
     bar: Option<ProgressBar>,
     total: u64,
@@ -45,7 +45,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Of `total` lines.
+    /// Creates the display for `total` lines.
     pub fn new(total: u64) -> Self {
         let style = ProgressStyle::with_template("         {bar:40} {percent}%  {msg}");
         let bar = io::stderr().is_terminal().then(|| ProgressBar::new(total)).map(|bar| match style {
@@ -55,7 +55,7 @@ impl Progress {
         Self { bar, total, last: Mutex::new(clock::monotonic()) }
     }
 
-    /// Shows the counts.
+    /// Shows the current counts.
     pub fn at(&self, sent: u64, acknowledged: u64) {
         let text = format!("{} sent, {} acknowledged", count(sent), count(acknowledged));
         if let Some(bar) = &self.bar {
@@ -71,7 +71,7 @@ impl Progress {
         }
     }
 
-    /// Says something without breaking the bar.
+    /// Prints a message without disrupting the bar.
     pub fn tell(&self, teller: &Teller, text: &str) {
         match &self.bar {
             Some(bar) => bar.suspend(|| teller.say(text)),
@@ -79,7 +79,7 @@ impl Progress {
         }
     }
 
-    /// Takes the bar away.
+    /// Removes the bar.
     pub fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -87,24 +87,24 @@ impl Progress {
     }
 }
 
-/// Everything that the demo found out.
+/// The demo's results.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// `held` or `broken`.
     pub verdict: &'static str,
-    /// Broker processes.
+    /// The number of broker processes.
     pub nodes: u32,
-    /// Of the topic.
+    /// The topic's partition count.
     pub partitions: u32,
     /// Replicas of each partition.
     pub replication: u32,
-    /// Lines written.
+    /// The number of lines written.
     pub records: u64,
-    /// Their bytes.
+    /// The total size of the lines.
     pub bytes: u64,
-    /// Lines acknowledged.
+    /// The number of acknowledged lines.
     pub acknowledged: u64,
-    /// Lines given up.
+    /// The number of lines that failed.
     pub failed: u64,
     /// The leader that was killed.
     pub killed_node: u32,
@@ -114,22 +114,22 @@ pub struct Report {
     pub pause_ms: f64,
     /// The same for the other partitions.
     pub pause_others_ms: f64,
-    /// From the restart until every replica was caught up.
+    /// The time from the restart until every replica had caught up.
     pub caught_up_ms: f64,
     /// Whether all replicas hold the same bytes in the end.
     pub replicas_identical: bool,
-    /// What the comparison found.
+    /// The result of comparing the records read back with those sent.
     pub findings: Findings,
     /// How long writing took.
     pub write_seconds: f64,
     /// How long everything took.
     pub seconds: f64,
-    /// Where everything was kept, if the verdict is bad.
+    /// The directory that was kept, after a bad verdict or with `--keep`.
     pub folder: Option<String>,
 }
 
 impl Report {
-    /// The end of the story.
+    /// Formats the report as text.
     pub fn text(&self) -> String {
         let findings = &self.findings;
         let mut text = format!(

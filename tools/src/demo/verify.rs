@@ -1,4 +1,4 @@
-//! The comparison: what was acknowledged against what is read back, record by record and byte for byte.
+//! Compares the acknowledged records with those read back, record by record and byte for byte.
 
 use super::load::{Fate, PartitionHistory};
 use bytes::Bytes;
@@ -7,29 +7,29 @@ use raftline_proto::ids::{Offset, PartitionIndex};
 use serde::Serialize;
 use std::collections::{HashMap, HashSet};
 
-/// What the comparison found. All but `read` and `unacknowledged_found` have to be 0.
+/// The result of the comparison. All counts except `read` and `unacknowledged_found` must be 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Findings {
-    /// Records read back.
+    /// The number of records read back.
     pub read: u64,
-    /// Acknowledged, and not there.
+    /// Records that were acknowledged but are missing.
     pub lost: u64,
-    /// There more than once.
+    /// Records that are stored more than once.
     pub duplicated: u64,
-    /// There after a record of the same partition that was sent later.
+    /// Records stored after a record of the same partition that was sent later.
     pub reordered: u64,
-    /// There with other bytes, or at another offset than was acknowledged.
+    /// Records with different bytes, or at a different offset than was acknowledged.
     pub altered: u64,
-    /// There although it was said not to be stored, or never sent.
+    /// Records that were never sent, or were reported as not stored.
     pub unexpected: u64,
-    /// There, and without an acknowledgement whose loss left the outcome open: allowed.
+    /// Records that are stored although their outcome was reported as unknown. This is allowed.
     pub unacknowledged_found: u64,
-    /// The first things found wrong, for people.
+    /// Descriptions of the first few violations.
     pub examples: Vec<String>,
 }
 
 impl Findings {
-    /// Whether every promise held.
+    /// Returns true if no guarantee was violated.
     pub fn good(&self) -> bool {
         let Self { lost, duplicated, reordered, altered, unexpected, .. } = self;
         [lost, duplicated, reordered, altered, unexpected].into_iter().all(|count| *count == 0)
@@ -43,14 +43,14 @@ impl Findings {
     }
 }
 
-/// A record as far as the comparison needs it.
+/// The parts of a consumed record that the comparison needs.
 #[derive(Clone, Debug)]
 pub struct ReadBack {
-    /// Its place.
+    /// The record's offset in its partition.
     pub offset: Offset,
-    /// The line number that its key names.
+    /// The line number, parsed from the key.
     pub line: Option<usize>,
-    /// Its bytes.
+    /// The record's value, if any.
     pub value: Option<Bytes>,
 }
 
@@ -61,10 +61,10 @@ impl From<ConsumedRecord> for ReadBack {
     }
 }
 
-/// Reads a partition from its first record to its present end.
+/// Reads a partition from its start to its current end.
 ///
 /// # Errors
-/// It cannot be read.
+/// The partition cannot be read.
 pub async fn read_back(
     client: &Client,
     topic: &str,
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_faithful_log_is_found_good() {
+    fn correct_log_has_no_findings() {
         let unknown = || Fate::Unknown("no answer".into());
         let findings =
             check(vec![(0, stored(0)), (2, unknown()), (4, stored(1))], &[found(0, 0), found(1, 4)]);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn every_broken_promise_is_found() {
+    fn every_kind_of_violation_is_found() {
         let both = || vec![(0, stored(0)), (1, stored(1))];
         assert_eq!(check(both(), &[found(0, 0)]).lost, 1);
         assert_eq!(check(both(), &[found(0, 0), found(1, 1), found(2, 1)]).duplicated, 1);

@@ -1,4 +1,4 @@
-//! A consumer group, looked at twice: what came, and what it has committed.
+//! `raftline explain lag`: samples a consumer group twice, and compares the produced records with the committed ones.
 
 use super::{Explanation, of_partition, unhealthy};
 use crate::cluster::look;
@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The evidence is so many partitions, those that are most behind.
+/// The number of most-lagging partitions shown as evidence.
 const PARTITIONS_SHOWN: usize = 10;
 
-/// In records.
+/// A partition's lag, and its progress between the two samples, in records.
 struct PartitionPace<'a> {
     now: &'a GroupPartition,
     lag: u64,
     came: u64,
     read: u64,
-    /// It has not got to where the partition ended at the first look.
+    /// True if the group has not reached the partition's end offset from the first sample.
     is_behind: bool,
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn explain(
     })
 }
 
-/// Where nothing was ever committed, all counts.
+/// Returns the group's position. Without a commit it is the log start, so all records count as lag.
 fn position(of: &GroupPartition) -> Offset {
     of.committed.max(of.start).unwrap_or_default()
 }

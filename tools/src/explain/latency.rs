@@ -1,4 +1,5 @@
-//! What a topic's producers wait for: its slowest leader's time, beside what disks, network and threads took meanwhile.
+//! `raftline explain latency`: compares the commit latency of a topic's slowest leader with the disk, network and
+//! thread times of the same period.
 
 use super::{Explanation, brokers, of_partition};
 use crate::global_options::Common;
@@ -16,10 +17,11 @@ const BUSY: &str = "raftline_shard_busy_seconds_total";
 const ROUND_TRIP: &str = "raftline_peer_round_trip_seconds";
 const THROTTLED: &str = "raftline_quota_throttled_seconds_total";
 
-/// A batch waits for the sync under way and then for its own, and so on: what takes less than this share of its time is not its cause.
+/// The smallest share of the latency that counts as a cause. It is low because a batch waits for several steps, such as
+/// the fsync in progress and then its own.
 const CAUSE_SHARE_MIN: f64 = 0.125;
 
-/// A thread that works for more of its time makes a queue.
+/// The utilisation above which a shard thread causes queueing.
 const BUSY_SHARE_MIN: f64 = 0.7;
 const SLOW_SECONDS: f64 = 0.05;
 
@@ -99,7 +101,8 @@ fn cause(
     took: f64,
 ) -> (&'static str, String) {
     let own = seen[&leader];
-    // A commit waits for the last of the quickest majority; with those that are about as slow.
+    // A commit waits for the slowest member of the fastest majority. Returns that time, and the brokers that are about
+    // as slow.
     let of_majority = |time: &dyn Fn(u32) -> Option<f64>| {
         let mut times: Vec<(f64, u32)> =
             replicas.iter().filter_map(|node| Some((time(*node)?, *node))).collect();
@@ -113,7 +116,7 @@ fn cause(
     let (trip, far) = of_majority(&|node| {
         if node == leader { Some(0.0) } else { own.mean(ROUND_TRIP, Some(&node.to_string())) }
     });
-    // A partition has one shard: those that idle do not help it.
+    // Use the busiest shard: a partition runs on one shard, and idle ones do not help it.
     let busiest = |node| {
         let it = seen.get(&node)?;
         it.after.labels(BUSY).map(|shard| it.rate(BUSY, Some(shard))).reduce(f64::max)
@@ -123,7 +126,7 @@ fn cause(
         _ => of_majority(&busiest),
     };
     let throttled = own.rate(THROTTLED, None);
-    // Quotas may be those of other topics: they do not hide a disk or a link that is slow by itself.
+    // The throttling may concern other topics, so it must not hide a slow disk or link.
     if throttled > CAUSE_SHARE_MIN && sync.max(trip) < SLOW_SECONDS {
         (
             "quota",

@@ -1,4 +1,4 @@
-//! One partition, by what each of its brokers says of its own replica.
+//! `raftline explain partition`: diagnoses one partition from each broker's report about its own replica.
 
 use super::{Explanation, brokers};
 use crate::cluster::Sight;
@@ -50,7 +50,7 @@ pub(super) fn explain(sight: &Sight, topic: &str, info: &PartitionInfo) -> Expla
     }
 }
 
-/// Its first sentence, without the path of the file. The evidence has all.
+/// Returns a failure's first sentence without the file path. The evidence has the full text.
 fn gist(failure: &str) -> &str {
     let after_path =
         failure.split_once(": ").filter(|(path, _)| path.contains('/')).map_or(failure, |(_, rest)| rest);
@@ -71,7 +71,7 @@ impl SeenPartition<'_> {
     }
 
     fn without_leader(&self) -> String {
-        // One that was started since knows of less.
+        // Prefer a replica that saw the last leader. One that restarted since then knows less.
         let longest = self
             .replicas()
             .filter(|it| it.leaderless_ms.is_some())
@@ -103,7 +103,7 @@ impl SeenPartition<'_> {
         )
     }
 
-    /// The first thing that keeps this replica from doing its part.
+    /// Returns the first reason why this broker's replica cannot do its job, if any.
     fn hindrance(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
             return Some(format!("broker {node}'s replica was abandoned with its disk"));

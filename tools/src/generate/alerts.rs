@@ -1,19 +1,19 @@
-//! What Prometheus is to tell an operator of, and what to do then.
+//! The Prometheus alerts and their remedies, from which the rules file and the runbook are generated.
 
 use serde_json::json;
 
 struct Alert {
     name: &'static str,
-    /// PromQL, in which `JOB` stands for what selects the cluster.
+    /// The PromQL condition, in which `JOB` is a placeholder for the cluster's selector.
     query: &'static str,
-    /// For how long it has to be so: a rolling restart is to wake nobody.
+    /// How long the condition must hold, so that a rolling restart does not trigger the alert.
     minutes: u32,
     severity: &'static str,
     summary: &'static str,
     remedy: &'static str,
 }
 
-/// In YAML, of which JSON's strings are a part.
+/// Returns the alerting rules as YAML. Strings are quoted as JSON, which is valid YAML.
 pub(super) fn rules(job: &str) -> String {
     let rules = ALERTS.iter().map(|Alert { name, query, minutes, severity, summary, remedy }| {
         let query = query.replace("JOB", &format!("job={}", json!(job)));
@@ -47,7 +47,7 @@ pub(super) fn runbook() -> String {
     )
 }
 
-/// Something is not served, or may be lost.
+/// The severity for data that is unavailable or may be lost.
 const CRITICAL: &str = "critical";
 const WARNING: &str = "warning";
 

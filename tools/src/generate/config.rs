@@ -1,8 +1,8 @@
-//! The broker's keys as a sample file, and as a page of the documentation.
+//! Generates a sample configuration file and the reference page from the broker's config keys.
 
 use raftline_broker::config::{Arity, KEYS, Key};
 
-/// `#key = value` is a line to take in; `# ` begins an explanation.
+/// Returns the sample file. `#key = value` is a setting to uncomment, and `# ` starts a comment.
 pub(super) fn sample() -> String {
     let head = "# Configuration of raftlined. Flags and RAFTLINE_* variables override this file.\n# \
         node-id, cluster and data-dir are required. Validate the file with `raftlined --config FILE \

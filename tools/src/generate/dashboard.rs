@@ -1,9 +1,9 @@
-//! A dashboard in Grafana's JSON model. Whoever looks at it chooses the data source and the job.
+//! Generates a dashboard in Grafana's JSON model. The viewer selects the data source and the job.
 
 use Query::{Max, P99, Rate, Sum};
 use serde_json::{Value, json};
 
-/// A metric, and the labels that tell its lines apart. Without any it is shown as one number.
+/// A metric, and the labels that distinguish its series. Without labels it is shown as a single number.
 #[derive(Clone, Copy)]
 enum Query {
     Sum(&'static str, &'static str),
@@ -12,7 +12,7 @@ enum Query {
     P99(&'static str, &'static str),
 }
 
-/// A title, Grafana's name of the unit, and what is shown.
+/// A panel's title, Grafana unit and query.
 type Panel = (&'static str, &'static str, Query);
 
 pub(super) fn document() -> Value {
@@ -61,10 +61,10 @@ fn source() -> Value {
 
 const JOB: &str = r#"{job="$job"}"#;
 
-/// Of Grafana's grid.
+/// The width of Grafana's grid.
 const COLUMNS: usize = 24;
 
-/// Each with the width and height of its panels.
+/// The dashboard's rows: each has a title, a panel width and height, and its panels.
 const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
     (
         "At a glance",

@@ -1,4 +1,4 @@
-//! `raftline group reset`, `export` and `import`. All of a change is planned and checked before any of it is committed.
+//! `raftline group reset`, `export` and `import`. A change is fully planned and checked before any offset is committed.
 
 use super::offset_file;
 use crate::global_options::Common;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// Where a group goes on.
+/// The options of `raftline group reset`.
 #[derive(Debug, Args)]
 pub struct ResetArgs {
     #[command(flatten)]
@@ -32,7 +32,7 @@ pub struct ResetArgs {
     to: To,
 }
 
-/// Offsets from a file.
+/// The options of `raftline group import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
     #[command(flatten)]
@@ -146,7 +146,7 @@ async fn set(
 }
 
 impl OffsetChange {
-    /// A group springs into being with its first offset: a name that is mistyped would do nothing else.
+    /// Checks that the group exists, unless `--new` is given. A mistyped name would otherwise create a new group.
     async fn check_group(&self, admin: &Admin) -> anyhow::Result<()> {
         if self.new {
             return Ok(());

@@ -1,11 +1,11 @@
-//! `raftline log diff`: whether replicas hold the same entries, byte for byte.
+//! `raftline log diff`: checks that replicas hold the same entries, byte for byte.
 //!
-//! Replicas compact when they find the time. So where one is compacted the entries have to be the same but for records
-//! that one of them has dropped.
+//! Replicas compact independently. In a compacted range, entries may therefore differ by the records that one replica
+//! has dropped.
 
 use super::place::OfflineDisk;
 use super::place::{LogPlace, find};
-use super::verify::WHERE;
+use super::verify::NO_STATE_FILE;
 use crate::global_options::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use anyhow::{Context as _, bail};
@@ -20,23 +20,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// How the logs of one group compare.
+/// The result of comparing the replicas of one Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// Entries that were compared: those that all copies hold.
+    /// The number of entries compared, which are those that all copies hold.
     pub compared: u64,
-    /// The first difference, named.
+    /// A description of the first difference.
     pub difference: Option<String>,
-    /// Why they could not be compared: one of them is damaged.
+    /// The corruption that prevented a full comparison.
     pub damage: Option<String>,
-    /// Whether it is known of each how much was durable: else one that lost its end looks like one that lags.
+    /// True if every copy's durable floor is known. Otherwise a copy that lost its tail looks like one that lags.
     pub judged: bool,
-    /// How far each copy reaches: its last index, or `None` if it has no log of the group.
+    /// Each copy's last index, or `None` if that directory has no log of the group.
     pub last: Vec<Option<Index>>,
 }
 
 impl Comparison {
-    /// Whether all copies are the same and equally long.
+    /// Returns true if all copies are identical and equally long.
     pub fn identical(&self) -> bool {
         self.difference.is_none()
             && self.damage.is_none()
@@ -44,7 +44,7 @@ impl Comparison {
     }
 }
 
-/// Compares the copies of one group's log over the entries that all sound ones hold.
+/// Compares the copies of one group's log, over the entries that all readable copies hold.
 pub fn compare(places: &[Option<LogPlace>]) -> Comparison {
     let mut damage = Vec::new();
     let mut open = |place: &LogPlace| {
@@ -65,12 +65,14 @@ pub fn compare(places: &[Option<LogPlace>]) -> Comparison {
     comparison
 }
 
+/// Compares the logs entry by entry, up to the first difference.
+///
 /// # Errors
-/// One of them is damaged or cannot be read.
+/// A log is corrupt or cannot be read.
 fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Comparison) -> anyhow::Result<()> {
     let mut held: Vec<(usize, &Log<OfflineDisk>)> =
         (1..).zip(logs).filter_map(|(copy, log)| Some((copy, log.as_ref()?))).collect();
-    // The others are compared with the first.
+    // The first log is the reference, so sort witnesses last.
     held.sort_by_cached_key(|(_, log)| is_of_witness(log));
     let from = held.iter().map(|(_, log)| log.start().0.index.next()).max().unwrap_or_default();
     let clean_through =
@@ -101,7 +103,7 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
     Ok(())
 }
 
-/// Whether the log holds no batch, and its group has a witness.
+/// Returns true if the log appears to be a witness's: it holds no batch, and its group has a witness.
 fn is_of_witness(log: &Log<OfflineDisk>) -> bool {
     let names_one = |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
     let mut has_one = log.start_membership().is_some_and(names_one);
@@ -114,7 +116,7 @@ fn is_of_witness(log: &Log<OfflineDisk>) -> bool {
     has_one
 }
 
-/// Whether two copies of an entry differ by no more than what compaction drops.
+/// Returns true if compaction explains all differences between two copies of an entry.
 fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
     let place = |(header, _): &Entry| (header.group, header.id, header.base_offset, header.record_count);
     if place(one) != place(other) {
@@ -123,7 +125,7 @@ fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
     if let (EntryKind::Snapshot, EntryKind::Gap) | (EntryKind::Gap, EntryKind::Snapshot) =
         (one.0.kind, other.0.kind)
     {
-        // A damaged snapshot was left out.
+        // One replica replaced a corrupt snapshot with a gap.
         return true;
     }
     if one.0.id.index > clean_through {
@@ -139,7 +141,7 @@ fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
     }
 }
 
-/// Whether the records that both batches hold are the same.
+/// Returns true if the batches have the same producer, and agree on every record that both hold.
 fn have_records_in_common(one: &Bytes, other: &Bytes) -> bool {
     let (Ok(one), Ok(other)) = (BatchView::open(one), BatchView::open(other)) else { return false };
     let records: BTreeMap<Offset, Record<'_>> =
@@ -152,10 +154,10 @@ fn have_records_in_common(one: &Bytes, other: &Bytes) -> bool {
 
 type Entry = (EntryHeader, Bytes);
 
-/// Compares every group that any of the directories holds. One that is damaged does not keep the others from it.
+/// Compares every group found in any of the directories. A corrupt group does not stop the others from being compared.
 ///
 /// # Errors
-/// A directory holds no logs, or no two of them hold the same group's.
+/// A directory holds no logs, or no two directories share a group.
 pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Comparison>> {
     let mut by_dir: Vec<BTreeMap<GroupId, LogPlace>> = Vec::new();
     for dir in dirs {
@@ -179,7 +181,7 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
     Ok(comparisons)
 }
 
-/// What came of it, for people.
+/// Formats the result for the text output.
 fn result(comparison: &Comparison) -> String {
     match (&comparison.damage, &comparison.difference) {
         (Some(damage), _) => format!("DAMAGED: {damage}"),
@@ -187,13 +189,15 @@ fn result(comparison: &Comparison) -> String {
         (None, None) if comparison.identical() => "identical".into(),
         (None, None) if comparison.judged => "identical up to the shortest log".into(),
         (None, None) => {
-            format!("identical up to the shortest log; whether the end of one is missing is unknown: {WHERE}")
+            format!(
+                "identical up to the shortest log; whether the end of one is missing is unknown: {NO_STATE_FILE}"
+            )
         }
     }
 }
 
-/// Runs the command. Copies that are shorter or absent are shown, but only differing or damaged entries are a failure: a
-/// replica may lag, and not every broker holds every group.
+/// Compares the directories. Only different or corrupt entries give a failing exit code. A shorter or absent copy does
+/// not, since replicas may lag and not every broker hosts every group.
 ///
 /// # Errors
 /// As [`compare_all`].

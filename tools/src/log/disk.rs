@@ -1,4 +1,4 @@
-//! A disk that can only be read: what the offline commands give to storage, so that no mistake can change a file.
+//! A read-only implementation of the storage crate's disk, so that no bug in an offline command can change a file.
 
 use bytes::Bytes;
 use raftline_storage::{Disk, DiskFile};
@@ -17,7 +17,7 @@ pub struct ReadOnlyDisk;
 pub struct ReadOnlyFile(File);
 
 fn refused<T>() -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "offline commands change nothing"))
+    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "offline commands are read-only"))
 }
 
 impl Disk for ReadOnlyDisk {

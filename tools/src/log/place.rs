@@ -1,4 +1,4 @@
-//! Finding logs: a broker's data directory with many groups, or one group's directory of segment files.
+//! Finds the logs in a broker's data directory, or in one group's directory of segment files.
 
 use super::disk::ReadOnlyDisk;
 use anyhow::{Context as _, bail};
@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Logs as the next start of their broker would find them.
+/// A read-only disk with the journals overlaid, which shows the logs as the broker's next start would recover them.
 pub type OfflineDisk = Overlay<ReadOnlyDisk>;
 
-/// One group's log on disk.
+/// The location and durable floor of one group's log.
 #[derive(Clone, Debug)]
 pub struct LogPlace {
     pub group: GroupId,
-    /// Where its segments are.
+    /// The directory that holds the segments.
     pub dir: PathBuf,
-    /// What was known to be durable. `None` where no state file says so: then a log that lost its end looks like one
-    /// that never had it.
+    /// The durable floor, or `None` without a state file. A log that lost its tail then looks like one that was always
+    /// shorter.
     pub floor: Option<Position>,
-    /// Where its last entries may be in a journal alone.
+    /// Includes the journals, which may hold the only copy of the last entries.
     disk: OfflineDisk,
 }
 
@@ -31,16 +31,16 @@ impl LogPlace {
     /// Opens the log for reading.
     ///
     /// # Errors
-    /// It is damaged below its floor, or cannot be read.
+    /// The log is corrupt below its durable floor, or cannot be read.
     pub fn open(&self) -> Result<Log<OfflineDisk>, OpenError> {
         Log::inspect(self.disk.clone(), &self.dir, self.group, self.floor.unwrap_or_default())
     }
 }
 
-/// The logs in `path`, by group; only that of `wanted` if it is given.
+/// Returns the logs in `path`, sorted by group. With `wanted`, returns only that group's log.
 ///
 /// # Errors
-/// There are none.
+/// No matching log exists.
 pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogPlace>> {
     let groups = path.join("groups");
     let mut places = if groups.is_dir() { of_broker(path, &groups)? } else { vec![of_group(path)?] };
@@ -59,13 +59,13 @@ fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogPlace>> {
     let (mut vouched, disk) = (Vouched::read(path)?, journals(path)?);
     let mut places = Vec::new();
     for name in ReadOnlyDisk.list(groups).with_context(|| format!("cannot list {}", groups.display()))? {
-        // Other names are deleted groups on their way out.
+        // Other names belong to groups that are being deleted.
         if let Ok(group) = name.parse().map(GroupId) {
             let floor = vouched.take(group);
             places.push(LogPlace { group, dir: groups.join(name), floor, disk: disk.clone() });
         }
     }
-    // A group whose directory is gone has lost all that was durable of it. Of a group that was deleted nothing is kept.
+    // A floor without a directory means that all durable data was lost. Deleted groups leave no floor behind.
     let gone = vouched.floors.into_iter().filter(|(_, floor)| *floor > Position::ZERO);
     places.extend(gone.map(|(group, floor)| {
         let dir = groups.join(group.to_string());
@@ -79,10 +79,10 @@ fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
         .with_context(|| format!("the journals in {} cannot be read", data_dir.display()))
 }
 
-/// What a broker's state files say was durable.
+/// The durable floors recorded in a broker's state files.
 struct Vouched {
     floors: BTreeMap<GroupId, Position>,
-    /// Whether each shard's file is there. Otherwise a group that none of them names may stand in one that is not.
+    /// True if every shard's state file exists. Otherwise an unlisted group's floor may be in a missing file.
     complete: bool,
 }
 
@@ -108,17 +108,18 @@ impl Vouched {
         Ok(vouched)
     }
 
-    /// What was durable of a group: nothing, if all files are there and none names it.
+    /// Removes and returns a group's floor. It is zero if all state files exist and none lists the group.
     fn take(&mut self, group: GroupId) -> Option<Position> {
         self.floors.remove(&group).or_else(|| self.complete.then_some(Position::ZERO))
     }
 }
 
-/// What is wrong with the broker's data directory that holds these logs, but for the logs: a broker may not start on it, and
-/// a log that lost its end may look whole. `None` if nothing is, or if they lie elsewhere.
+/// Checks the parts of the enclosing data directory other than the logs, and returns the directory and its damage, if
+/// any. Such damage may stop the broker from starting, or make a truncated log look complete. Returns `None` outside a
+/// data directory.
 ///
 /// # Errors
-/// The directory's identity, or a journal, cannot be read.
+/// The directory's identity or a journal cannot be read.
 pub fn lost_part(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>> {
     let data_dir = match home(path) {
         _ if path.join("groups").is_dir() => path.to_owned(),
@@ -133,14 +134,14 @@ pub fn lost_part(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>> {
     Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
 }
 
-/// One group's directory. Where it lies in a broker's data directory, its shard's state file says what was durable, and
-/// its own name whose it is: a directory that has lost its segments has lost those, too.
+/// Locates the log in one group's directory. Inside a data directory, the group comes from the directory's name and the
+/// floor from the state file, so that even the loss of all segments is detected.
 fn of_group(path: &Path) -> anyhow::Result<LogPlace> {
     let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
     let segments: Vec<String> = names.into_iter().filter(|name| sequence_of(name).is_some()).collect();
     if let Some((data_dir, group)) = home(path) {
         let mut vouched = Vouched::read(&data_dir)?;
-        // With neither segments nor a floor there is nothing that could be wrong, or looked at.
+        // With neither segments nor a floor, there is nothing to check.
         if let Some(floor) =
             vouched.take(group).filter(|floor| !segments.is_empty() || *floor > Position::ZERO)
         {
@@ -171,7 +172,7 @@ fn of_group(path: &Path) -> anyhow::Result<LogPlace> {
     bail!("{}: no segment file has a readable header", path.display())
 }
 
-/// The data directory in whose `groups` this directory lies, and the group whose it is by its name.
+/// Returns the enclosing data directory and the group id, if the path has the form `DATA_DIR/groups/ID`.
 fn home(path: &Path) -> Option<(PathBuf, GroupId)> {
     let path = path.canonicalize().ok()?;
     let group = path.file_name()?.to_str()?.parse().map(GroupId).ok()?;
@@ -179,7 +180,7 @@ fn home(path: &Path) -> Option<(PathBuf, GroupId)> {
     (groups.file_name()? == "groups").then_some((groups.parent()?.to_owned(), group))
 }
 
-/// The bytes at the start of a file in which a segment's header stands.
+/// Reads the start of a file, where a segment's header is.
 fn head(path: &Path) -> io::Result<Vec<u8>> {
     let file = ReadOnlyDisk.open(path)?;
     let length = file.len()?.min(HEAD_BYTES_MAX);

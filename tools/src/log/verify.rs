@@ -1,4 +1,4 @@
-//! `raftline log verify`: whether logs are what was written.
+//! `raftline log verify`: checks logs for corruption and missing data.
 
 use super::place::{LogPlace, find, lost_part};
 use crate::global_options::Common;
@@ -10,25 +10,25 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// What checking one log found.
+/// The result of checking one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Valid entries.
+    /// The number of valid entries.
     pub entries: u64,
-    /// Records in them.
+    /// The number of records in the valid entries.
     pub records: u64,
-    /// The last entry.
+    /// The id of the last entry.
     pub last: String,
-    /// Bytes behind the end that a start of the broker would cut: a torn tail, above the durable floor.
+    /// The size of the torn tail above the durable floor, which the broker's next start would truncate.
     pub tail_bytes: u64,
-    /// Whether it is known how much was durable. If not, a log that lost its end cannot be told from a whole one.
+    /// True if the durable floor is known. Otherwise a log that lost its tail looks complete.
     pub judged: bool,
-    /// The first thing found wrong.
+    /// The first corruption found.
     pub damage: Option<String>,
 }
 
 impl Checked {
-    /// Neither damaged nor with an end that may be damage or a torn tail.
+    /// Returns true if the log has no corruption, and no tail that could be either torn or corrupt.
     fn is_sound(&self) -> bool {
         self.damage.is_none() && (self.judged || self.tail_bytes == 0)
     }
@@ -39,18 +39,20 @@ impl Checked {
             (None, true, 0) => "ok".into(),
             (None, true, bytes) => format!("ok, {bytes} bytes of a torn tail would be truncated"),
             (None, false, 0) => {
-                format!("ok as far as it goes; whether its end is missing is unknown: {WHERE}")
+                format!("ok as far as it goes; whether its end is missing is unknown: {NO_STATE_FILE}")
             }
             (None, false, bytes) => {
-                format!("UNKNOWN: {bytes} bytes after the last entry are a torn tail, or damage: {WHERE}")
+                format!(
+                    "UNKNOWN: {bytes} bytes after the last entry are a torn tail, or damage: {NO_STATE_FILE}"
+                )
             }
         }
     }
 }
 
-/// Why the end of a log cannot be judged.
-pub(super) const WHERE: &str = "the shard's state file, which records the durable length, was not found. Specify the \
-    directory in its original place, with `shard-N` beside `groups`";
+/// The explanation for a log whose durable floor is unknown.
+pub(super) const NO_STATE_FILE: &str = "the shard's state file, which records the durable length, was not found. \
+    Specify the directory in its original place, with `shard-N` beside `groups`";
 
 /// Checks one log: the chain of its entries through storage, and every batch's checksum, counts and records.
 pub fn check(place: &LogPlace) -> Checked {
@@ -84,7 +86,8 @@ pub fn check(place: &LogPlace) -> Checked {
     checked
 }
 
-/// How many records a batch holds. In a compacted log they may be fewer than the offsets that it takes.
+/// Checks a batch against its entry, and returns its record count. After compaction, that may be less than its offset
+/// count.
 fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Bytes) -> Result<u64, String> {
     let view = BatchView::open(payload).map_err(|error| error.to_string())?;
     let batch = view.header();
@@ -109,10 +112,10 @@ fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Byt
     Ok(batch.record_count.into())
 }
 
-/// Runs the command.
+/// Verifies every log in the directories, and prints the results.
 ///
 /// # Errors
-/// There is no log in one of the directories.
+/// A directory holds no logs.
 pub fn run(common: &Common, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
     let mut rows = Vec::new();
     let mut sound = true;

@@ -1,4 +1,4 @@
-//! `raftline partition move`: replicas on other brokers.
+//! `raftline partition move` and `partition change`: reassign one partition's replicas, and report the progress.
 
 use super::{PartitionArg, lookup};
 use crate::cluster::catching_up::{Backlogs, remark};
@@ -15,7 +15,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Where to.
+/// The options of `raftline partition move`.
 #[derive(Debug, Args)]
 pub struct MoveArgs {
     /// TOPIC/PARTITION.
@@ -93,7 +93,7 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
     Ok(())
 }
 
-/// Where the replicas are to be in the end.
+/// Returns the partition's target replicas.
 pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
     match &partition.destination[..] {
         [] => partition.replicas.iter().copied().filter(|node| !partition.removing.contains(node)).collect(),
@@ -101,10 +101,10 @@ pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
     }
 }
 
-/// Whether a partition that does not move has come to where it was `asked` to be.
+/// Checks that a partition is still moving, or has reached the `asked` replicas.
 ///
 /// # Errors
-/// It has not: somebody has asked for something else, or the move was in the way of a rebuild.
+/// The move was replaced by another request, or cancelled for a rebuild.
 pub(crate) fn check_aim(topic: &str, partition: &PartitionInfo, asked: &[u32]) -> anyhow::Result<()> {
     let aim = destination(partition);
     let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
@@ -118,12 +118,12 @@ pub(crate) fn check_aim(topic: &str, partition: &PartitionInfo, asked: &[u32]) -
     Ok(())
 }
 
-/// Whether each broker that is to have a replica has it, and no other.
+/// Returns true if exactly the target brokers have replicas.
 pub(crate) fn has_arrived(partition: &PartitionInfo) -> bool {
     !is_moving(partition) && partition.awaited.is_empty()
 }
 
-/// Whether replicas are on their way.
+/// Returns true if replicas are being added or removed.
 pub(crate) fn is_moving(partition: &PartitionInfo) -> bool {
     !(partition.adding.is_empty() && partition.removing.is_empty())
 }
@@ -156,7 +156,7 @@ pub(super) async fn outcome(
     }?)
 }
 
-/// How often it is looked whether they are there, and how often something is said.
+/// The intervals for polling the move and for printing progress.
 const POLL: Duration = Duration::from_millis(200);
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_is_not_done_while_a_broker_is_awaited_or_if_it_has_ended_elsewhere() {
+    fn move_is_not_done_while_a_broker_is_awaited_or_if_it_ended_elsewhere() {
         let there = PartitionInfo::default().replicas(vec![1, 2]).destination(vec![1, 2]);
         assert!(has_arrived(&there) && check_aim("t", &there, &[2, 1]).is_ok());
         assert!(check_aim("t", &there, &[1, 3]).is_err());

@@ -1,4 +1,4 @@
-//! Where the lines of `raftline produce` come from.
+//! The input of `raftline produce`: files, stdin or a template, read on a background thread.
 
 use super::template::{self, Template};
 use super::text_lines::{LineContent, TextLines};
@@ -59,18 +59,18 @@ impl InputArgs {
         !self.binary && self.delimiter == "\n"
     }
 
-    /// Whether a person writes the lines, and waits to see what becomes of each.
+    /// Returns true if the lines are typed on a terminal, so that the user expects feedback on each.
     pub(super) fn is_typed(&self) -> bool {
         self.template.is_none() && self.files == [PathBuf::from(STDIN)] && io::stdin().is_terminal()
     }
 
-    /// Reads on a thread of its own: stdin blocks.
+    /// Reads the lines on a separate thread, because stdin blocks.
     pub(super) fn read_in_background(
         &self,
         content: LineContent,
     ) -> anyhow::Result<mpsc::Receiver<InputLine>> {
         let (mut lines, (sender, receiver)) = (self.lines(content)?, mpsc::channel(LINES_AHEAD));
-        // Nobody wants more lines after a failure.
+        // The send fails once the command has stopped, which ends the thread.
         let read = move || lines.try_for_each(|line| sender.blocking_send(line));
         std::thread::Builder::new().name("lines".into()).spawn(read).context("cannot start a thread")?;
         Ok(receiver)
@@ -102,5 +102,5 @@ impl InputArgs {
     }
 }
 
-/// Lines read ahead of the producer.
+/// The number of lines read ahead of the producer.
 const LINES_AHEAD: usize = 1024;

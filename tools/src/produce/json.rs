@@ -1,4 +1,4 @@
-//! A record as a line of JSON: the way back from [`crate::format::record_json`].
+//! Parses a line of JSON into a record. This is the inverse of [`crate::format::record_json`].
 
 use crate::time;
 use anyhow::{Context as _, anyhow, bail};
@@ -10,7 +10,7 @@ use raftline_proto::time::Timestamp;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// The fields that are not read yet, as they were written: a number keeps all its digits.
+/// The fields not yet consumed, as raw JSON, so that numbers keep all their digits.
 #[derive(serde::Deserialize)]
 pub(super) struct JsonRecord<'a>(#[serde(borrow)] BTreeMap<String, &'a RawValue>);
 
@@ -28,7 +28,7 @@ impl<'a> JsonRecord<'a> {
     }
 
     pub(super) fn fill(mut self, mut record: Record) -> anyhow::Result<Record> {
-        // Else a line that has lost its value would delete its key.
+        // Otherwise a line that lacks its value by mistake would delete its key.
         if !self.0.contains_key("value") && !self.0.contains_key("value_base64") {
             bail!(r#"it has no value: a tombstone is written "value": null"#);
         }
@@ -43,12 +43,12 @@ impl<'a> JsonRecord<'a> {
                 r#"its headers are neither {"NAME": "VALUE"} nor [{"name": "NAME", "value": "VALUE"}]"#;
             record.headers.extend(headers(written).context(expected)?);
         }
-        // Where it was read from.
+        // Ignore the fields that say where the record was consumed from.
         let _ = (self.take("topic"), self.take("offset"));
         self.finish("key, value, headers, timestamp and partition").map(|()| record)
     }
 
-    /// The value stays JSON even if it is a string.
+    /// Like `fill`, but keeps the value as JSON even if it is a string.
     pub(super) fn fill_for_schema(self, record: Record) -> anyhow::Result<Record> {
         let written = self.0.get("value").map(|value| Bytes::from(value.get().to_owned()));
         let record = self.fill(record)?;
@@ -78,7 +78,7 @@ fn unless_null(written: &RawValue) -> Option<&str> {
     Some(written.get()).filter(|written| *written != "null")
 }
 
-/// A string without its quotes, and anything else as it was written.
+/// Returns a JSON string's contents, or any other JSON value unchanged.
 fn text(written: &str) -> serde_json::Result<String> {
     if written.starts_with('"') { serde_json::from_str(written) } else { Ok(written.to_owned()) }
 }
@@ -88,7 +88,7 @@ fn whole(number: &str) -> &str {
     number.strip_suffix(".0").unwrap_or(number)
 }
 
-/// A number is milliseconds, however small it is.
+/// Parses a timestamp. A bare number is always milliseconds, however small.
 fn timestamp(written: &str) -> anyhow::Result<Timestamp> {
     let text = text(written)?;
     whole(written).parse().or_else(|_| time::parse_flag(&text)).map(Timestamp).map_err(anyhow::Error::msg)
@@ -102,7 +102,7 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
         return named.into_iter().map(header).collect();
     }
     let header = |mut fields: JsonRecord<'_>| {
-        // Kafka calls the name of a header its key.
+        // Kafka calls a header's name its key.
         let name = fields.take("name").or_else(|| fields.take("key"));
         let header =
             Header { name: text(name.context("one has no name")?)?, value: fields.take_bytes("value")? };

@@ -1,4 +1,4 @@
-//! What record a line is. Flags say what a line does not say itself.
+//! Builds a record from an input line. Flags supply the fields that the line lacks.
 
 use super::input::InputArgs;
 use super::json::JsonRecord;

@@ -1,4 +1,4 @@
-//! Lines that are made up: a text with fields in double braces.
+//! Generates lines from a template with fields in double braces.
 
 use crate::lines::LINE_BYTES_MAX;
 use crate::{clock, time};

@@ -1,5 +1,6 @@
-//! Avro's values in JSON, as Avro's specification has them ("JSON Encoding"): bytes are texts whose characters are their numbers. Two things are
-//! easier to write: a value of a union needs no name before it, though it may have one, and a decimal is a number as people write it.
+//! Converts between Avro values and the specification's JSON encoding, in which bytes are strings with one character
+//! per byte. Two extensions make input easier: a union value may omit its type name, and a decimal is written as an
+//! ordinary number.
 
 use anyhow::{Context as _, anyhow, bail};
 use apache_avro::Schema;
@@ -8,10 +9,10 @@ use apache_avro::types::Value as AvroValue;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 
-/// The types that others name, by their full names.
+/// The named types, by full name.
 pub(super) type Types<'s> = HashMap<String, &'s Schema>;
 
-/// Finds what is defined in a schema.
+/// Adds the named types that a schema defines to `types`.
 pub(super) fn define<'s>(schema: &'s Schema, types: &mut Types<'s>) {
     if let Some(name) = schema.name() {
         if matches!(schema, Schema::Ref { .. }) {
@@ -41,10 +42,10 @@ pub(super) fn defined<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Resu
     }
 }
 
-/// The value that this JSON is by a schema.
+/// Converts JSON to an Avro value of this schema.
 ///
 /// # Errors
-/// It is none: says where and why.
+/// The JSON does not match the schema. The message gives the location and the reason.
 pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
     let wrong = |wanted: &str| anyhow!("expected {wanted}, found {value}");
     Ok(match defined(schema, types)? {
@@ -56,7 +57,7 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
             AvroValue::Int(number.ok_or_else(|| wrong("a 32-bit integer"))?)
         }
         Schema::Long => AvroValue::Long(value.as_i64().ok_or_else(|| wrong("a 64-bit integer"))?),
-        #[allow(clippy::cast_possible_truncation, reason = "that is what a float has")]
+        #[allow(clippy::cast_possible_truncation, reason = "an Avro float has 32 bits")]
         Schema::Float => match fraction(value).ok_or_else(|| wrong("a number"))? as f32 {
             rounded if value.is_number() && rounded.is_infinite() => {
                 return Err(wrong("a number that fits a float"));
@@ -111,12 +112,12 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
             AvroValue::Record(fields.collect::<anyhow::Result<_>>()?)
         }
         Schema::Union(union) => return variant(value, union.variants(), types),
-        // Times and the like are written as the numbers and texts that they are.
+        // Logical types such as times use their underlying number or string.
         other => AvroValue::try_from(value.clone())?.resolve(other)?,
     })
 }
 
-/// A number, or the name of one that JSON has not.
+/// Parses a JSON number, or the name of a non-finite one.
 fn fraction(value: &Value) -> Option<f64> {
     match value.as_str() {
         Some(name @ ("NaN" | "Infinity" | "-Infinity")) => name.parse().ok(),
@@ -124,12 +125,12 @@ fn fraction(value: &Value) -> Option<f64> {
     }
 }
 
-/// The other way round, as Avro's Java library writes them.
+/// Returns the name of a non-finite number, as Avro's Java library writes it.
 fn name_of(not_finite: f64) -> Value {
     json!(not_finite.to_string().replace("inf", "Infinity"))
 }
 
-/// A field's default: a decimal is written there as its bytes are, and a union's is of its first type.
+/// Converts a field's default. There, a decimal is written as bytes, and a union's value has its first type.
 fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
     match defined(schema, types)? {
         Schema::Decimal(_) => Ok(AvroValue::Decimal(bytes(value)?.into())),
@@ -137,7 +138,7 @@ fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Re
             let first = union.variants().first().context("the union has no types")?;
             match read_default(value, first, types) {
                 Ok(value) => Ok(AvroValue::Union(0, Box::new(value))),
-                // Since Avro 1.12 it may be of any.
+                // Since Avro 1.12, the default may have any of the union's types.
                 Err(_) => variant(value, union.variants(), types),
             }
         }
@@ -145,7 +146,7 @@ fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Re
     }
 }
 
-/// The variant that is named, or the first one that the value is of.
+/// Converts a union value, using the named variant or else the first that matches.
 fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Result<AvroValue> {
     let chosen = |at: usize, value| Ok(AvroValue::Union(u32::try_from(at)?, Box::new(value)));
     let named =
@@ -173,7 +174,7 @@ fn variant_name(schema: &Schema) -> String {
     }
 }
 
-/// A text whose characters are the bytes.
+/// Decodes a string with one character per byte.
 fn bytes(value: &Value) -> anyhow::Result<Vec<u8>> {
     let text = value
         .as_str()
@@ -184,7 +185,7 @@ fn bytes(value: &Value) -> anyhow::Result<Vec<u8>> {
     })
 }
 
-/// A decimal without its point, in as few bytes as it takes.
+/// Returns a decimal's unscaled value, in the fewest two's-complement bytes.
 fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
     let text = match value {
         Value::String(text) => text.clone(),
@@ -211,10 +212,10 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
     Ok(bytes[more..].to_vec())
 }
 
-/// The JSON of a value that was read by this schema.
+/// Converts an Avro value of this schema to JSON.
 ///
 /// # Errors
-/// It has a decimal of more than 38 digits.
+/// The value has a decimal of more than 38 digits.
 pub(super) fn written(value: AvroValue, schema: &Schema, types: &Types<'_>) -> anyhow::Result<Value> {
     let text = |bytes: Vec<u8>| json!(bytes.into_iter().map(char::from).collect::<String>());
     Ok(match (value, defined(schema, types)?) {

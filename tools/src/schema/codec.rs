@@ -1,4 +1,4 @@
-//! Records between JSON and what serialisers write by a schema, with the schema's id in front.
+//! Converts record values between JSON and the serializers' wire format: a schema id followed by the encoded data.
 
 mod avro_parsing;
 
@@ -17,7 +17,7 @@ use raftline_schemas::{Language, Reference, SchemaError, framing, json, protobuf
 use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 
-/// One schema.
+/// An encoder and decoder for one registered schema.
 pub struct Codec {
     id: u32,
     kind: Kind,
@@ -37,11 +37,11 @@ enum Kind {
 }
 
 impl Codec {
-    /// The latest schema of a subject, to write by. Protobuf's messages are written by their full names; without one by the
-    /// only one that the file has.
+    /// Creates an encoder from a subject's latest schema. For Protobuf, `message` names the message type, and may be
+    /// omitted if the file has only one.
     ///
     /// # Errors
-    /// There is none, or it has no such message.
+    /// The subject or the message does not exist.
     pub async fn of_subject(admin: &Admin, subject: &str, message: Option<&str>) -> anyhow::Result<Self> {
         if subject.starts_with(":.") && !subject.starts_with(":.:") {
             bail!(
@@ -86,10 +86,10 @@ impl Codec {
         Ok(Self { id: found.id, kind })
     }
 
-    /// What a serialiser writes for this JSON.
+    /// Encodes a JSON value as a serializer would.
     ///
     /// # Errors
-    /// It is none, or does not fit the schema.
+    /// The text is not JSON, or does not match the schema.
     pub fn encode(&self, text: &[u8]) -> anyhow::Result<Vec<u8>> {
         let mut bytes = framing::head(self.id).to_vec();
         match &self.kind {
@@ -126,7 +126,7 @@ impl Codec {
         Ok(bytes)
     }
 
-    /// The JSON of what follows a schema's id.
+    /// Decodes the data that follows the schema id into JSON.
     fn decode(&self, mut data: &[u8]) -> anyhow::Result<Vec<u8>> {
         Ok(match &self.kind {
             Kind::Avro { schema, others } => {
@@ -148,11 +148,11 @@ impl Codec {
     }
 }
 
-/// Reads records by the schemas that they name.
+/// Decodes records with the schemas that their ids name, and caches those schemas.
 pub struct SchemaReader {
     admin: Admin,
     known: HashMap<u32, Codec>,
-    /// Whether records are left out that no schema reads.
+    /// Whether to skip records that cannot be decoded.
     skips: bool,
 }
 
@@ -162,17 +162,18 @@ impl SchemaReader {
         Self { admin, known: HashMap::new(), skips }
     }
 
-    /// The record with its value in JSON. One without a value stays as it is. `None`: no schema reads it, and it is to be left out.
+    /// Returns the record with its value decoded to JSON, or `None` if it is undecodable and should be skipped. A
+    /// tombstone is returned unchanged.
     ///
     /// # Errors
-    /// It was not written by a schema, or by one that is gone; or no broker tells the schema.
+    /// The value has no valid schema id, its schema was deleted, or no broker returns the schema.
     pub async fn read(&mut self, mut record: ConsumedRecord) -> anyhow::Result<Option<ConsumedRecord>> {
         let Some(value) = &record.value else { return Ok(Some(record)) };
         let (offset, partition) = (record.offset, record.partition);
         match self.decode(value).await {
             Ok(read) => record.value = Some(read),
             Err(error) => {
-                // Else nobody told its schema.
+                // A failure to reach the registry is not the record's fault, and is never skipped.
                 let is_its_own =
                     error.downcast_ref().is_none_or(|error| matches!(error, AdminError::Refused(_)));
                 let told = error.context(format!(
@@ -200,10 +201,10 @@ impl SchemaReader {
     }
 }
 
-/// The schemas that one uses, and those that they use: each before those that use it, with what it is called.
+/// Fetches a schema's transitive references as (name, text) pairs, with each one before the schemas that use it.
 async fn referenced(admin: &Admin, references: &[SchemaReference]) -> anyhow::Result<Vec<(String, String)>> {
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
-    // Each with its text, once what it uses itself is there.
+    // A reference is pushed again with its text, and emitted after its own references.
     let mut waiting: Vec<(SchemaReference, Option<String>)> =
         references.iter().rev().map(|one| (one.clone(), None)).collect();
     while let Some((reference, text)) = waiting.pop() {
@@ -241,7 +242,7 @@ fn chosen(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result<Message
     })
 }
 
-/// Where a message is: its place in the file, then in that message, and so on.
+/// Returns a message's index path: its index in the file, then in each enclosing message.
 fn place(message: &MessageDescriptor) -> Vec<usize> {
     let (mut places, mut at) = (Vec::new(), Some(message.clone()));
     while let Some(message) = at {
@@ -284,9 +285,9 @@ mod tests {
         String::from_utf8(codec.decode(data).expect("what was written")).expect("JSON")
     }
 
-    /// Whoever may write to a topic must not be able to stop those who read it.
+    /// A client that can write to a topic must not be able to crash the topic's consumers.
     #[test]
-    fn hostile_records_are_refused() {
+    fn rejects_records_that_would_exhaust_memory_or_stack() {
         let list =
             r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"],"default":null}]}"#;
         let endless = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"R"}]}"#;
@@ -308,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn json_goes_through_each_language_and_back() {
+    fn json_round_trips_through_each_schema_language() {
         let avro = codec(
             Language::Avro,
             r#"{"type":"record","name":"R","fields":[{"name":"id","type":"long"},
@@ -350,7 +351,7 @@ mod tests {
         for wrong in ["1.234", "12345678.00", "x"] {
             assert!(odd.encode(line(wrong, union).as_bytes()).is_err(), "{wrong}");
         }
-        // 1,234 hundredths, in two bytes behind their length.
+        // The unscaled value 1,234 in two bytes, after their length.
         let written = odd.encode(line("12.34", union).as_bytes()).expect("a value");
         assert!(written.windows(3).any(|bytes| bytes == [4, 0x04, 0xd2]), "{written:?}");
 

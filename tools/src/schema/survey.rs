@@ -1,29 +1,30 @@
-//! What Avro bytes say, looked through before anything is made of them: a few bytes may ask for more memory or stack than there is.
+//! Checks Avro data against size limits before decoding it. A few bytes could otherwise demand more memory or stack
+//! than exists.
 
 use super::avro_json::{Types, defined};
 use anyhow::{Context as _, bail};
 use apache_avro::Schema;
 use apache_avro::schema::{InnerDecimalSchema, UuidSchema};
 
-/// How deep values may be within each other: whoever reads them takes some of the stack for each level.
+/// The maximum nesting depth, since the decoder uses stack for each level.
 const DEPTH_MAX: usize = 500;
-/// How many there may be in a record: each takes some memory, also one that takes no byte, such as an array's null. So many in any record, and
-/// so many more for each byte.
+/// A record may hold `VALUES_MIN` values plus `VALUES_PER_BYTE` per byte. Each value takes memory, even one that is
+/// encoded in zero bytes, such as a null in an array.
 const VALUES_MIN: usize = 100_000;
 const VALUES_PER_BYTE: usize = 10;
 
-/// Walks over written bytes, before anything is made of them.
+/// A cursor that walks over encoded data without allocating.
 pub(super) struct Survey<'b> {
     rest: &'b [u8],
-    /// So many more values may come.
+    /// The number of further values allowed.
     values_left: usize,
 }
 
 impl<'b> Survey<'b> {
-    /// Whether the bytes can be read by the schema without harm.
+    /// Checks that the bytes can be decoded safely with this schema.
     ///
     /// # Errors
-    /// They are too few, or say more than a record may.
+    /// The data is truncated, or exceeds a limit.
     pub(super) fn check(bytes: &'b [u8], schema: &Schema, types: &Types<'_>) -> anyhow::Result<()> {
         let values_left = VALUES_MIN.saturating_add(bytes.len().saturating_mul(VALUES_PER_BYTE));
         Self { rest: bytes, values_left }.value(schema, types, 0)
@@ -61,13 +62,13 @@ impl<'b> Survey<'b> {
             Schema::Record(record) => {
                 record.fields.iter().try_for_each(|field| self.value(&field.schema, types, depth + 1))?;
             }
-            // The others are whole numbers of some meaning.
+            // All other types are encoded as integers.
             _ => drop(self.number()?),
         }
         Ok(())
     }
 
-    /// Blocks of items, up to one without any. With a size before its items a count is below zero.
+    /// Skips blocks of items, up to the empty block. A negative count means that the block's size follows.
     fn blocks(&mut self, mut item: impl FnMut(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         loop {
             let count = self.number()?;

@@ -1,4 +1,4 @@
-//! What `top` shows: each column is a metric.
+//! The tables of `raftline top`, in which each column is a metric.
 
 use crate::output;
 use crate::readings::{Readings, intervals, milliseconds};
@@ -15,13 +15,13 @@ pub(super) struct TopSnapshot {
 
 pub(super) struct TopTable {
     pub(super) title: &'static str,
-    /// What stands over the names.
+    /// The heading of the name column.
     heading: &'static str,
     columns: &'static [TopColumn],
     pub(super) rows: Vec<(String, Vec<Option<f64>>)>,
 }
 
-/// A heading, the name in JSON, and the metric.
+/// A column's heading, JSON name, kind of measure and metric.
 type TopColumn = (&'static str, &'static str, TopMeasure, &'static str);
 
 #[derive(Clone, Copy)]
@@ -30,9 +30,9 @@ enum TopMeasure {
     Bytes,
     Rate,
     ByteRate,
-    /// Seconds in a second.
+    /// Seconds used per second.
     Share,
-    /// Of several brokers the highest.
+    /// A histogram's mean. Across several brokers, the highest one.
     Mean,
 }
 
@@ -135,7 +135,7 @@ impl TopTable {
             (Some(value), Bytes | ByteRate) => output::bytes(value as u64),
             (Some(value), Share) => format!("{:.0} %", value * 100.0),
         };
-        // A group's name is a stranger's, and must not steer the terminal.
+        // Clients choose group names, so remove terminal control characters.
         let row = |(name, values): &(String, Vec<_>)| {
             [crate::output::printable(&name.replace("\\\"", "\"").replace(r"\\", r"\"))]
                 .into_iter()

@@ -1,4 +1,4 @@
-//! A broker process, and commands to it.
+//! Test helpers that run one broker process and CLI commands against it.
 #![allow(dead_code, reason = "every test file uses its part of this")]
 
 pub mod three;
@@ -12,7 +12,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use three::PATIENCE;
 
-/// One broker in a folder of its own. Dropping it kills it.
+/// A broker process with its own temporary directory. Dropping it kills the process.
 pub struct Broker {
     pub address: String,
     child: Child,
@@ -29,7 +29,7 @@ impl Broker {
         broker
     }
 
-    /// One that joins another one's cluster under this number.
+    /// Starts a broker with id `node` that joins `other`'s cluster.
     pub fn join(other: &Self, node: u32) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let address = free_addresses(1).expect("a free port").remove(0);
@@ -40,7 +40,7 @@ impl Broker {
         broker
     }
 
-    /// One whose log, from this level on, is kept for [`Broker::log`].
+    /// Starts a broker whose log, at `level`, is captured for [`Broker::log`].
     pub fn start_with_log(level: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let address = free_addresses(1).expect("a free port").remove(0);
@@ -52,26 +52,26 @@ impl Broker {
         broker
     }
 
-    /// What it has logged.
+    /// Returns the captured log.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).expect("readable")
     }
 
-    /// Where its Kafka listener is.
+    /// Returns the address of the Kafka listener.
     pub fn kafka(&self) -> String {
         let address =
             std::fs::read_to_string(self.folder.path().join("data/kafka.addr")).expect("it listens");
         address.trim().to_owned()
     }
 
-    /// The first command waits until the broker answers; then the cluster has to have formed.
+    /// Waits until the broker responds and the cluster is healthy.
     fn wait(&self) {
         while !self.run(&["cluster", "health"], b"").status.success() {
             assert!(self.run(&["cluster", "status"], b"").status.success(), "the broker answers");
         }
     }
 
-    /// One of three brokers, of which the others never start: it answers, and nothing can be done.
+    /// Starts only one broker of a three-broker cluster. It responds, but has no majority.
     pub fn start_of_three() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let addresses = free_addresses(3).expect("free ports");
@@ -86,38 +86,39 @@ impl Broker {
         broker
     }
 
-    /// Stops it in its tracks: its connections stay, and nobody answers. Dropping it kills it all the same.
+    /// Freezes the process with SIGSTOP, so that its connections stay open without responses. Dropping it still kills
+    /// it.
     pub fn pause(&self) {
         let id = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(id, rustix::process::Signal::STOP).expect("it runs");
     }
 
-    /// Kills it as by `kill -9`.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         self.child.kill().expect("it runs");
         self.child.wait().expect("ended");
     }
 
-    /// Kills it as by `kill -9` and starts it again on its data.
+    /// Kills the process with SIGKILL, and restarts it with its data.
     pub fn kill_and_restart(&mut self) {
         self.kill();
         self.child = spawn(&self.address, self.folder.path());
         self.wait();
     }
 
-    /// Starts it again on its data, with more on its command line.
+    /// Restarts the broker with its data and extra flags, and waits until it is healthy.
     pub fn start_again(&mut self, more: &[&str]) {
         self.start_unwell(more);
         self.wait();
     }
 
-    /// The same, if something is wrong with it.
+    /// Like `start_again`, but does not wait for the broker to be healthy.
     pub fn start_unwell(&mut self, more: &[&str]) {
         let mut command = command(&self.address, self.folder.path());
         self.child = command.args(["--log-level", "off"]).args(more).spawn().expect("the binary runs");
     }
 
-    /// Starts it again on its data with logins and ACLs, and does not wait.
+    /// Restarts the broker with its data, with SASL and ACLs enabled. Does not wait.
     pub fn start_secured(&mut self, more: &[&str]) {
         let mut command = command(&format!("sasl://{}", self.address), self.folder.path());
         self.child = command
@@ -127,12 +128,12 @@ impl Broker {
             .expect("the binary runs");
     }
 
-    /// Starts it on its data, which does not work; what it says.
+    /// Asserts that the broker fails to start with its data, and returns its stderr.
     pub fn refuses_to_start(&self) -> String {
         self.refuses_to_start_with(&[])
     }
 
-    /// The same with more flags.
+    /// Like `refuses_to_start`, with extra flags.
     pub fn refuses_to_start_with(&self, more: &[&str]) -> String {
         let mut command = command(&self.address, self.folder.path());
         command.args(more);
@@ -141,7 +142,7 @@ impl Broker {
         let began = monotonic();
         while child.try_wait().expect("it is ours").is_none() {
             if began.elapsed() > PATIENCE {
-                // Else it would outlive the test, and the test wait for ever.
+                // Otherwise the broker would keep running, and the test would wait forever.
                 child.kill().expect("it runs");
                 break;
             }
@@ -153,7 +154,7 @@ impl Broker {
         said
     }
 
-    /// What health says, once it names this problem.
+    /// Waits until `cluster health` reports the problem `named`, and returns its output.
     pub fn unhealthy(&self, named: &str) -> String {
         loop {
             let output = self.run(&["cluster", "health"], b"");
@@ -165,7 +166,7 @@ impl Broker {
         }
     }
 
-    /// Starts a command and leaves it running. Its stdout is to be read.
+    /// Starts a command in the background. The caller must read its stdout.
     pub fn spawn(&self, args: &[&str]) -> Child {
         Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(["--brokers", &self.address])
@@ -196,14 +197,14 @@ impl Broker {
         output
     }
 
-    /// Runs a command that succeeds; its stdout.
+    /// Runs a command, asserts that it succeeds, and returns its stdout.
     pub fn ok(&self, args: &[&str], stdin: &[u8]) -> Vec<u8> {
         let output = self.run(args, stdin);
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
 
-    /// The same as text.
+    /// Like `ok`, but returns a string.
     pub fn text(&self, args: &[&str], stdin: &[u8]) -> String {
         String::from_utf8(self.ok(args, stdin)).expect("text")
     }
@@ -213,14 +214,14 @@ impl Broker {
         serde_json::from_slice(&stdout).expect("one JSON document")
     }
 
-    /// Runs a command that fails with exit code 1; its stderr.
+    /// Runs a command, asserts that it exits with code 1, and returns its stderr.
     pub fn refused(&self, args: &[&str], stdin: &[u8]) -> String {
         let output = self.run(args, stdin);
         assert_eq!(output.status.code(), Some(1), "{args:?}");
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
-    /// The folder in which its data directory, `data`, lies.
+    /// Returns the temporary directory. The broker's data directory is `data` inside it.
     pub fn data(&self) -> &Path {
         self.folder.path()
     }

@@ -1,4 +1,4 @@
-//! Three broker processes of one cluster, and commands to it.
+//! Test helpers that run a cluster of three broker processes and CLI commands against it.
 
 use raftline_broker::free_addresses::free_addresses;
 use raftline_tools::clock::monotonic;
@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Nothing here takes long; a test that waits for this has failed.
+/// A timeout that only a failing test reaches.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Asks until the answer has these words.
+/// Calls `ask` until its result contains `words`, and returns that result.
 pub fn until_said(words: &str, ask: impl Fn() -> String) -> String {
     let began = monotonic();
     loop {
@@ -23,7 +23,7 @@ pub fn until_said(words: &str, ask: impl Fn() -> String) -> String {
     }
 }
 
-/// Three broker processes, and those that join them. Dropping them kills them.
+/// Three broker processes, plus any that join later. Dropping the value kills them.
 pub struct Three {
     folder: tempfile::TempDir,
     pub addresses: Vec<String>,
@@ -31,12 +31,12 @@ pub struct Three {
 }
 
 impl Three {
-    /// With a topic `t` of so many partitions, which are on all of them.
+    /// Starts a healthy cluster with a topic `t` of `partitions` partitions, replicated on all three brokers.
     pub fn start(partitions: usize) -> Self {
         Self::start_all_with(partitions, &[])
     }
 
-    /// The same, with more flags for each.
+    /// Like `start`, with extra flags for each broker.
     pub fn start_all_with(partitions: usize, more: &[&str]) -> Self {
         let mut three = Self::unstarted();
         for node in 1..=3 {
@@ -55,7 +55,7 @@ impl Three {
         Self { folder, addresses: free_addresses(3).expect("free ports"), brokers: vec![None, None, None] }
     }
 
-    /// Starts one of the three that the cluster begins with.
+    /// Starts one of the three founding brokers.
     pub fn start_one(&mut self, node: usize, more: &[&str]) {
         let peers =
             self.addresses.iter().zip(1..=3).map(|(address, peer)| format!("--peer={peer}={address}"));
@@ -63,7 +63,7 @@ impl Three {
         self.start_with(node, &peers, more);
     }
 
-    /// Starts the next broker, or one of before, which joins by the broker `by`.
+    /// Starts a new or stopped broker, which joins through the broker `by`.
     pub fn join(&mut self, node: usize, by: usize) {
         if node > self.brokers.len() {
             self.addresses.extend(free_addresses(1).expect("a free port"));
@@ -74,7 +74,7 @@ impl Three {
         self.start_with(node, &place, &[]);
     }
 
-    /// `place` says where it finds the others.
+    /// Starts a broker. `place` holds the flags with which it finds its peers.
     pub fn start_with(&mut self, node: usize, place: &[String], more: &[&str]) {
         let log =
             std::fs::File::options().create(true).append(true).open(self.log_file(node)).expect("a log");
@@ -104,7 +104,7 @@ impl Three {
         std::fs::read_to_string(self.log_file(node)).expect("readable")
     }
 
-    /// Runs a command in JSON: its exit code and its document.
+    /// Runs a command with JSON output, and returns its exit code and document.
     pub fn run(&self, args: &[&str]) -> (Option<i32>, Value) {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(["-o", "json", "--brokers", &self.addresses.join(",")])
@@ -114,7 +114,7 @@ impl Three {
         (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or(Value::Null))
     }
 
-    /// Runs a command for people: all that it prints.
+    /// Runs a command with text output, and returns its stdout and stderr.
     pub fn text(&self, args: &[&str]) -> String {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(["--brokers", &self.addresses.join(",")])
@@ -124,7 +124,7 @@ impl Three {
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
     }
 
-    /// Starts a command, with pipes for all that it reads and writes.
+    /// Starts a command with piped stdin, stdout and stderr.
     pub fn spawn(&self, arguments: &[&str]) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
         command.args(["--brokers", &self.addresses.join(",")]).args(arguments);
@@ -132,16 +132,16 @@ impl Three {
         command.spawn().expect("the binary runs")
     }
 
-    /// Runs a command that asks back: all that it prints.
+    /// Runs a command with `typed` as its input line, and returns its stdout and stderr.
     pub fn typing(&self, args: &[&str], typed: &str) -> String {
         let mut child = self.spawn(args);
-        // One that refuses does not ask.
+        // A command that fails early does not read its input.
         let _ = writeln!(child.stdin.take().expect("piped"), "{typed}");
         let output = child.wait_with_output().expect("ended");
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
-    /// The records of `t` that are numbers, sorted.
+    /// Returns the numeric records of `t`, sorted.
     pub fn numbers(&self) -> Vec<u32> {
         let read = self.text(&["consume", "t", "--until-end"]);
         let mut numbers: Vec<u32> = read.lines().filter_map(|line| line.parse().ok()).collect();
@@ -156,7 +156,8 @@ impl Three {
         assert!(child.wait().expect("ended").success());
     }
 
-    /// What is wrong, once all of `named` is among it; and nothing else is, but for what names one of `beside`.
+    /// Waits until the health problems mention everything in `named`, and nothing other than `named` or `beside`.
+    /// Returns the problems.
     pub fn until_named(&self, named: &[&str], beside: &[&str]) -> Vec<String> {
         let began = monotonic();
         loop {
@@ -179,7 +180,7 @@ impl Three {
         self.until_named(&[], &[]);
     }
 
-    /// How many partitions of `t` are under-replicated.
+    /// Returns the number of under-replicated partitions of `t`.
     pub fn under_replicated(&self) -> usize {
         let (_, listed) = self.run(&["partition", "list", "--topic", "t"]);
         let all = listed.as_array().expect("a list");

@@ -3,7 +3,7 @@ use raftline_client::descriptions::{
     AlarmStatus, BrokerInfo, ClusterMetadata, Condition, PeerStatus, TopicInfo,
 };
 
-/// Three nodes, three partitions of three replicas each, one led by each node.
+/// Builds a healthy cluster of three nodes and three partitions. Each node has all replicas and leads one partition.
 fn healthy() -> Sight {
     let partition = |partition: u32| {
         PartitionInfo::default()
@@ -58,7 +58,7 @@ fn check(change: impl FnOnce(&mut Sight, &mut NodeStatus), named: &str) {
 }
 
 #[test]
-fn voters_of_the_coordinator_count_once_the_change_is_committed() {
+fn metadata_voters_count_once_the_change_is_committed() {
     let change = |voters: &[u32], before: &[u32]| {
         let (voters, voters_before) = (voters.to_vec(), before.to_vec());
         move |sight: &mut Sight, status: &mut NodeStatus| {
@@ -73,7 +73,7 @@ fn voters_of_the_coordinator_count_once_the_change_is_committed() {
 }
 
 #[test]
-fn one_voter_among_three_brokers_is_warned_of() {
+fn one_voter_among_three_brokers_is_a_warning() {
     let broker = |node| BrokerInfo::default().node(node).voter(node == 3);
     let health = of(|sight, _| sight.metadata.brokers = (1..=3).map(broker).collect());
     assert!(health.problems.is_empty() && health.warnings[0].contains("only node 3 can vote"), "{health:?}");
@@ -81,7 +81,7 @@ fn one_voter_among_three_brokers_is_warned_of() {
 }
 
 #[test]
-fn every_ill_is_named() {
+fn every_kind_of_problem_is_reported() {
     assert_eq!(Health::of(&healthy()), Health::default());
     check(|sight, _| sight.metadata.cluster_id.clear(), "not formed");
     check(|sight, _| sight.metadata.coordinator_node = None, "the metadata group has no leader");
@@ -123,7 +123,7 @@ fn every_ill_is_named() {
     );
     let peer = PeerStatus::default().node(2).address("b:9".into());
     check(|_, status| status.peers = vec![peer.clone()], "cannot reach node 2 at b:9");
-    // One that nobody hears is one line, as long as nobody lacks it.
+    // A broker that nobody can reach yields one line, as long as no replica is out of sync.
     let down = AdminError::NodeSilent { node: 2, reason: "refused".into() };
     check(
         |sight, status| {
@@ -135,10 +135,10 @@ fn every_ill_is_named() {
 }
 
 #[test]
-fn replicas_are_judged_by_what_they_say_themselves() {
+fn lag_is_measured_from_each_replicas_own_status() {
     check(|_, status| status.replicas[1].last_index = 3999, "node 1 is 1001 entries behind in t/1");
     assert_eq!(of(|_, status| status.replicas[1].last_index = 4000).problems, Vec::<String>::new());
-    // Behind by little, and for long: its leader does not count it in sync.
+    // A small but lasting lag: the leader no longer counts the replica as in sync.
     check(
         |sight, _| {
             for partition in &mut sight.metadata.topics[0].partitions {

@@ -71,7 +71,7 @@ mod tests {
     use super::super::{Codec, Kind};
 
     #[test]
-    fn records_of_every_schema_that_the_registry_holds_can_be_written_and_read() {
+    fn round_trips_records_of_schemas_that_the_avro_library_rejects() {
         let fixed = r#"{"type":"fixed","name":"F","namespace":"","size":1}"#;
         for (fields, record) in [
             (r#"{"name":"note","type":"string","default":null}"#.to_owned(), r#"{"note":"x"}"#),
