@@ -1,6 +1,6 @@
-//! What an entry's encoding and verification cost beside the work that cannot be avoided: one pass of a bare
-//! checksum and one `memcpy` over the same bytes, in the same run. The ratio is the figure that travels between
-//! machines: `encode / crc32` close to 1 says that the codec adds nothing to its checksum.
+//! Compares the cost of encoding and verifying an entry with the unavoidable work: one checksum pass and one `memcpy`
+//! over the same bytes, in the same run. Only the ratio is comparable between machines. If `encode / crc32` is close to
+//! 1, the codec adds nothing to the cost of its checksum.
 //!
 //! `cargo bench -p raftline-benches --bench codec`
 
@@ -13,15 +13,15 @@ use raftline_proto::limits::BATCH_UNPACKED_BYTES_MAX;
 use raftline_proto::time::Timestamp;
 use std::hint::black_box;
 
-/// A record's value: the length of an access-log line.
+/// The size of a record's value, about that of an access-log line.
 const VALUE_BYTES: usize = 200;
 
-/// A batch of about `bytes`, as a client sends it.
+/// Builds an uncompressed batch of about `bytes`, as a client would send it.
 fn client_batch(bytes: usize) -> Bytes {
     let mut builder = Builder::new(Codec::None);
     let mut state = 1_u64;
     while builder.batch_bytes() + VALUE_BYTES <= bytes {
-        // Bytes that differ from record to record; xorshift is enough.
+        // Xorshift is random enough to make each value different.
         let value: [u8; VALUE_BYTES] = std::array::from_fn(|_| {
             state ^= state << 13;
             state ^= state >> 7;

@@ -1,6 +1,6 @@
-//! What log compaction costs beside the disk: a job over a log of which about a third of the records stays, next to reading
-//! as many bytes and writing and syncing as many as stay, in the same directory and run. The ratio is the figure that
-//! travels between machines. Beside it: what the shard's thread does when the job is done.
+//! Measures the cost of log compaction relative to the disk. A job compacts a log and keeps about a third of the
+//! records. The baseline reads as many bytes, and writes and fsyncs as many as the job keeps, in the same directory and
+//! run. Only the ratio is comparable between machines. The shard thread's work after the job is measured too.
 //!
 //! `cargo bench -p raftline-benches --bench compact`
 
@@ -22,7 +22,7 @@ const KEYS: u64 = 50_000;
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 8 << 20, segment_ms: i64::MAX };
 const CODECS: [(&str, Codec); 2] = [("none", Codec::None), ("lz4", Codec::Lz4)];
 
-/// A log of keyed records on the disk that holds the build, which is a real one, and all of it durable.
+/// A fully fsynced log of keyed records. It lives in the build directory, which is on a real disk.
 struct Keyed {
     root: tempfile::TempDir,
     log: Log<RealDisk>,
@@ -60,14 +60,14 @@ impl Keyed {
     }
 }
 
-/// Each key again and again, in no order.
+/// Builds batches in which each key occurs several times, in random order.
 fn batches(codec: Codec) -> Vec<Bytes> {
     let record = |number: u64| (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) % KEYS;
     let batch = |first: u64| {
         let mut builder = Builder::new(codec);
         for number in first..first + RECORDS_PER_BATCH {
             let key = format!("key {}", record(number));
-            // Half of it repeats, as text does.
+            // Half of the bytes repeat, so the value compresses like text.
             let value: Vec<u8> =
                 (0..VALUE_BYTES).map(|at| record(number + at as u64 / 2).to_le_bytes()[0]).collect();
             builder.push(Timestamp(0), Some(key.as_bytes()), Some(&value), &[]).expect("it fits");
@@ -77,7 +77,7 @@ fn batches(codec: Codec) -> Vec<Bytes> {
     (0..RECORDS / RECORDS_PER_BATCH).map(|nth| batch(nth * RECORDS_PER_BATCH)).collect()
 }
 
-/// Reads files whole, and writes and syncs as many bytes as `kept`.
+/// Runs the baseline: reads all of `files`, and writes and fsyncs `kept` bytes.
 fn copy_raw(files: &[PathBuf], kept: u64, beside: &Path) {
     let mut chunk = vec![0; 1 << 20];
     let mut out = std::fs::File::create(beside).expect("there is room");
@@ -104,13 +104,13 @@ fn time(measured: impl FnOnce()) -> Duration {
     start.elapsed()
 }
 
-/// How long the parts of a compaction took.
+/// The durations of a compaction's two phases.
 struct Took {
     job: Duration,
     adoption: Duration,
 }
 
-/// Compacts a log; says how long that took, and how many bytes stayed.
+/// Compacts a log. Returns the durations and the number of bytes kept.
 fn compacted(keyed: &mut Keyed) -> (Took, u64) {
     let through = keyed.log.last().index;
     let rule = CompactionRule { through, tombstones_before: Offset::ZERO, memory_bytes_max: 64 << 20 };

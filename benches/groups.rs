@@ -1,5 +1,5 @@
-//! What a new group coordinator does before it answers: it reads the commits of its log, each of another key, and is asked for
-//! one of them. Held against walking through the same batches.
+//! Measures a group coordinator's failover: it replays a log of offset commits with distinct keys, and then answers an
+//! offset fetch. The baseline only iterates over the same batches.
 //!
 //! `cargo bench -p raftline-benches --bench groups`
 
@@ -20,10 +20,10 @@ use std::hint::black_box;
 
 const NOW: Now = Now { monotonic: Monotonic(1), wall: Timestamp(1_800_000_000_000) };
 
-/// Partitions of each group, in topics of a hundred.
+/// The number of partitions that each group consumes, at 100 per topic.
 const PARTITIONS: u32 = 1_000;
 
-/// Batches of a thousand commits, all of different partitions or groups, in an order that has nothing to do with their names.
+/// Builds batches of 1,000 commits. Each commit has a different group or partition, and their order is scrambled.
 fn log(commits: u32) -> Vec<Bytes> {
     let batch = |first: u32| {
         let mut builder = Builder::new(Codec::None);
@@ -50,7 +50,7 @@ fn log(commits: u32) -> Vec<Bytes> {
     (0..commits).step_by(1_000).map(batch).collect()
 }
 
-/// From the first look at the log to the first answer: the offset found, and what is there to find more.
+/// Replays `log` into a new coordinator and fetches one offset. Returns the offset and the loaded runtime.
 fn take_over(log: &[Bytes]) -> (i64, Runtime<Groups>) {
     let mut actions = Vec::new();
     let machine = Groups::new(GroupsConfig::default());

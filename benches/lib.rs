@@ -1,1 +1,1 @@
-//! Criterion benches, one file a subject beside this one. `cargo bench -p raftline-benches` runs them all.
+//! Criterion benchmarks, one per file in this directory. `cargo bench -p raftline-benches` runs them all.

@@ -1,6 +1,6 @@
-//! What the log costs beside the disk: append and sync of one entry, next to a bare write and `fdatasync` of as many
-//! bytes into a zero-filled file in the same directory, in the same run. The ratio is the figure that travels between
-//! machines. Beside it: reading the tail, and opening very many idle logs.
+//! Measures the log's overhead relative to the disk. It compares appending and fsyncing one entry with a raw write and
+//! `fdatasync` of as many bytes to a zero-filled file, in the same directory and run. Only the ratio is comparable
+//! between machines. Reading the tail and opening many idle logs are measured too.
 //!
 //! `cargo bench -p raftline-benches --bench log`
 
@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 
 const SIZES: [(&str, usize); 3] = [("4KiB", 4 << 10), ("64KiB", 64 << 10), ("1MiB", 1 << 20)];
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 64 << 20, segment_ms: i64::MAX };
-/// What is kept of a log while it is measured.
+/// The retention limit of a log under measurement.
 const KEPT_BYTES: u64 = 256 << 20;
 
-/// A directory on the disk that holds the build, which is a real one.
+/// Creates a temporary directory under the build directory, which is on a real disk.
 fn directory() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the build directory is writable")
 }
@@ -59,7 +59,7 @@ fn sync(log: &mut Log<RealDisk>) {
     }
 }
 
-/// What other threads do for a broker: room ahead, and retention.
+/// Does the background work of a broker: preallocation and retention.
 fn tend(log: &mut Log<RealDisk>) {
     if let Some(allocation) = log.allocation_wanted() {
         let result = allocation.run();
@@ -71,7 +71,7 @@ fn tend(log: &mut Log<RealDisk>) {
     }
 }
 
-/// Adds up the time of `measured` alone, `between` not counted.
+/// Alternates `measured` and `between`, and returns the total time spent in `measured`.
 #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn timed<T>(
     rounds: u64,
@@ -89,7 +89,7 @@ fn timed<T>(
     total
 }
 
-/// A bare file, zero-filled ahead and written round and round.
+/// The baseline: a zero-filled file that is overwritten cyclically.
 struct Raw {
     file: Arc<RealFile>,
     at: u64,
@@ -109,7 +109,7 @@ impl Raw {
     }
 }
 
-/// The bare file and the log take turns, whichever of them is timed: so both see the same disk, however busy it is.
+/// Alternates between the raw file and the log, whichever is being timed, so that both see the same disk load.
 fn append_and_sync(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("append_sync");
     for (name, bytes) in SIZES {
@@ -167,7 +167,7 @@ fn append_alone(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// What is read is checked each time. Beside it the same bytes are read by `pread` into a buffer, without a look.
+/// Compares reads that verify checksums with a plain `pread` of the same bytes.
 fn read_tail(criterion: &mut Criterion) {
     let root = directory();
     let mut log = open(root.path(), 1);
@@ -182,7 +182,7 @@ fn read_tail(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("read");
     for (name, bytes) in [("64KiB", 64 << 10), ("1MiB", 1 << 20)] {
         group.throughput(Throughput::Bytes(bytes));
-        // In the middle of the first segment, and in the page cache.
+        // This range is in the middle of the first segment, and in the page cache.
         let (at, first) = (8 << 20, Index(8 << 10));
         group.bench_function(format!("bare/{name}"), |bencher| {
             let mut buffer = vec![0; usize::try_from(bytes).expect("small")];

@@ -1,6 +1,6 @@
-//! What a change of the metadata costs a broker beside its disk, at no topics and at many: from the command to the answer
-//! on the coordinator's shard, and what another shard makes of the new image. `10,000 / 0` is the figure that travels
-//! between machines.
+//! Measures the CPU cost of a metadata change, with no topics and with many. It covers the controller's shard from
+//! command to reply, and a second shard that applies the new image. Only the ratio `10,000 / 0` is comparable between
+//! machines.
 //!
 //! `cargo bench -p raftline-benches --bench metadata`
 
@@ -18,10 +18,10 @@ use raftline_shard::types::{CoordinatorCommand, Effect, Event, OpenedGroup, Requ
 use raftline_shard::{Shard, ShardConfig};
 use std::collections::BTreeMap;
 
-/// The partitions of each topic.
+/// The number of partitions per topic.
 const PARTITIONS: u64 = 6;
 
-/// A broker with two shards whose disk answers at once. All partitions are on another one: what they cost is not metadata's.
+/// A broker with two shards and an instant disk. All partitions are on another broker, so that their cost is excluded.
 struct Broker {
     shards: [Shard; 2],
     now: Now,
@@ -51,7 +51,7 @@ impl Broker {
         self.run(effects, &[]);
     }
 
-    /// Carries out what is wanted, and what follows from it, until there is nothing more.
+    /// Performs `effects` and feeds the results back to the shard, until no effects remain.
     fn run(&mut self, mut effects: Vec<Effect<()>>, found: &[EntryInfo]) {
         while !effects.is_empty() {
             let mut events = Vec::new();
@@ -104,7 +104,7 @@ fn config(shard: u32) -> ShardConfig {
     }
 }
 
-/// The coordinator's log of a cluster with so many topics, all of them on the second broker.
+/// Builds the metadata log of a cluster with `topics` topics, all placed on the second broker.
 fn history(topics: u64) -> Vec<EntryInfo> {
     let broker = |node| {
         MetadataRecord::Broker(BrokerRecord {

@@ -1,6 +1,5 @@
-//! What the engine costs per entry, from the proposal to the commit on all three voters of a group, beside a loop that
-//! only moves the same messages through queues, in the same run. `step / queues` is the figure that travels between
-//! machines.
+//! Measures Raft's cost per entry, from the proposal to the commit on all three voters. The baseline only moves the
+//! same messages through queues, in the same run. Only the ratio `step / queues` is comparable between machines.
 //!
 //! `cargo bench -p raftline-benches --bench raft`
 
@@ -15,15 +14,15 @@ use raftline_raft::{Config, Raft};
 use std::collections::VecDeque;
 use std::hint::black_box;
 
-/// An entry of this size stands for a small batch; the engine never sees more of it than the number.
+/// The size of a small batch. Raft sees only this number, never the bytes.
 const ENTRY_BYTES: u64 = 1024;
 
-/// A group is replaced when its log is this long: the bench keeps all of it in memory.
+/// The log length at which the group is replaced, because the benchmark keeps the whole log in memory.
 const LOG_MAX: usize = 1 << 18;
 
 const LEADER: usize = 0;
 
-/// A message on its way.
+/// A message in flight between two replicas.
 struct Wire {
     from: NodeId,
     to: usize,
@@ -31,10 +30,10 @@ struct Wire {
     entries: Vec<Entry>,
 }
 
-/// Three replicas whose disks and network answer at once.
+/// Three replicas with instant disks and an instant network.
 struct Group {
     replicas: Vec<Raft>,
-    /// Entries as the leader's log has them, from index 1.
+    /// The leader's log, starting at index 1.
     log: Vec<Entry>,
     wires: VecDeque<Wire>,
     outputs: Vec<Output>,
@@ -64,7 +63,7 @@ impl Group {
         group
     }
 
-    /// Proposes so many entries, and runs until all three have committed them.
+    /// Proposes `count` entries, and runs until all three replicas have committed them.
     fn commit(&mut self, count: u64) {
         for _ in 0..count {
             let mut outputs = std::mem::take(&mut self.outputs);
@@ -97,7 +96,7 @@ impl Group {
         self.carry_out(at);
     }
 
-    /// One sync for all that the turn appended, and one flush.
+    /// Reports one fsync for all of the turn's appends, then flushes the replica.
     fn end_turn(&mut self, at: usize) {
         let last = self.replicas[at].last();
         if self.replicas[at].durable() < last.index {
@@ -158,7 +157,7 @@ fn offset(index: Index) -> usize {
     usize::try_from(index.get()).expect("a short log") - 1
 }
 
-/// The same messages without an engine: append, acknowledgement, commit notice and its answer, for two followers.
+/// Queues the same messages without Raft: an append, a commit notice and their replies, for each of two followers.
 fn queues(wires: &mut VecDeque<Wire>, count: u64) {
     let term = raftline_proto::ids::Term(1);
     let previous = raftline_proto::ids::EntryId::ZERO;

@@ -1,4 +1,4 @@
-//! What Raftline has to hold. Each bar is a ratio within one run: the median of the turns' ratios.
+//! Raftline's performance targets, called bars. Each is a ratio within one run: the median of the per-turn ratios.
 
 use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, PACED};
 use crate::limits::Limits;
@@ -8,30 +8,31 @@ use crate::warm_up::COMPILING_SHARE_MAX;
 use Bound::{AtLeast, AtMost, Stated};
 use serde::Serialize;
 
-/// One line of the first table.
+/// A performance target and its result: one row of the report's first table.
 #[derive(Serialize)]
 pub struct Bar {
     pub measure: String,
     pub bound: Bound,
     pub value: Option<f64>,
-    /// Of single turns.
+    /// The smallest and largest ratio of a single turn.
     pub range: Option<(f64, f64)>,
     pub verdict: Verdict,
-    /// Whether every cluster that it rests on had levelled off, and did not compile again. If not, the verdict proves nothing.
+    /// True if every cluster involved finished warming up and no JIT compiler became busy again. Otherwise the verdict
+    /// proves nothing.
     pub is_warm: bool,
 }
 
-/// The limit itself still counts as met.
+/// The inclusive limit of a bar.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Bound {
     AtMost(f64),
     AtLeast(f64),
-    /// Shown, and not judged.
+    /// The ratio is reported, but has no limit.
     Stated,
 }
 
-/// A bar whose systems or case were not chosen, or failed, is not measured.
+/// The outcome of a bar. It is `NotMeasured` if the bar's systems or case were not selected, or failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
@@ -41,7 +42,7 @@ pub enum Verdict {
     NotMeasured,
 }
 
-/// Always the same bars in the same order, whatever was measured.
+/// Evaluates all bars. The list and its order do not depend on which cases were measured.
 pub fn bars(results: &Results) -> Vec<Bar> {
     let mut judge = Judge { results, bars: Vec::new() };
     judge.small_loads();
@@ -56,9 +57,9 @@ struct Judge<'a> {
     bars: Vec<Bar>,
 }
 
-/// A name, and how to read it off a turn.
+/// A label, and the function that reads the value from a turn.
 type Figure = (&'static str, fn(&Turn) -> Option<f64>);
-/// The same for the machine.
+/// A label, and the function that reads the value from the machine's limits.
 type Limit = (&'static str, fn(&Limits) -> f64);
 
 impl Judge<'_> {

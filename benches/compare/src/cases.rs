@@ -1,4 +1,4 @@
-//! What is measured: each scenario is one case or several, and a case is one load for some systems.
+//! The workloads. A scenario consists of one or more cases, and a case is one load applied to several systems.
 
 use crate::load::{Load, Pace};
 use crate::results::Results;
@@ -6,18 +6,18 @@ use crate::systems::System;
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// What can be chosen on the command line.
+/// A set of cases that can be selected on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
     /// 2,000 records a second over 16 partitions, no linger.
     Paced,
     /// One record at a time.
     Single,
-    /// As much as goes in, over 16 partitions.
+    /// Maximum throughput over 16 partitions.
     Flat,
-    /// Half of what each Kafka took flat out; brings `flat` along.
+    /// Half of each Kafka configuration's maximum throughput; implies `flat`.
     Half,
-    /// Raftline paced and flat out over many partitions; brings `paced` and `flat` along.
+    /// Raftline at a fixed and at the maximum rate over many partitions; implies `paced` and `flat`.
     Partitions,
     /// Reading from the page cache, batches of 64 KiB and of 4 KiB.
     Consume,
@@ -34,7 +34,7 @@ pub enum Case {
     Consume { batch_records: u32 },
 }
 
-/// What a turn does.
+/// The workload of one turn.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Work {
@@ -43,7 +43,7 @@ pub enum Work {
 }
 
 impl Case {
-    /// In the order in which they are measured: a case comes after the one that it is derived from.
+    /// Returns the cases of `scenarios` in measurement order. A derived case follows the case that it depends on.
     pub fn all_of(scenarios: &[Scenario], many_partitions: &[u32]) -> Vec<Self> {
         let has = |wanted: &[Scenario]| wanted.iter().any(|scenario| scenarios.contains(scenario));
         let mut cases = Vec::new();
@@ -70,13 +70,13 @@ impl Case {
         cases
     }
 
-    /// Those of `chosen` that take part, in the order of their turns. Flat out, librdkafka's ceiling comes last.
+    /// Returns the systems in `chosen` that run this case, in turn order. Throughput cases end with librdkafka alone.
     pub fn systems(self, chosen: &[System]) -> Vec<System> {
         let takes_part = |system: &System| {
             let is_raftline = matches!(system, System::Raftline | System::RaftlineNative);
             match self {
                 Self::Paced { partitions } | Self::Flat { partitions } if partitions > PARTITIONS => {
-                    // The bars hold Raftline against itself here, and Kafka takes minutes for each such turn.
+                    // These bars compare Raftline with itself, and Kafka needs minutes for each such turn.
                     is_raftline
                 }
                 Self::Paced { .. } | Self::Flat { .. } | Self::Single => true,
@@ -91,7 +91,7 @@ impl Case {
         systems
     }
 
-    /// `None`: the maximum that is to be halved was not measured.
+    /// Returns the case's workload, or `None` if it needs a maximum throughput that was not measured.
     pub fn work(self, so_far: &Results) -> Option<Work> {
         let produce = |partitions, pace, linger_ms| Work::Produce(Load { partitions, pace, linger_ms });
         Some(match self {
@@ -117,16 +117,16 @@ impl Case {
     }
 }
 
-/// Of every case that does not say otherwise. NATS has as many streams, RabbitMQ as many queues.
+/// The default partition count. NATS uses this many streams, and RabbitMQ this many queues.
 pub const PARTITIONS: u32 = 16;
-/// The case that many partitions are held against for latency.
+/// The latency baseline for the cases with many partitions.
 pub const PACED: Case = Case::Paced { partitions: PARTITIONS };
-/// The case that many partitions are held against for throughput.
+/// The throughput baseline for the cases with many partitions.
 pub const FLAT: Case = Case::Flat { partitions: PARTITIONS };
-/// A record is 1 KiB, so these are batches of 64 KiB.
+/// Consumption of 64 KiB batches, at 1 KiB per record.
 pub const CONSUME_LARGE: Case = Case::Consume { batch_records: 64 };
-/// Batches of 4 KiB.
+/// Consumption of 4 KiB batches.
 pub const CONSUME_SMALL: Case = Case::Consume { batch_records: 4 };
 const PACED_RATE: f64 = 2000.0;
-/// As librdkafka has it unless it is told otherwise.
+/// The default `linger.ms` of librdkafka.
 const LINGER_MS_DEFAULT: u32 = 5;

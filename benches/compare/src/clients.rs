@@ -1,4 +1,4 @@
-//! Each system's client behind one door: make a topic, send to it, delete it.
+//! A common interface to each system's client, to create a topic, produce to it and delete it.
 
 mod batches;
 pub mod librdkafka;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-/// A topic of three replicas; for NATS and RabbitMQ, a stream or a queue in place of each partition.
+/// A topic with three replicas. NATS and RabbitMQ use a stream or a queue for each partition.
 pub struct Topic<'a> {
     pub system: System,
     pub cluster: &'a Cluster,
@@ -29,7 +29,7 @@ pub struct Topic<'a> {
 }
 
 impl Topic<'_> {
-    /// Returns once all replicas are there.
+    /// Creates the topic, and waits until all replicas exist.
     pub fn create(&self) -> anyhow::Result<()> {
         match self.cluster.kind {
             ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::create(self),
@@ -59,7 +59,7 @@ impl Topic<'_> {
         }
     }
 
-    /// Read back from what is stored. `None` where clients make no batches.
+    /// Returns the mean records per stored batch, or `None` if the system's client does not batch.
     pub fn records_a_batch(&self) -> anyhow::Result<Option<f64>> {
         match self.cluster.kind {
             ClusterKind::Raftline | ClusterKind::Kafka => batches::records_a_batch(self).map(Some),
@@ -67,25 +67,25 @@ impl Topic<'_> {
         }
     }
 
-    /// Of the stream or queue that stands for a partition.
+    /// Returns the name of the stream or queue that represents `partition`.
     fn part_name(&self, partition: u32) -> String {
         format!("{}-{partition}", self.name)
     }
 }
 
-/// How many records may be under way at once.
+/// Returns the maximum number of records in flight.
 pub fn window(system: System, load: Load) -> usize {
     match system {
         _ if load.pace == Pace::OneAtATime => 1,
-        // These have a request for each record, and a longer queue only fills their buffers.
+        // These systems send one request per record, so a larger window would only fill their buffers.
         System::Nats | System::NatsSync | System::Rabbitmq => 4096,
-        // As librdkafka's default queue. It bounds a batch: 10 records with 10,000 partitions.
+        // The size of librdkafka's default queue. With 10,000 partitions it limits a batch to 10 records.
         _ if load.partitions > PARTITIONS => 100_000,
         _ => 30_000,
     }
 }
 
-/// Linger, batch and in-flight settings, in words.
+/// Describes the client's linger, batch and in-flight settings for the report.
 pub fn settings(system: System, load: Load) -> String {
     let own = match system {
         System::Raftline | System::Kafka | System::KafkaFlush | System::ClientAlone => {
@@ -100,7 +100,8 @@ pub fn settings(system: System, load: Load) -> String {
     format!("{own}; records under way ≤ {}", window(system, load))
 }
 
-/// A task for each partition awaits its answers in order, so a slow partition does not hide when the others were answered.
+/// One task per partition that awaits acknowledgements in order, so a slow partition does not inflate the others'
+/// latency.
 struct Awaiters<A>(Vec<UnboundedSender<(Due, A)>>);
 
 impl<A, T, E> Awaiters<A>
@@ -110,7 +111,7 @@ where
 {
     fn new(topic: &Topic, tally: &Arc<Tally>) -> Self {
         let spawn = |_| {
-            // The load's window bounds what waits in here.
+            // The load's window bounds this channel.
             let (sender, mut answers) = unbounded_channel::<(Due, A)>();
             let tally = tally.clone();
             topic.runtime.spawn(async move {

@@ -1,9 +1,9 @@
-//! The one place of this crate that reads the clock.
+//! Time and polling helpers. No other module of this crate reads the clock.
 
 use anyhow::Context as _;
 use std::time::{Duration, Instant};
 
-/// Monotonic.
+/// Reads the monotonic clock.
 #[allow(clippy::disallowed_methods, reason = "a tool is an edge: nobody hands it the time")]
 pub fn now() -> Instant {
     Instant::now()
@@ -14,7 +14,7 @@ pub fn sleep_until(moment: Instant) {
     std::thread::sleep(moment.saturating_duration_since(now()));
 }
 
-/// Asks again and again until `attempt` succeeds. After [`PATIENCE`] its last error is the result.
+/// Retries `attempt` until it succeeds. Returns its last error after [`PATIENCE`].
 pub fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = now() + PATIENCE;
     loop {
@@ -25,7 +25,7 @@ pub fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -
     }
 }
 
-/// For whatever a broker has to do. Thousands of new partitions on two cores take minutes.
+/// The timeout of any broker operation. Creating thousands of partitions on two cores takes minutes.
 pub const PATIENCE: Duration = Duration::from_secs(240);
-/// Between two looks at something that cannot tell when it is ready.
+/// The interval between two polls of a condition.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);

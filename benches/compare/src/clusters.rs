@@ -1,4 +1,4 @@
-//! Three brokers of each kind, on free ports of the loopback address, with their data on one disk.
+//! Starts three brokers of each system on free loopback ports, with their data on one disk.
 
 mod kafka;
 mod nats;
@@ -15,28 +15,28 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Listens once it is made; whether it takes writes yet, its clients find out. Dropping it kills it.
+/// Three listening brokers, which may not accept writes yet. Dropping the cluster kills them.
 pub struct Cluster {
     pub kind: ClusterKind,
     pub version: String,
-    /// Where Kafka's protocol, NATS's or AMQP is spoken.
+    /// The client ports, for the Kafka protocol, NATS or AMQP.
     pub ports: [u16; BROKERS],
-    /// Only Raftline has a second door.
+    /// The ports of the gRPC API, which only Raftline has.
     pub native_ports: Option<[u16; BROKERS]>,
     pub folder: PathBuf,
     processes: Vec<Process>,
 }
 
-/// Where a run keeps things. All are absolute, and exist.
+/// The directories of a run. All of them exist, and their paths are absolute.
 pub struct Folders {
-    /// Holds this program, and what is installed for it.
+    /// The directory of this program and of the systems installed for it.
     pub home: PathBuf,
     pub data: PathBuf,
     pub logs: PathBuf,
 }
 
 impl Cluster {
-    /// Installs what is missing first.
+    /// Installs the system if necessary, starts its brokers, and waits until they listen.
     pub fn start(kind: ClusterKind, options: &Options, folders: &Folders) -> anyhow::Result<Self> {
         let folder = folders.data.join(kind.name());
         std::fs::create_dir(&folder)?;
@@ -57,8 +57,8 @@ impl Cluster {
         self.processes.iter().try_for_each(Process::check_alive)
     }
 
-    /// Idle JVMs take a tenth of a core and more, so Kafka stands still while it is another's turn, or nobody's. The others
-    /// use little, and would answer a pause with elections.
+    /// Pauses Kafka unless it is Kafka's turn, because idle JVMs use a tenth of a core or more. The other systems keep
+    /// running: they use little CPU, and a pause would trigger elections.
     pub fn note_turn_of(&self, kind: Option<ClusterKind>) {
         if self.kind == ClusterKind::Kafka {
             let signal = if kind == Some(self.kind) { Signal::CONT } else { Signal::STOP };
@@ -70,7 +70,7 @@ impl Cluster {
         self.processes.iter().map(|process| usage::of_process(process.id)).sum()
     }
 
-    /// The part of [`Self::cpu_seconds`] that a JVM spent on compiling.
+    /// Returns the part of [`Self::cpu_seconds`] that JVMs spent on JIT compilation.
     pub fn compiler_seconds(&self) -> f64 {
         self.processes.iter().map(|process| usage::of_compilers(process.id)).sum()
     }
@@ -82,7 +82,7 @@ impl Folders {
     }
 }
 
-/// As `host:port`.
+/// Formats a loopback port as `host:port`.
 pub fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
@@ -95,5 +95,5 @@ fn install(arguments: &[&dyn AsRef<OsStr>]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each holds a replica of everything.
+/// The size of every cluster. Each broker holds a replica of all data.
 pub const BROKERS: usize = 3;

@@ -1,4 +1,4 @@
-//! What the machine does by itself, with no broker in the way.
+//! Measures the machine's raw disk, network and memory performance, without any broker.
 
 use crate::clock;
 use crate::results::median;
@@ -14,30 +14,30 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-/// A megabyte is a million bytes.
+/// The machine's raw performance. A megabyte is a million bytes.
 #[derive(Serialize)]
 pub struct Limits {
-    /// `pwrite` and `fdatasync` of 4 KiB over what is on the disk already.
+    /// The median time to overwrite 4 KiB with `pwrite` and `fdatasync`.
     pub sync_ms_p50: f64,
     pub syncs_per_second: f64,
-    /// The same with 8 MiB at a time.
+    /// The throughput of the same operation with 8 MiB writes.
     pub disk_mb_per_second: f64,
-    /// A record there and a byte back, between two threads.
+    /// The median time to send a record to another thread over loopback and receive a one-byte reply.
     pub round_trip_ms_p50: f64,
     pub loopback_mb_per_second: f64,
-    /// From the page cache, 64 KiB a call, by the sender's processor time.
+    /// Megabytes sent from the page cache per CPU-second of the sender, at 64 KiB per call.
     pub sendfile_mb_per_cpu_second: f64,
-    /// The same with 1 MiB a call.
+    /// The same measurement at 1 MiB per call.
     pub sendfile_large_mb_per_cpu_second: f64,
     pub memcpy_mb_per_second: f64,
     pub crc32c_mb_per_second: f64,
 }
 
 impl Limits {
-    /// Of the disk that holds `folder`. Takes three seconds.
+    /// Measures all limits, using the disk that holds `folder`. Takes three seconds.
     pub fn measure(folder: &Path) -> anyhow::Result<Self> {
         let bytes = vec![0x5a; FILE_BYTES];
-        // Page by page: larger writes get larger pieces of page cache, and a small sync then has more to look through.
+        // Write page by page. Larger writes create larger page cache folios, which make a small fsync slower.
         let small = prepared(folder, &bytes[..16 << 20], 4 << 10)?;
         let syncs = overwrite(&small, &bytes[..16 << 20], 4 << 10)?;
         let file = prepared(folder, &bytes, 1 << 20)?;
@@ -65,7 +65,7 @@ impl Limits {
         })
     }
 
-    /// For one record at a time: a sync and two round trips, each taken twice.
+    /// Returns the reference latency of a single record: twice the sum of one fsync and two round trips.
     pub fn one_record_ms(&self) -> f64 {
         2.0 * (self.sync_ms_p50 + 2.0 * self.round_trip_ms_p50)
     }
@@ -111,7 +111,7 @@ fn drain(mut stream: &TcpStream) {
     while stream.read(&mut buffer).is_ok_and(|bytes| bytes > 0) {}
 }
 
-/// `far` has the other end of the connection, on a thread of its own, until `near` is done.
+/// Runs `near` on one end of a loopback connection, and `far` on the other end in its own thread.
 fn connected<T>(far: fn(&TcpStream), near: impl FnOnce(&TcpStream) -> io::Result<T>) -> anyhow::Result<T> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let (near_end, far_end) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?.0);
@@ -124,7 +124,7 @@ fn connected<T>(far: fn(&TcpStream), near: impl FnOnce(&TcpStream) -> io::Result
     Ok(result?)
 }
 
-/// The seconds that each call took, over [`SPAN`].
+/// Calls `step` repeatedly for [`SPAN`], and returns the duration of each call in seconds.
 fn repeat(mut step: impl FnMut(usize) -> io::Result<()>) -> io::Result<Vec<f64>> {
     let (start, mut times) = (clock::now(), Vec::new());
     let mut before = start;
@@ -145,6 +145,6 @@ fn mb_per_second(times: &[f64], step_bytes: usize) -> f64 {
     (times.len() * step_bytes) as f64 / 1e6 / times.iter().sum::<f64>()
 }
 
-/// As much as a consumer reads, so that neither has the advantage of a processor's cache.
+/// The same amount that a consumer reads, so that neither measurement benefits more from CPU caches.
 const FILE_BYTES: usize = crate::turn::CONSUMED_RECORDS as usize * crate::load::RECORD_BYTES;
 const SPAN: Duration = Duration::from_millis(300);

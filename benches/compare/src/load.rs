@@ -1,7 +1,7 @@
-//! The one loop that sends for every system.
+//! The load generator that all systems share.
 //!
-//! At a set rate the loop is open: records are due at fixed times, and a record's latency counts from when it was due,
-//! however late it could be handed to the client. So every record that was due during a pause feels that pause.
+//! At a fixed rate it is an open loop: records are due at fixed times, and latency counts from the due time even if the
+//! client accepts the record later. A pause therefore affects every record that was due during it.
 
 use crate::clock::{self, PATIENCE};
 use anyhow::{anyhow, bail};
@@ -15,44 +15,45 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// Records go to the partitions in turn, so all of them are active.
+/// A produce workload. Records are distributed round-robin, so all partitions are active.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Load {
     pub partitions: u32,
     pub pace: Pace,
-    /// Only librdkafka lingers.
+    /// The linger time, which only librdkafka uses.
     pub linger_ms: u32,
 }
 
-/// When the next record is due.
+/// The rule that determines when the next record is due.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Pace {
-    /// Records a second.
+    /// A fixed number of records per second.
     Rate(f64),
-    /// When the one before it is acknowledged.
+    /// When the previous record is acknowledged.
     OneAtATime,
-    /// Whenever the window has room. Latency is then mostly the wait in that window.
+    /// As soon as the in-flight window allows. Latency is then mostly queueing time in that window.
     FlatOut,
 }
 
-/// The load runs through both spans without a break.
+/// The unmeasured lead-in and the measured period of a turn. The load does not pause between them.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     pub lead_in: Duration,
     pub measured: Duration,
 }
 
-/// A client that tells a [`Tally`] what becomes of each record, once.
+/// A client that reports each record's outcome to a [`Tally`] exactly once.
 pub trait Producer: Send {
     fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()>;
 }
 
-/// Nanoseconds since the tally was made; the size of a pointer, since librdkafka carries one with each record.
+/// A record's due time, in nanoseconds since the tally was created. It is pointer-sized to fit librdkafka's opaque
+/// value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Due(pub usize);
 
-/// Counts what is under way and what came back. The sender waits here for room in its window.
+/// Counters of in-flight and acknowledged records. The sender blocks here while its window is full.
 pub struct Tally {
     origin: Instant,
     counts: Mutex<Counts>,
@@ -61,10 +62,10 @@ pub struct Tally {
 
 struct Counts {
     under_way: usize,
-    /// The sender is woken when no more than this is under way.
+    /// The sender is woken when at most this many records are in flight.
     wake_at: usize,
     acknowledged: u64,
-    /// Latencies are kept of the records that are due in here, however late their answer is.
+    /// The due times for which latency is recorded, however late the acknowledgement arrives.
     measured: Range<Due>,
     latencies_us: Histogram<u64>,
     failure: Option<String>,
@@ -83,7 +84,8 @@ impl Tally {
         Self { origin: clock::now(), counts: Mutex::new(counts), room: Condvar::new() }
     }
 
-    /// One record has its answer. A failure ends the load: a figure without the failed records would flatter.
+    /// Records the outcome of one record. A failure ends the load, because omitting failed records would skew the
+    /// result.
     pub fn settle<T>(&self, due: Due, outcome: Result<T, impl Display>) {
         let now = self.due(clock::now());
         let mut counts = self.counts.lock();
@@ -112,7 +114,7 @@ impl Tally {
         Due(usize::try_from((moment - self.origin).as_nanos()).expect("a load is shorter than 500 years"))
     }
 
-    /// Counts one more as under way. A full window empties by a sixteenth first, or each answer would wake the sender.
+    /// Counts one more record in flight. A full window must first drain by a sixteenth, to avoid a wake-up per record.
     fn enter(&self, window: usize) -> anyhow::Result<()> {
         let mut counts = self.counts.lock();
         if counts.under_way >= window || counts.failure.is_some() {
@@ -143,12 +145,12 @@ impl Counts {
     }
 }
 
-/// Feeds a producer with random values, which no compression would shrink.
+/// A driver that feeds a producer with random, incompressible values.
 pub struct Sender<'a> {
     producer: &'a mut dyn Producer,
     tally: &'a Tally,
     load: Load,
-    /// Records that may be under way at once.
+    /// The maximum number of records in flight.
     window: usize,
     pool: Bytes,
     sent: usize,
@@ -161,7 +163,7 @@ impl<'a> Sender<'a> {
         Self { producer, tally, load, window, pool: pool.into(), sent: 0 }
     }
 
-    /// Sends so many records, unmeasured, and waits for all their answers.
+    /// Sends `records` records without measuring them, and waits for all acknowledgements.
     pub fn fill(&mut self, records: u32) -> anyhow::Result<()> {
         for _ in 0..records {
             self.tally.enter(self.window)?;
@@ -170,10 +172,11 @@ impl<'a> Sender<'a> {
         self.tally.wait_until_under_way(0)
     }
 
-    /// Sends from `start` to the end of `measured`, and waits for all answers. Returns how many records were due and
-    /// never sent because the system was too far behind; each of them counts with the time that it had waited by then.
+    /// Sends from `start` to the end of `measured`, and waits for all acknowledgements. Returns the number of due
+    /// records that were never sent because the system was too far behind. Their waiting time so far counts as their
+    /// latency.
     pub fn run(&mut self, start: Instant, measured: Range<Instant>) -> anyhow::Result<u64> {
-        // The kernel's default lets every sleep of this thread end 50 µs late, which would count as latency.
+        // With the default timer slack, each sleep ends 50 µs late, which would count as latency.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
         self.tally.counts.lock().measured = self.tally.due(measured.start)..self.tally.due(measured.end);
         let unsent = match self.load.pace {
@@ -222,20 +225,20 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// Of each record's value; there is no key.
+/// The size of each value. Records have no key.
 pub const RECORD_BYTES: usize = 1024;
 const POOL_RECORDS: usize = 4099;
 const LATENCY_US_MAX: u64 = 3_600_000_000;
-/// How long after the end records that were due before it are still sent.
+/// The time after the end of the load during which overdue records are still sent.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// At high rates a wake for each record would take a core from the brokers. What this delays counts as latency.
+/// At high rates, waking for each record would take a core from the brokers. The added delay counts as latency.
 const SLEEP_MIN: Duration = Duration::from_micros(200);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Answers each record as it is handed over.
+    /// A producer that completes each record immediately.
     struct AtOnce<'a>(&'a Tally, Result<(), &'static str>);
 
     impl Producer for AtOnce<'_> {
@@ -247,7 +250,7 @@ mod tests {
 
     const LOAD: Load = Load { partitions: 1, pace: Pace::Rate(1000.0), linger_ms: 0 };
 
-    /// A second of the load that is `late` before its first record can be sent: what is unsent, and the latencies.
+    /// Runs one second of load that starts `late` behind schedule. Returns the unsent count and the latencies.
     fn behind(late: Duration) -> (u64, Histogram<u64>) {
         let start = clock::now() - late;
         let tally = Tally { origin: start, ..Tally::new() };

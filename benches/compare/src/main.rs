@@ -1,8 +1,9 @@
-//! Puts the same load on Raftline and on other systems, in turns, and holds the results against the machine's limits and
-//! against Raftline's bars. README.md says how to run it and how to read it.
+//! Applies the same load to Raftline and to other systems in turn, and compares the results with the machine's limits
+//! and with Raftline's targets (bars). README.md explains how to run it and how to read the report.
 //!
-//! In reading order: `options`, `systems`, `cases` (what is measured); `run` (in which order), `warm_up`, `turn` (one
-//! measurement), `load` (the open loop), `clients`; `clusters`, `processes`, `usage`; `limits`; `results`, `bars`, `report`.
+//! In reading order: `options`, `systems`, `cases` (the workloads); `run` (their order), `warm_up`, `turn` (one
+//! measurement), `load` (the open loop), `clients`; `clusters`, `processes`, `usage`; `limits`; `results`, `bars`,
+//! `report`.
 
 mod bars;
 mod cases;

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line options and their defaults.
 
 use crate::cases::Scenario;
 use crate::load::Timing;
@@ -11,41 +11,43 @@ use std::time::Duration;
 #[derive(Debug, Parser)]
 #[command(bin_name = "benches/compare/run")]
 pub struct Options {
-    /// Who takes part, with commas between [default: all].
+    /// Systems to measure, separated by commas [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     systems: Vec<System>,
-    /// What is measured, with commas between [default: all].
+    /// Scenarios to run, separated by commas [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     scenarios: Vec<Scenario>,
-    /// Numbers of active partitions that are held against 16, such as 1024,10000.
+    /// Numbers of active partitions to compare with 16, such as 1024,10000.
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1024")]
     #[arg(value_parser = value_parser!(u32).range(17..=100_000))]
     pub partitions: Vec<u32>,
-    /// One turn of 5 s each and no warm-up: shows that all works, and gives no figure worth quoting.
+    /// Run one turn of 5 s per case without warm-up, as a smoke test; the figures are not meaningful.
     #[arg(long)]
     pub small: bool,
-    /// How long one turn is measured [default: 10].
+    /// Measured seconds per turn [default: 10].
     #[arg(long, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: Option<u64>,
-    /// How often each system has its turn in each case [default: 3].
+    /// Turns per system and case [default: 3].
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     turns: Option<u32>,
-    /// After so many seconds no cluster begins another round of warm-up, level or not; 0: no warm-up [default: 1200].
+    /// Start no further warm-up round for a cluster after this time; 0 disables warm-up [default: 1200].
     #[arg(long, value_name = "SECONDS")]
     warm_up_max: Option<u64>,
-    /// Where report.md, report.json, report.html and the brokers' logs go [default: `results` beside this program].
+    /// Directory for report.md, report.json, report.html and the brokers' logs [default: `results` next to this
+    /// program].
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// A folder on the disk to be measured; what is put there is removed [default: the one of this program].
+    /// Directory on the disk to measure; files created there are removed afterwards [default: this program's
+    /// directory].
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// The `raftline` binary [default: a release build of this tree, made now].
     #[arg(long, value_name = "FILE", env = "RAFTLINE")]
     pub raftline: Option<PathBuf>,
-    /// Any 4.x of Maven Central.
+    /// Any 4.x version on Maven Central.
     #[arg(long, value_name = "VERSION", env = "KAFKA_VERSION", default_value = "4.1.0")]
     pub kafka_version: String,
-    /// Of the Go module, 2.11 or later.
+    /// Version of the NATS Go module, 2.11 or later.
     #[arg(long, value_name = "VERSION", default_value = "2.15.3")]
     pub nats_version: String,
 }
@@ -76,7 +78,7 @@ impl Options {
     }
 }
 
-/// Each once and in the order of its enum; all of them if none is named.
+/// Returns the selected values once each, in enum order, or all values if none is selected.
 fn chosen<T: ValueEnum + PartialEq>(named: &[T]) -> Vec<T> {
     T::value_variants().iter().filter(|one| named.is_empty() || named.contains(one)).cloned().collect()
 }

@@ -1,4 +1,4 @@
-//! Brokers as child processes: none outlives the kit, however that ends.
+//! Runs brokers as child processes that never outlive this program, however it exits.
 
 use crate::clock::{self, PATIENCE, RETRY_AFTER};
 use anyhow::{Context as _, bail};
@@ -13,18 +13,18 @@ use std::process::{Child, Command, Stdio};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Killed, with the helpers that it has started, when this is dropped.
+/// A child whose whole process group is killed on drop.
 pub struct Process {
     pub id: u32,
     log: PathBuf,
 }
 
 impl Process {
-    /// To be completed and given to [`Self::start`]. The kernel kills the program if the kit is killed outright.
+    /// Prepares a command for [`Self::start`]. The kernel kills the child if this program is killed.
     pub fn command(program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(program).stdin(Stdio::null()).process_group(0);
-        // Brokers would take these for their settings.
+        // Brokers would read these variables as settings.
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTLINE_"))
         {
@@ -33,7 +33,8 @@ impl Process {
         command
     }
 
-    /// From the main thread only: the kernel's kill comes when the starting thread ends.
+    /// Spawns `command`. Call it only from the main thread, since the kernel kills the child when the spawning thread
+    /// ends.
     pub fn start(command: &mut Command, log: PathBuf) -> anyhow::Result<Self> {
         let file = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
         let mut children = CHILDREN.lock();
@@ -44,7 +45,7 @@ impl Process {
         Ok(Self { id, log })
     }
 
-    /// The error has the end of its log.
+    /// Fails, with the end of the process's log, if the process has exited.
     pub fn check_alive(&self) -> anyhow::Result<()> {
         let mut children = CHILDREN.lock();
         let child = children.iter_mut().find(|child| child.id() == self.id).context("a broker is gone")?;
@@ -55,7 +56,7 @@ impl Process {
         bail!("a broker ended ({status}); {} ends with:\n{tail}", self.log.display())
     }
 
-    /// One that has ended gets none.
+    /// Signals the process group, unless the process has exited.
     pub fn signal(&self, signal: Signal) {
         CHILDREN
             .lock()
@@ -90,20 +91,20 @@ fn kill(mut child: Child) {
 }
 
 fn send(child: &mut Child, signal: Signal) {
-    // The id of one that has been waited for may be another process's by now.
+    // The id of a reaped child may already belong to another process.
     if matches!(child.try_wait(), Ok(None)) {
         let _ = kill_process_group(Pid::from_child(child), signal);
     }
 }
 
-/// On Ctrl-C, SIGTERM or SIGHUP: kills all brokers, removes `data` and exits.
+/// Installs handlers for Ctrl-C, SIGTERM and SIGHUP that kill all brokers, remove `data` and exit.
 pub fn clean_up_on_signals(runtime: &Runtime, data: &Path) -> anyhow::Result<()> {
     let _context = runtime.enter();
     for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
         let (mut arrivals, data) = (signal(kind)?, data.to_owned());
         runtime.spawn(async move {
             arrivals.recv().await;
-            // Held to the end, so that the main thread starts no other.
+            // Hold the lock until exit, so that the main thread cannot start another broker.
             let mut children = CHILDREN.lock();
             children.drain(..).for_each(kill);
             let _ = fs::remove_dir_all(data);
@@ -113,7 +114,7 @@ pub fn clean_up_on_signals(runtime: &Runtime, data: &Path) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Runs a short command to its end; returns what it wrote to both its outputs.
+/// Runs a short command to completion, and returns its stdout followed by its stderr.
 pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
     let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
@@ -123,8 +124,8 @@ pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
     Ok(said)
 }
 
-/// On the loopback address, below the ports of outgoing connections. As in `broker/node/src/free_addresses.rs`, whoever
-/// holds a port's UDP twin has the port.
+/// Reserves loopback ports below the ephemeral range. As in `broker/node/src/free_addresses.rs`, a process reserves a
+/// TCP port by binding the UDP port with the same number.
 pub fn free_ports<const COUNT: usize>() -> anyhow::Result<[u16; COUNT]> {
     let take = |port: &u16| {
         let twin = UdpSocket::bind((Ipv4Addr::LOCALHOST, *port));

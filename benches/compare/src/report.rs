@@ -1,4 +1,4 @@
-//! The results for people and for programs. The Markdown and the page are two renderings of the same blocks.
+//! Writes the results as JSON, Markdown and HTML. The last two are rendered from the same blocks.
 
 mod charts;
 mod render;
@@ -34,9 +34,9 @@ pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
 enum Block {
     Heading(String),
     Text(String),
-    /// The first row is the head.
+    /// The first row is the header.
     Table(Vec<Vec<String>>),
-    /// Only the page has these.
+    /// A chart, which appears only in the HTML report.
     Chart(Chart),
 }
 
@@ -73,7 +73,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
     blocks
 }
 
-/// Three digits that mean something, or all of a whole number.
+/// Formats `value` with at most three decimals: three significant digits, or all digits before the point.
 fn number(value: f64) -> String {
     let decimals = [100.0, 10.0, 1.0].into_iter().filter(|step| value < *step).count();
     format!("{value:.decimals$}")

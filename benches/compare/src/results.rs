@@ -1,4 +1,4 @@
-//! Everything that a run found. report.json is this, with the bars.
+//! The data that a run collects. report.json contains it together with the bars.
 
 use crate::cases::{Case, Work};
 use crate::limits::Limits;
@@ -8,7 +8,7 @@ use crate::warm_up::WarmUp;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Grows case by case.
+/// The measurements of a run, extended after each case.
 #[derive(Default, Serialize)]
 pub struct Results {
     pub command: String,
@@ -18,15 +18,15 @@ pub struct Results {
     pub turn_seconds: f64,
     pub run_seconds: f64,
     pub warm_ups: Vec<WarmUp>,
-    /// Measured anew before each case.
+    /// The machine's limits, measured again before each case.
     pub limits: Vec<Limits>,
     pub cases: Vec<Comparison>,
-    /// What was left out, and why.
+    /// The skipped cases, with the reasons.
     pub notes: Vec<String>,
     pub failures: Vec<String>,
 }
 
-/// One case, measured.
+/// The results of all systems in one case.
 #[derive(Serialize)]
 pub struct Comparison {
     pub case: Case,
@@ -34,7 +34,7 @@ pub struct Comparison {
     pub rows: Vec<Row>,
 }
 
-/// One system in one case. It has no turns after one that failed.
+/// The turns of one system in one case. A system gets no further turns after a failed one.
 #[derive(Serialize)]
 pub struct Row {
     pub system: System,
@@ -43,44 +43,44 @@ pub struct Row {
     pub turns: Vec<Turn>,
 }
 
-/// What happened in the measured time of one turn.
+/// The figures for the measured period of one turn.
 #[derive(Serialize)]
 pub struct Turn {
     pub seconds: f64,
-    /// Acknowledged, or read.
+    /// The number of records acknowledged or consumed.
     pub records: u64,
-    /// Due, and given up because the system was too far behind. Latencies are then lower bounds.
+    /// Due records that were never sent because the system was too far behind. If any, latencies are lower bounds.
     pub unsent: u64,
     pub records_a_batch: Option<f64>,
     pub cores: Cores,
     pub latency: Option<Latency>,
-    /// Seconds since the start, and records a second since the point before.
+    /// Pairs of seconds since the start and records per second since the previous sample.
     pub rates: Vec<(f64, f64)>,
 }
 
-/// Processor seconds a second.
+/// CPU usage, in CPU-seconds per second.
 #[derive(Serialize)]
 pub struct Cores {
     pub brokers: f64,
-    /// The part of `brokers` that went into a JVM's compilers.
+    /// The part of `brokers` spent on JIT compilation.
     pub compiling: f64,
     pub load: f64,
-    /// Brokers whose turn it was not.
+    /// The brokers of the systems that were not being measured.
     pub idle_systems: f64,
-    /// Kernel threads, other programs, and what the hypervisor took.
+    /// Kernel threads, other programs and steal time.
     pub rest: f64,
-    /// What the hypervisor took. Latencies rise with it.
+    /// Steal time: CPU taken by the hypervisor, which increases latency.
     pub stolen: f64,
 }
 
-/// In milliseconds.
+/// Latency percentiles, in milliseconds.
 #[derive(Serialize)]
 pub struct Latency {
     pub p50: f64,
     pub p99: f64,
     pub p999: f64,
     pub p9999: f64,
-    /// At each of [`Self::curve_nines`].
+    /// The latency at each percentile in [`Self::curve_nines`].
     pub curve: Vec<f64>,
 }
 
@@ -90,7 +90,7 @@ impl Results {
         comparison.rows.iter().find(|row| row.system == system)
     }
 
-    /// The median of all its measurements in this run.
+    /// Returns the median of this run's measurements of one machine limit.
     pub fn limit(&self, of: fn(&Limits) -> f64) -> Option<f64> {
         median(self.limits.iter().map(of))
     }
@@ -111,12 +111,12 @@ impl Turn {
         self.records as f64 / self.seconds
     }
 
-    /// Of values, in millions of bytes.
+    /// Returns the throughput of record values, in millions of bytes per second.
     pub fn megabytes_per_second(&self) -> f64 {
         self.records_per_second() * RECORD_BYTES as f64 / 1e6
     }
 
-    /// Brokers and load together.
+    /// Returns the records per CPU-second of the brokers and the load generator together.
     pub fn records_per_cpu_second(&self) -> Option<f64> {
         quotient(self.records_per_second(), self.cores.brokers + self.cores.load)
     }
@@ -145,25 +145,25 @@ impl Latency {
         Self { p50: at(0.5), p99: at(0.99), p999: at(0.999), p9999: at(0.9999), curve }
     }
 
-    /// 1 is p90, 2 is p99, and so on.
+    /// Returns the curve's percentiles as numbers of nines: 1 is p90, 2 is p99, and so on.
     pub fn curve_nines() -> impl Iterator<Item = f64> {
         (1..=40).map(|tenths| f64::from(tenths) / 10.0)
     }
 }
 
-/// `None` where it would not be a number.
+/// Divides, or returns `None` if the result is not finite.
 pub fn quotient(dividend: f64, divisor: f64) -> Option<f64> {
     Some(dividend / divisor).filter(|quotient| quotient.is_finite())
 }
 
-/// Of an even count, the mean of the two in the middle.
+/// Returns the median. For an even count, that is the mean of the two middle values.
 pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
     Some(values.get(values.len() / 2)?.midpoint(values[(values.len() - 1) / 2]))
 }
 
-/// The least and the greatest.
+/// Returns the minimum and the maximum.
 pub fn range(values: impl IntoIterator<Item = f64>) -> Option<(f64, f64)> {
     let ranges = values.into_iter().map(|value| (value, value));
     ranges.reduce(|(least, greatest), (value, _)| (least.min(value), greatest.max(value)))

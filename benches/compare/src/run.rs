@@ -1,4 +1,4 @@
-//! A whole run: start all clusters, warm each, then measure case after case in turns.
+//! Drives a whole run: starts all clusters, warms each one up, then measures each case with the systems taking turns.
 
 use crate::cases::{Case, Work};
 use crate::clients::{self, librdkafka};
@@ -17,7 +17,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A missed bar is a result. A turn that fails is an error, after all the others have been measured and written.
+/// Runs the comparison. A missed bar is not an error. A failed turn is, but only after all other turns are reported.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let start = clock::now();
     let cases = Case::all_of(&options.scenarios(), &options.partitions);
@@ -29,7 +29,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let out = made(&options.out.clone().unwrap_or_else(|| home.join("results")))?;
     let data = tempfile::tempdir_in(made(options.data_dir.as_ref().unwrap_or(&home))?)?;
     let folders = Folders { home, data: data.path().to_owned(), logs: made(&out.join("logs"))? };
-    // One worker: the load shares the machine with the brokers.
+    // Use one worker, because the load generator shares the machine with the brokers.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     processes::clean_up_on_signals(&runtime, &folders.data)?;
     let testbed = Testbed {
@@ -51,7 +51,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
             _ => results.notes.push(format!("{}: left out, for want of its systems.", case.title())),
         }
         results.run_seconds = (clock::now() - start).as_secs_f64();
-        // After every case, so that a run that is ended early leaves what it has.
+        // Write after every case, so that an interrupted run leaves a partial report.
         report::write(&results, &out)?;
     }
     print!("{}", fs::read_to_string(out.join("report.md"))?);
@@ -61,7 +61,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 fn start_clusters(systems: &[System], options: &Options, folders: &Folders) -> anyhow::Result<Vec<Cluster>> {
-    // Brokers inherit it, and some keep files open for each partition.
+    // Brokers inherit this limit, and some keep files open for each partition.
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
     let kinds: BTreeSet<ClusterKind> = systems.iter().filter_map(|system| system.cluster_kind()).collect();
@@ -121,7 +121,7 @@ fn fail(results: &mut Results, failure: String) {
     results.failures.push(failure);
 }
 
-/// What is known before anything is measured.
+/// Returns empty results that describe the command, the machine and the versions.
 fn heading(options: &Options, testbed: &Testbed) -> anyhow::Result<Results> {
     let field = |file: &str, name: &str| {
         let text = fs::read_to_string(file).unwrap_or_default();

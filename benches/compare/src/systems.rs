@@ -1,4 +1,4 @@
-//! Who is compared, and what each one promises.
+//! The systems under comparison, and the durability that each one's acknowledgement implies.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -17,7 +17,7 @@ pub enum System {
     KafkaFlush,
     /// NATS JetStream, streams of three replicas.
     Nats,
-    /// The same with sync_interval: always.
+    /// NATS JetStream with sync_interval: always.
     NatsSync,
     /// RabbitMQ, quorum queues.
     Rabbitmq,
@@ -26,7 +26,7 @@ pub enum System {
     ClientAlone,
 }
 
-/// Which processes serve a system. Systems that differ only in their client or their topics share them.
+/// A set of broker processes. Systems that differ only in their client or topic settings share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterKind {
@@ -38,7 +38,7 @@ pub enum ClusterKind {
 }
 
 impl System {
-    /// `None`: the kit answers by itself.
+    /// Returns the system's cluster, or `None` if this program's fake brokers serve it.
     pub fn cluster_kind(self) -> Option<ClusterKind> {
         match self {
             Self::Raftline | Self::RaftlineNative => Some(ClusterKind::Raftline),
@@ -54,7 +54,8 @@ impl System {
         matches!(self, Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::ClientAlone)
     }
 
-    /// The one of Raftline's two that the bars hold against this system: the same client, or each its own.
+    /// Returns the Raftline variant to compare with: librdkafka against Kafka, and the native client against the
+    /// others.
     pub fn counterpart(self) -> Option<Self> {
         match self {
             Self::Kafka | Self::KafkaFlush | Self::ClientAlone => Some(Self::Raftline),
@@ -76,7 +77,7 @@ impl System {
         }
     }
 
-    /// Where a record is when its producer is told that it was taken.
+    /// Describes where a record is stored when it is acknowledged.
     pub fn acknowledgement(self) -> &'static str {
         match self {
             Self::Raftline | Self::RaftlineNative | Self::NatsSync | Self::Rabbitmq => "synced on 2 of 3",
@@ -89,7 +90,7 @@ impl System {
 }
 
 impl ClusterKind {
-    /// Also the name of its folder and of its logs.
+    /// Returns the name used for the cluster's directory and log files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Raftline => "raftline",

@@ -1,4 +1,5 @@
-//! One measurement: a new topic, the load, the topic deleted, and a wait until the machine is quiet again.
+//! One measurement, called a turn: create a topic, apply the load, delete the topic, and wait until the machine is
+//! idle.
 
 use crate::cases::{PARTITIONS, Work};
 use crate::clients::{self, Sink, Topic, librdkafka, native};
@@ -16,17 +17,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// All clusters of a run. They stay up throughout, which keeps them warm. What the idle ones use is counted in every turn.
+/// All clusters of a run. They keep running so that they stay warm, and each turn reports the idle ones' CPU usage.
 pub struct Testbed<'a> {
     pub clusters: Vec<Cluster>,
     pub runtime: &'a Runtime,
-    /// A cluster that is still busy so long after its turn is not waited for; the next turn's figures show it.
+    /// The longest wait for a cluster to become idle after its turn. Any remaining work shows in the next turn's
+    /// figures.
     pub quiet_wait_max: Duration,
     pub topics_made: Cell<u32>,
 }
 
 impl Testbed<'_> {
-    /// `None`: the machine is wanted for something else.
+    /// Makes `kind` the active cluster. Pass `None` to measure something other than a cluster.
     pub fn give_turn_to(&self, kind: Option<ClusterKind>) {
         self.clusters.iter().for_each(|cluster| cluster.note_turn_of(kind));
     }
@@ -77,7 +79,7 @@ impl Testbed<'_> {
         timing: Timing,
     ) -> anyhow::Result<Turn> {
         let mut sender = Sender::new(producer, tally, load, clients::window(system, load));
-        // Connections are made and every partition is written to before the clock starts.
+        // Open the connections and write to every partition before the measurement starts.
         sender.fill(load.partitions)?;
         let start = clock::now();
         let from = start + timing.lead_in;
@@ -97,12 +99,13 @@ impl Testbed<'_> {
         Ok(Turn { latency, unsent, ..turn_of(&samples, compiling())? })
     }
 
-    /// Whole passes over the topic are measured, so that nothing is fetched that is not counted.
+    /// Measures whole passes over the topic, so that every fetched record is counted.
     fn consume(&self, topic: &Topic, batch_records: u32, timing: Timing) -> anyhow::Result<Turn> {
         let load = Load { partitions: topic.partitions, pace: Pace::FlatOut, linger_ms: 1000 };
         let (mut config, tally) =
             (librdkafka::producer_config(topic.cluster.ports, load), Arc::new(Tally::new()));
-        // Each batch is a request, and waiting for the replicas with each takes minutes. The first pass waits for them once.
+        // Each batch is one request, so `acks=all` would take minutes. The first read pass waits for replication
+        // instead.
         config.set("batch.num.messages", batch_records.to_string()).set("acks", "1");
         let mut producer = librdkafka::producer(&config, &topic.name, &tally)?;
         Sender::new(&mut *producer, &tally, load, clients::window(topic.system, load))
@@ -125,8 +128,8 @@ impl Testbed<'_> {
         turn_of(&samples, compiling())
     }
 
-    /// The result tells how many cores a JVM has compiled with since this call. That means reading a file for each of
-    /// hundreds of threads, so it is no part of a sample.
+    /// Returns a function that reports the cores used for JIT compilation since this call. It reads one file for each
+    /// of hundreds of threads, which is too slow for a sample.
     fn watch_compilers(&self, system: System) -> impl Fn() -> f64 {
         let cluster = self.cluster(system);
         let used = move || cluster.map_or(0.0, Cluster::compiler_seconds);
@@ -142,7 +145,7 @@ impl Testbed<'_> {
             if Some(cluster.kind) == system.cluster_kind() {
                 brokers = cluster.cpu_seconds()?;
             } else {
-                // The death of another cluster fails that one's turns, not this one.
+                // If another cluster has died, its own turns fail instead of this one.
                 idle_systems += cluster.cpu_seconds().unwrap_or_default();
             }
         }
@@ -158,12 +161,13 @@ impl Testbed<'_> {
         })
     }
 
-    /// What a turn leaves behind, dirty pages and files to be freed, must not fall into the next one.
+    /// Waits until dirty pages are written and deleted files are freed, so that this work does not affect the next
+    /// turn.
     fn wait_until_quiet(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let folder = File::open(&cluster.folder)?;
         let look = || anyhow::Ok((cluster.cpu_seconds()?, rustix::fs::fstatvfs(&folder)?.f_bfree));
         let deadline = clock::now() + self.quiet_wait_max;
-        // JVMs never get as quiet as the others, and are paused next.
+        // JVMs never become as idle as the other systems, and they are paused next anyway.
         let quiet_cores = if cluster.kind == ClusterKind::Kafka { 3.0 * QUIET_CORES } else { QUIET_CORES };
         loop {
             rustix::fs::syncfs(&folder)?;
@@ -182,7 +186,7 @@ impl Testbed<'_> {
     }
 }
 
-/// Counters at one moment; times are seconds of a processor.
+/// The counters at one instant. Times are in CPU-seconds.
 struct Sample {
     moment: Instant,
     records: u64,
@@ -218,7 +222,7 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     })
 }
 
-/// 128 MiB, more than a processor's caches hold, and a whole number of batches in each partition.
+/// 128 MiB of records: more than CPU caches hold, and a whole number of batches per partition.
 pub const CONSUMED_RECORDS: u32 = 128 << 10;
 const QUIET_SPAN: Duration = Duration::from_millis(400);
 const QUIET_CORES: f64 = 0.15;

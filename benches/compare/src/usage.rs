@@ -1,17 +1,17 @@
-//! Processor time, as Linux accounts it. All in seconds.
+//! Reads CPU times from Linux. All values are in seconds.
 
 use anyhow::Context as _;
 use rustix::time::{ClockId, clock_gettime};
 use std::fs;
 
-/// User and system time of all threads that a process has or had.
+/// Returns the user and system time of a process, including threads that have exited.
 pub fn of_process(id: u32) -> anyhow::Result<f64> {
     let stat =
         fs::read_to_string(format!("/proc/{id}/stat")).with_context(|| format!("process {id} is gone"))?;
     Ok(name_and_seconds(&stat).with_context(|| format!("/proc/{id}/stat cannot be understood"))?.1)
 }
 
-/// What the JIT compilers of a JVM have used; nothing for any other process.
+/// Returns the time of a JVM's JIT compiler threads, or zero for any other process.
 pub fn of_compilers(id: u32) -> f64 {
     let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
     let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
@@ -21,26 +21,26 @@ pub fn of_compilers(id: u32) -> f64 {
     stats.filter_map(compiling).fold(0.0, |sum, seconds| sum + seconds)
 }
 
-/// The load and its client libraries are threads of this process.
+/// Returns the time of this process, which contains the load generator and the client libraries.
 pub fn of_kit() -> f64 {
     read(ClockId::ProcessCPUTime)
 }
 
-/// Of the caller alone, to the nanosecond.
+/// Returns the time of the calling thread, with nanosecond resolution.
 pub fn of_thread() -> f64 {
     read(ClockId::ThreadCPUTime)
 }
 
-/// How many processors the machine has, and how long they have been idle together.
+/// Returns the number of CPUs and their total idle time.
 pub fn processors_and_idle() -> anyhow::Result<(usize, f64)> {
     let stat = fs::read_to_string("/proc/stat").context("the kit needs Linux's /proc")?;
     let processors = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
-    // The fourth number is idle, the fifth idle while a disk is waited for.
+    // The fourth number is idle time, and the fifth is iowait.
     let idle = two_ticks(stat.split_whitespace().skip(4)).context("/proc/stat cannot be understood")?;
     Ok((processors, idle))
 }
 
-/// How long the processors of a virtual machine had work, and the hypervisor ran others.
+/// Returns the steal time, during which this virtual machine had work but the hypervisor ran others.
 pub fn stolen() -> anyhow::Result<f64> {
     let stat = fs::read_to_string("/proc/stat")?;
     let ticks: f64 = stat.split_whitespace().nth(8).context("/proc/stat cannot be understood")?.parse()?;
@@ -48,7 +48,7 @@ pub fn stolen() -> anyhow::Result<f64> {
 }
 
 fn name_and_seconds(stat: &str) -> Option<(&str, f64)> {
-    // The name stands in brackets, and may have spaces and brackets in it.
+    // The name is in parentheses, and may itself contain spaces and parentheses.
     let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
     Some((name, two_ticks(fields.split_whitespace().skip(11))?))
 }

@@ -1,4 +1,5 @@
-//! Loads a cluster in rounds until it stops getting cheaper. The rule is the same for all; a JVM's rounds are longer.
+//! Loads a cluster in rounds until its efficiency stops improving. All systems use one rule, but a JVM's rounds are
+//! longer.
 
 use crate::cases::{CONSUME_SMALL, Case, FLAT, PACED};
 use crate::clock;
@@ -10,28 +11,28 @@ use anyhow::Context as _;
 use serde::Serialize;
 use std::time::Duration;
 
-/// How one cluster was warmed.
+/// The history of one cluster's warm-up.
 #[derive(Serialize)]
 pub struct WarmUp {
     pub cluster: ClusterKind,
     pub rounds: Vec<Round>,
-    /// By [`RULE`]; else it was cut short, or there was none.
+    /// True if the cluster satisfied [`RULE`]. Otherwise the warm-up was cut short or disabled.
     pub is_level: bool,
 }
 
-/// Efficiencies are records for a second of the brokers' processor time, over all systems that the cluster serves.
+/// One warm-up round. Efficiency is in records per broker CPU-second, over all systems that the cluster serves.
 #[derive(Clone, Copy, Serialize)]
 pub struct Round {
-    /// From the start of the warm-up to the end of this round.
+    /// The time from the start of the warm-up to the end of this round.
     pub seconds: f64,
     pub paced_efficiency: f64,
     pub flat_efficiency: f64,
-    /// Of the brokers' processor time.
+    /// The fraction of the brokers' CPU time spent on JIT compilation.
     pub compiling_share: f64,
 }
 
 impl WarmUp {
-    /// `systems` are those that the cluster serves; `cases` those of the run.
+    /// Warms up `cluster` through the `systems` that it serves, for the `cases` of this run.
     pub fn run(
         testbed: &Testbed,
         cluster: ClusterKind,
@@ -39,7 +40,7 @@ impl WarmUp {
         cases: &[Case],
         time_max: Duration,
     ) -> anyhow::Result<Self> {
-        // Most of it is small requests: a JVM compiles by how often it has run something.
+        // Most of the time goes to small requests, because a JVM compiles the code that it runs most often.
         let mut loads = vec![(PACED, 4), (Case::Single, 1), (FLAT, 1)];
         let is_jvm = cluster == ClusterKind::Kafka;
         loads.extend((is_jvm && cases.contains(&CONSUME_SMALL)).then_some((CONSUME_SMALL, 1)));
@@ -90,13 +91,13 @@ fn is_level(rounds: &[Round]) -> bool {
         && middle(last, |round| round.compiling_share) <= COMPILING_SHARE_MAX
 }
 
-/// For the report; the constants below have its numbers.
+/// The warm-up criterion as worded in the report. Its numbers must match the constants below.
 pub const RULE: &str = "A cluster is loaded in rounds (paced, one at a time, flat out, and a JVM by reading if that is measured). \
 It is level once the median of its last three rounds is at most 5 % more efficient than that of the three before, paced and flat out, \
 and a JVM's compilers take at most 5 % of the brokers' processor time.";
 const ROUNDS_COMPARED: usize = 3;
 const GAIN_MAX: f64 = 0.05;
-/// Of the brokers' processor time: a JVM that compiles more is not warm.
+/// The largest fraction of its CPU time that a warm JVM spends on JIT compilation.
 pub const COMPILING_SHARE_MAX: f64 = 0.05;
 const LEAD_IN: Duration = Duration::from_millis(500);
 

@@ -1,4 +1,5 @@
-//! The small version against real brokers of every kind. It looks at what is written, and at no figure.
+//! Runs the comparison with `--small` against real brokers of every kind. Checks the report's structure, not its
+//! figures.
 
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -42,7 +43,7 @@ fn ctrl_c_leaves_nothing_behind() {
     check_nothing_is_left(folder.path());
 }
 
-/// `rows` has the number of systems in each case; `bars` is how many can be judged or stated.
+/// Runs a comparison. Expects `rows` systems in each case, and `bars` bars that have a value.
 fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
     let _alone = MACHINE.lock();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the test");
@@ -84,7 +85,7 @@ fn small(folder: &Path, systems: &str, scenarios: &str) -> Command {
 }
 
 fn check_nothing_is_left(folder: &Path) {
-    // Erlang's helpers end by themselves, a moment after their node.
+    // Erlang's helper processes exit on their own, shortly after their node.
     for _ in (0..100).take_while(|_| !processes_in(folder).is_empty()) {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
@@ -92,14 +93,14 @@ fn check_nothing_is_left(folder: &Path) {
     assert_eq!(fs::read_dir(folder.join("data")).expect("it was made").count(), 0);
 }
 
-/// Command lines of those that were told of `folder`, there or in their environment.
+/// Returns the command lines of processes whose arguments or environment mention `folder`.
 fn processes_in(folder: &Path) -> Vec<String> {
     let processes = fs::read_dir("/proc").expect("this is Linux").flatten();
     let told = processes.filter_map(|process| {
         let read =
             |name| Some(String::from_utf8_lossy(&fs::read(process.path().join(name)).ok()?).into_owned());
         let (command, environment) = (read("cmdline")?, read("environ")?);
-        // By its random name: the kit spells the path in its own way.
+        // Match only the random name, because the program under test canonicalises the path.
         let name = folder.file_name()?.to_str()?;
         (command.contains(name) || environment.contains(name)).then_some(command)
     });
@@ -110,5 +111,5 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().expect("a list")
 }
 
-/// Each test wants all processors.
+/// Serialises the tests, since each one needs all CPUs.
 static MACHINE: Mutex<()> = Mutex::new(());

@@ -1,4 +1,4 @@
-//! How large the batches were that a client made. They are read back afterwards, which disturbs no measurement.
+//! Finds the size of the batches that a client produced. They are fetched afterwards, so no measurement is disturbed.
 
 use super::Topic;
 use super::librdkafka::{ASK, admin};
@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _};
 use std::net::TcpStream;
 
-/// The mean over a few megabytes from the middle of each of the first partitions.
+/// Returns the mean records per batch, sampled over a few megabytes from the middle of each of the first partitions.
 pub(super) fn records_a_batch(topic: &Topic) -> anyhow::Result<f64> {
     let admin = admin(topic)?;
     let metadata = admin.inner().fetch_metadata(Some(&topic.name), ASK)?;
@@ -25,7 +25,7 @@ pub(super) fn records_a_batch(topic: &Topic) -> anyhow::Result<f64> {
     Ok(f64::from(counts.iter().sum::<u32>()) / counts.len() as f64)
 }
 
-/// Version 4.
+/// Encodes a Fetch request in version 4.
 fn fetch_request(topic: &str, partition: i32, offset: i64) -> anyhow::Result<Vec<u8>> {
     let mut request = Vec::new();
     request.put_i16(1); // Fetch

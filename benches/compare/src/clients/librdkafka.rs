@@ -20,17 +20,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// As the library that is linked tells it.
+/// Returns the version that the linked library reports.
 pub fn version() -> String {
     format!("librdkafka {}", rdkafka::util::get_rdkafka_version().1)
 }
 
-/// What is not set here is librdkafka's default.
+/// Returns the producer settings for `load`. All other settings keep librdkafka's defaults.
 pub fn producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
     let mut config = config(ports);
     config.set("acks", "all").set("enable.idempotence", "false").set("linger.ms", load.linger_ms.to_string());
     config.set("max.in.flight", IN_FLIGHT.to_string()).set("batch.size", BATCH_BYTES.to_string());
-    // The load's own window bounds it.
+    // The load's window already bounds the queue.
     config.set("queue.buffering.max.messages", "0");
     config
 }
@@ -42,7 +42,7 @@ pub(super) fn settings(load: Load) -> String {
     )
 }
 
-/// Answers reach `tally` from a thread of the producer's own.
+/// Creates a producer with its own polling thread, which passes delivery reports to `tally`.
 pub fn producer(config: &ClientConfig, topic: &str, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
     let producer: Arc<BaseProducer<_>> = Arc::new(config.create_with_context(Reports(tally.clone()))?);
     let is_closed = Arc::new(AtomicBool::new(false));
@@ -90,12 +90,12 @@ impl ProducerContext for Reports {
     }
 }
 
-/// Each call of the result reads `records` records, from the topic's beginning.
+/// Returns a function that reads the topic's first `records` records on each call.
 pub fn reader(topic: &Topic, records: u32) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
     let mut config = config(topic.cluster.ports);
-    // No group is joined, but librdkafka assigns nothing without a name for one.
+    // The consumer joins no group, but librdkafka requires a group id to assign partitions.
     config.set("group.id", "compare").set("enable.auto.commit", "false").set("check.crcs", "true");
-    // By default a full queue, or the end of a partition, would hold the next fetch up for half a second and more.
+    // With the defaults, a full queue or the end of a partition delays the next fetch by half a second or more.
     config.set("fetch.queue.backoff.ms", "5").set("fetch.wait.max.ms", "50");
     let consumer: BaseConsumer = config.create()?;
     let mut beginning = TopicPartitionList::new();
@@ -148,7 +148,7 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
             groups.try_for_each(|folder| count_against(&mut allowed, &folder))
         });
     }
-    // Kafka answers first and is quiet for a moment; then it deletes.
+    // Kafka responds first and deletes the files later, after a moment of apparent idleness.
     let prefix = format!("{}-", topic.name);
     clock::wait_for("Kafka has deleted the topic's files", || {
         for node in 1..=BROKERS {
@@ -161,7 +161,7 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
     })
 }
 
-/// Fails as soon as the partitions' logs and the trash under `folder` take more bytes than are `allowed`.
+/// Subtracts the disk usage of partition logs and trash under `folder` from `allowed`, and fails once it is exceeded.
 fn count_against(allowed: &mut u64, folder: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(folder)?.flatten().filter(|entry| entry.file_name() != COORDINATOR) {
         let facts = entry.metadata()?;
@@ -188,15 +188,16 @@ fn config(ports: [u16; BROKERS]) -> ClientConfig {
     config
 }
 
-/// Of all brokers. Raftline frees slowly, which must not fall into another's turn; what its journals hold goes only with their next checkpoints.
+/// The bytes that may remain on all brokers after a topic is deleted. Raftline frees space gradually, which must not
+/// overlap the next turn. Data in its journals is freed only at their next checkpoints.
 const LEFT_BYTES_MAX: u64 = 192 << 20;
-/// The folder of Raftline's metadata.
+/// The directory of Raftline's metadata group.
 const COORDINATOR: &str = "0";
-/// For one question to a broker that is up.
+/// The timeout of one request to a running broker.
 pub(super) const ASK: Duration = Duration::from_secs(20);
-/// Requests on each broker's connection.
+/// The maximum number of requests in flight per broker connection.
 const IN_FLIGHT: u32 = 5;
-/// As librdkafka has it by default.
+/// The default `batch.size` of librdkafka.
 const BATCH_BYTES: u32 = 1_000_000;
-/// Answers are handled as they come. Long, since the crate may spin through the last millisecond of each poll.
+/// The poll timeout, which does not delay reports. It is long because the crate may spin for a poll's last millisecond.
 const POLL: Duration = Duration::from_millis(400);

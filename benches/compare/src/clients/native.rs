@@ -47,7 +47,7 @@ impl Producer for NativeProducer {
     }
 }
 
-/// Each call of the result reads `records` records, from the topic's beginning.
+/// Returns a function that reads the topic's first `records` records on each call.
 pub fn reader(topic: &Topic, records: u32) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
     let (client, runtime) = (connect(topic)?, topic.runtime.handle().clone());
     let (name, partitions) = (topic.name.clone(), topic.partitions);

@@ -1,4 +1,4 @@
-//! NATS's own Rust client: streams in files, each publication acknowledged.
+//! The NATS client. It uses file-backed streams and waits for an acknowledgement of each message.
 
 use super::{Awaiters, Topic};
 use crate::clock::{self, PATIENCE};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
-    // A cluster without a leader does not answer at all, so it is asked again soon.
+    // A cluster without a leader does not respond at all, so use a short timeout and retry.
     let context = connect(topic, 0, Duration::from_secs(2))?;
     for partition in 0..topic.partitions {
         let name = topic.part_name(partition);
@@ -45,7 +45,7 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
         let stream = topic.runtime.block_on(contexts[0].get_stream(topic.part_name(partition)))?;
         let leader = stream.cached_info().cluster.as_ref().and_then(|cluster| cluster.leader.clone());
         let nth = (1..=BROKERS).position(|node| leader == Some(format!("node{node}")));
-        // A stream that names no subject has its own name for one.
+        // A stream without configured subjects uses its name as the subject.
         Ok((contexts[nth.context("a stream has no leader")?].clone(), topic.part_name(partition).into()))
     };
     Ok(Box::new(NatsProducer {
@@ -56,7 +56,7 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
 }
 
 struct NatsProducer {
-    /// For each partition, at its leader: any other server would have to pass the record on.
+    /// For each partition, the connection to its leader. Any other server would have to forward the record.
     routes: Vec<(Context, Subject)>,
     awaiters: Awaiters<PublishAckFuture>,
     runtime: Handle,

@@ -1,4 +1,4 @@
-//! AMQP 0-9-1 with publisher confirms, into quorum queues.
+//! The RabbitMQ client. It publishes to quorum queues over AMQP 0-9-1, with publisher confirms.
 
 use super::Topic;
 use crate::clock;
@@ -36,7 +36,7 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     })?;
-    // AMQP does not tell how many members a queue has, and nodes that had not found each other would make it with one.
+    // AMQP does not report a queue's member count, and nodes that have not formed a cluster would create one replica.
     clock::wait_for("every node has a folder for every queue", || {
         for node in 1..=BROKERS {
             let folder = format!("{node}/data/node{node}@localhost/quorum/node{node}@localhost");
@@ -67,13 +67,13 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
             connections.push(connect(topic, nth).await?);
         }
         let mut queues = Vec::new();
-        // Each at the node that has declared it, and so leads it.
+        // Publish to the node that declared the queue, which is its leader.
         for (partition, connection) in (0..topic.partitions).zip(connections.iter().cycle()) {
             let channel = connection.open_channel(None).await?;
             let confirms = Confirms { tally: tally.clone(), awaited: Arc::default() };
             channel.register_callback(confirms.clone()).await?;
             channel.confirm_select(ConfirmSelectArguments::default()).await?;
-            // Mandatory: a message that reaches no queue would else be confirmed like any other.
+            // Without `mandatory`, a message that reaches no queue would be confirmed like any other.
             let route = BasicPublishArguments::new("", &topic.part_name(partition)).mandatory(true).finish();
             queues.push(Queue { channel, route, confirms, sent: 0 });
         }
@@ -83,7 +83,7 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
 }
 
 async fn connect(topic: &Topic<'_>, nth: usize) -> anyhow::Result<Connection> {
-    // The user that a new node has, for the loopback address only.
+    // A new node's default user, which may connect only from the loopback address.
     let arguments = OpenConnectionArguments::new("127.0.0.1", topic.cluster.ports[nth], "guest", "guest");
     Ok(Connection::open(&arguments).await?)
 }
@@ -98,7 +98,7 @@ struct Queue {
     channel: Channel,
     route: BasicPublishArguments,
     confirms: Confirms,
-    /// Also the tag by which the last one will be confirmed.
+    /// The number of messages sent, which is also the delivery tag of the latest one.
     sent: u64,
 }
 

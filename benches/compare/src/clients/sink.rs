@@ -1,4 +1,4 @@
-//! Three brokers that acknowledge at once and keep nothing: what librdkafka does against them is its own ceiling.
+//! Three fake brokers that acknowledge immediately and store nothing, to measure librdkafka's own maximum throughput.
 
 use super::wire::{put_string, read_frame, record_counts, take, take_count, take_string, write_frame};
 use crate::clusters::BROKERS;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 
-/// Threads of this process, so their time counts as the load's. They know one topic, [`Self::TOPIC`].
+/// The fake brokers, which serve only [`Self::TOPIC`]. They run in this process, so their CPU time counts as load.
 pub struct Sink(Arc<Shared>);
 
 struct Shared {
@@ -33,7 +33,7 @@ impl Sink {
             thread::Builder::new().name("sink".into()).spawn(move || {
                 for stream in listener.incoming().flatten().take_while(|_| !shared.is_closed.load(Relaxed)) {
                     let shared = shared.clone();
-                    // An error closes the connection, and the client's records fail by that.
+                    // An error closes the connection, which fails the client's records.
                     let _ = thread::Builder::new().name("sink".into()).spawn(move || shared.serve(&stream));
                 }
             })?;
@@ -54,7 +54,7 @@ impl Drop for Sink {
     fn drop(&mut self) {
         self.0.is_closed.store(true, Relaxed);
         for port in self.0.ports {
-            // Wakes the thread that accepts.
+            // Wake the thread that is blocked in `accept`.
             let _ = TcpStream::connect((Ipv4Addr::LOCALHOST, port));
         }
     }
@@ -79,7 +79,7 @@ impl Shared {
         }
     }
 
-    /// Version 3.
+    /// Handles a Produce request in version 3.
     fn produce(&self, request: &mut &[u8], answer: &mut Vec<u8>) -> anyhow::Result<()> {
         take_string(request)?; // transactional id
         take(request, 6)?; // acks, timeout
@@ -105,7 +105,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Version 1.
+    /// Encodes a Metadata response in version 1.
     fn metadata(&self, answer: &mut Vec<u8>) -> anyhow::Result<()> {
         let brokers = u32::try_from(BROKERS)?;
         answer.put_u32(brokers);
@@ -124,18 +124,18 @@ impl Shared {
         for partition in 0..self.partitions {
             let leader = partition % brokers;
             answer.put_i16(0); // no error
-            // The leader is the one replica, and in sync.
+            // The leader is the only replica, and is in sync.
             [partition, leader, 1, leader, 1, leader].into_iter().for_each(|field| answer.put_u32(field));
         }
         Ok(())
     }
 }
 
-/// Always in version 0, in which a client that asked in a later one is told to ask again.
+/// Encodes an ApiVersions response in version 0. A client that used a later version gets an error and retries.
 fn api_versions(asked_in: i16, answer: &mut Vec<u8>) {
     answer.put_i16(if asked_in == 0 { 0 } else { UNSUPPORTED_VERSION });
     answer.put_i32(4);
-    // Nothing is fetched, but librdkafka writes batches of format 2 only to a broker that offers Fetch 4.
+    // Fetch is never used, but librdkafka sends format 2 batches only to a broker that offers Fetch 4.
     for (key, version) in [(PRODUCE, 3), (FETCH, 4), (METADATA, 1), (API_VERSIONS, 0)] {
         [key, version, version].into_iter().for_each(|field| answer.put_i16(field));
     }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _};
 use std::io::{Read, Write};
 
-/// Fills `buffer` from its start, and never shrinks it, so that it is zeroed once.
+/// Reads one frame into the start of `buffer`. The buffer never shrinks, so each byte is zeroed only once.
 pub(super) fn read_frame<'a>(stream: &mut impl Read, buffer: &'a mut Vec<u8>) -> anyhow::Result<&'a [u8]> {
     let mut size = [0; 4];
     stream.read_exact(&mut size)?;
@@ -29,18 +29,18 @@ pub(super) fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> anyhow::Result<&'a 
     rest.split_off(..bytes).context("a frame of Kafka's protocol ends too early")
 }
 
-/// Null is empty.
+/// Takes a nullable string, and treats null as empty.
 pub(super) fn take_string<'a>(rest: &mut &'a [u8]) -> anyhow::Result<&'a [u8]> {
     let bytes = rest.try_get_i16()?.try_into().unwrap_or(0);
     take(rest, bytes)
 }
 
-/// A length or a count, of which null is zero.
+/// Takes a length or a count, and treats null as zero.
 pub(super) fn take_count(rest: &mut &[u8]) -> anyhow::Result<usize> {
     Ok(rest.try_get_i32()?.try_into().unwrap_or(0))
 }
 
-/// How many records each batch has. A fetch may end in the middle of one, which is left out.
+/// Returns the record count of each batch. A fetch response may end with a partial batch, which is skipped.
 pub(super) fn record_counts(mut batches: &[u8]) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
         let bytes = 12 + batches.get(8..)?.try_get_u32().ok()? as usize;
@@ -49,5 +49,5 @@ pub(super) fn record_counts(mut batches: &[u8]) -> impl Iterator<Item = u32> {
 }
 
 const FRAME_BYTES_MAX: usize = 256 << 20;
-/// In the header of a batch of format 2.
+/// The byte position of the record count in a format 2 batch header.
 const RECORD_COUNT_POSITION: usize = 57;

@@ -1,4 +1,4 @@
-//! Apache Kafka in KRaft mode: each process is broker and controller, as each of Raftline's is.
+//! Starts Apache Kafka in KRaft mode. As in Raftline, each process is both broker and controller.
 
 use super::{BROKERS, Cluster, Folders, address, install};
 use crate::options::Options;
@@ -45,8 +45,9 @@ pub(super) fn start(options: &Options, folders: &Folders, folder: PathBuf) -> an
     Ok(Cluster { kind: ClusterKind::Kafka, version, ports, native_ports: None, folder, processes })
 }
 
-/// None of these is on a record's way. A deleted topic's files go within a second, not a minute later in another turn; the
-/// topic of offsets, which a consumer brings about, adds little to replication; and a pause of up to a day is no failure.
+/// Broker settings, none of which affects the produce or fetch path. A deleted topic's files are removed within a
+/// second instead of during a later turn. The offsets topic, which a consumer creates, adds little replication traffic.
+/// A pause of up to a day does not count as a failure.
 const SETTINGS: &str = "\
 process.roles=broker,controller
 controller.listener.names=CONTROLLER
@@ -60,10 +61,10 @@ initial.broker.registration.timeout.ms=86400000
 replica.lag.time.max.ms=86400000
 ";
 
-/// Those of Kafka's own start scripts. The last keeps the compilers' threads, so that their time can be read.
+/// The flags of Kafka's start scripts. The last one keeps the JIT threads alive, so that their CPU time can be read.
 const JVM_FLAGS: &str = "-Xms1G -Xmx1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 \
 -Djava.awt.headless=true -XX:-UseDynamicNumberOfCompilerThreads";
 
-/// Any 16 bytes in Base64.
+/// An arbitrary 16-byte value in Base64.
 const CLUSTER_ID: &str = "cmFmdGxpbmUtY29tcGFyZQ";

@@ -1,4 +1,4 @@
-//! NATS with JetStream. How often it syncs is a setting of the server, so the two ways are two clusters.
+//! Starts NATS with JetStream. The fsync interval is a server setting, so each interval needs its own cluster.
 
 use super::{BROKERS, Cluster, Folders, address, install};
 use crate::options::Options;

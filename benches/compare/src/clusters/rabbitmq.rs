@@ -1,4 +1,4 @@
-//! Debian's RabbitMQ, as three nodes that read nothing of the system's own, with a port mapper to themselves.
+//! Starts three nodes of Debian's RabbitMQ, with a private port mapper and none of the system's configuration.
 
 use super::{BROKERS, Cluster, Folders, address, install};
 use crate::processes::{Process, free_ports, output_of};
@@ -32,12 +32,12 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
         let mut command = Process::command("/usr/lib/rabbitmq/bin/rabbitmq-server");
         command.current_dir(&own).envs(mapper_environment.clone()).envs(ENVIRONMENT);
         command.envs(PATHS.map(|(name, file)| (name, own.join(file))));
-        // The first node leaves its secret there, and the others find it.
+        // The first node writes its Erlang cookie to `HOME`, where the others read it.
         command.env("HOME", &folder);
         command.env("RABBITMQ_NODENAME", format!("node{node}@localhost"));
         command.env("RABBITMQ_DIST_PORT", peer_ports[node - 1].to_string());
         let process = Process::start(&mut command, folders.log(ClusterKind::Rabbitmq, node))?;
-        // One after the other: a node that finds nobody begins a cluster of its own.
+        // Start the nodes in sequence, because a node that finds no peer forms its own cluster.
         process.wait_until_listening(ports[node - 1])?;
         processes.push(process);
     }
@@ -46,13 +46,13 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
 }
 
 const ENVIRONMENT: [(&str, &str); 3] = [
-    // The start script then becomes the node instead of its parent, and the node's time is that of the child.
+    // Makes the start script `exec` the node, so that the child process's CPU time is the node's.
     ("RUNNING_UNDER_SYSTEMD", "true"),
     ("RABBITMQ_LOGS", "-"),
     ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"),
 ];
 
-/// Each would else be one in /etc or /var.
+/// Paths that default to `/etc` or `/var`, relative to the node's directory.
 const PATHS: [(&str, &str); 6] = [
     ("RABBITMQ_CONFIG_FILE", "rabbitmq.conf"),
     ("RABBITMQ_ADVANCED_CONFIG_FILE", "advanced.config"),

@@ -1,4 +1,4 @@
-//! Raftline with its defaults.
+//! Starts Raftline with its default settings.
 
 use super::{BROKERS, Cluster, Folders, address};
 use crate::options::Options;
@@ -10,7 +10,7 @@ use std::process::Command;
 
 pub(super) fn start(options: &Options, folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluster> {
     let given = options.raftline.clone().map_or_else(|| build(folders), Ok)?;
-    // A copy stays the same binary, whatever is built meanwhile.
+    // Run a copy, so that a concurrent build cannot replace the binary.
     let binary = folder.join("raftline");
     std::fs::copy(&given, &binary).with_context(|| format!("cannot read {}", given.display()))?;
     let version = output_of(Command::new(&binary).arg("--version"))?;

@@ -1,4 +1,4 @@
-//! Curves as SVG. The vertical axis is logarithmic, since the systems lie decades apart.
+//! Draws charts as SVG. The vertical axis is logarithmic, since the systems differ by orders of magnitude.
 
 use crate::cases::Case;
 use crate::results::{Comparison, Latency, Row, range};
@@ -17,7 +17,7 @@ pub(super) struct Curve {
     points: Vec<(f64, f64)>,
 }
 
-/// What runs from left to right.
+/// The quantity on the horizontal dimension of a chart.
 #[derive(Clone, Copy)]
 enum Axis {
     Seconds,
@@ -76,7 +76,7 @@ impl Curve {
 }
 
 impl Chart {
-    /// `None` if there is nothing to draw.
+    /// Creates a chart, or returns `None` if no curve has a point.
     fn new(title: &'static str, axis: Axis, curves: impl Iterator<Item = Curve>) -> Option<Self> {
         let curves: Vec<Curve> = curves.filter(|curve| !curve.points.is_empty()).collect();
         (!curves.is_empty()).then_some(Self { title, axis, curves })
@@ -102,7 +102,7 @@ impl Chart {
             mesh.x_labels(5).max_light_lines(0).label_style(("sans-serif", 15));
             mesh.x_label_formatter(&x_label).y_label_formatter(&y_label).draw()?;
             for curve in &self.curves {
-                // A second in which nothing came through lies on the floor.
+                // A logarithmic axis has no zero, so draw a second without records at the bottom.
                 let points = curve.points.iter().map(|&(x, y)| (x, y.max(bottom)));
                 chart.draw_series(LineSeries::new(points, curve.colour.stroke_width(2)))?;
             }
@@ -112,7 +112,7 @@ impl Chart {
     }
 }
 
-/// Okabe and Ito's, which the colour-blind can tell apart, with grey in place of yellow.
+/// The Okabe-Ito palette for colour-blind readers, with grey instead of yellow.
 const COLOURS: [RGBColor; 8] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),

@@ -1,4 +1,4 @@
-//! Blocks as Markdown that also reads in a terminal, and as one page that loads nothing.
+//! Renders the report as Markdown that is readable in a terminal, and as a self-contained HTML page.
 
 use super::Block;
 use super::charts::Chart;

@@ -1,4 +1,4 @@
-//! Which figures stand in which table.
+//! Builds the tables of the report.
 
 use super::{Block, number};
 use crate::bars::{Bar, Bound, Verdict};
@@ -28,7 +28,7 @@ pub(super) fn bars(bars: &[Bar]) -> Block {
     table(&["measure", "ratio", "of single turns", "bar", "verdict"], bars.iter().map(line))
 }
 
-/// The figures with each row's terms, and below them the ratios to Raftline and to the machine's limits.
+/// Builds a case's tables: each system's figures and settings, then the ratios to Raftline and to the machine's limits.
 pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Block> {
     let mut blocks = Vec::new();
     if let Work::Produce(Load { pace: Pace::Rate(rate), .. }) = comparison.work {
@@ -57,9 +57,9 @@ pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Bloc
     blocks
 }
 
-/// A head, and what stands below it for each row.
+/// A header, and the function that formats each row's cell.
 type Column<'a> = (String, Box<dyn Fn(&Row) -> String + 'a>);
-/// A name, and how to read it off a turn.
+/// A label, and the function that reads the value from a turn.
 type Figure = (&'static str, fn(&Turn) -> Option<f64>);
 
 fn column<'a>(name: &str, of: impl Fn(&Turn) -> Option<f64> + 'a) -> Column<'a> {
@@ -117,7 +117,7 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
     let share = |name: &str, of: fn(&Turn) -> Option<f64>, limit: fn(&Limits) -> f64| {
         column(name, move |turn| quotient(of(turn)?, results.limit(limit)?))
     };
-    // Without brokers there are no replicas.
+    // The client-only measurement has no brokers, and so stores no replicas.
     let stored =
         |turn: &Turn| (turn.cores.brokers > 0.0).then(|| BROKERS as f64 * turn.megabytes_per_second());
     match case {
@@ -149,7 +149,7 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
     }
 }
 
-/// Turn by turn, as the bars have it.
+/// Returns the median of the per-turn ratios, as the bars do.
 fn ratio(dividend: &Row, divisor: &Row, of: fn(&Turn) -> Option<f64>) -> Option<f64> {
     median(
         dividend.turns.iter().zip(&divisor.turns).filter_map(|(one, other)| quotient(of(one)?, of(other)?)),
