@@ -1,5 +1,5 @@
-//! A cluster of broker processes for the end-to-end tests: free ports, a directory of its own, logs kept when a test
-//! fails, and every process ended with the test, whatever happens.
+//! A cluster of broker processes for end-to-end tests, on free ports and in a temporary directory. The processes are
+//! always killed when the test ends, and their logs are kept if it fails.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,12 +13,12 @@ use raftline_proto::ids::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// Brokers on this machine that form one cluster, numbered from 1.
+/// Local broker processes with node ids from 1.
 pub struct Cluster {
     program: PathBuf,
     name: String,
     brokers: Vec<Broker>,
-    /// Goes last; stays if the test fails.
+    /// The temporary directory, removed after the brokers are killed. It is kept if the test fails.
     dir: Option<TempDir>,
 }
 
@@ -31,7 +31,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// What it has logged, if that is a file with an end.
+    /// Returns the broker's log, or an empty string if the log is not a regular file.
     fn log_text(&self) -> String {
         if self.log.is_file() {
             std::fs::read_to_string(&self.log).unwrap_or_default()
@@ -53,7 +53,8 @@ impl Cluster {
         cluster
     }
 
-    /// Brokers with their data below `root`, not started yet; `extra` is added to each one's command line.
+    /// Configures brokers with their data under `root`, without starting them. `extra` is appended to each command
+    /// line.
     #[must_use]
     pub fn prepare(program: &str, name: &str, count: usize, root: &Path, extra: &[&str]) -> Self {
         let brokers = free_ports(count)
@@ -71,17 +72,17 @@ impl Cluster {
         Self { program: program.into(), name: name.to_owned(), brokers, dir: None }
     }
 
-    /// From its next start on a broker logs to this file.
+    /// Makes a broker log to `path` from its next start.
     pub fn log_to(&mut self, node: NodeId, path: &Path) {
         path.clone_into(&mut self.broker_mut(node).log);
     }
 
-    /// From their next start on brokers run this program.
+    /// Sets the executable that brokers use from their next start.
     pub fn run(&mut self, program: &Path) {
         program.clone_into(&mut self.program);
     }
 
-    /// Starts every broker that does not run.
+    /// Starts every broker that is not running.
     pub fn start_all(&mut self) {
         for node in self.nodes() {
             if self.broker(node).process.is_none() {
@@ -100,13 +101,13 @@ impl Cluster {
         self.start_as(node, &cluster);
     }
 
-    /// Starts one broker with more on its command line.
+    /// Starts one broker with additional arguments.
     pub fn start_with(&mut self, node: NodeId, more: &[&str]) {
         let cluster = self.name.clone();
         self.start_broker_as(node, &cluster, more);
     }
 
-    /// Starts one broker as a member of the cluster of this name.
+    /// Starts one broker with `cluster` as its cluster name.
     pub fn start_as(&mut self, node: NodeId, cluster: &str) {
         self.start_broker_as(node, cluster, &[]);
     }
@@ -128,7 +129,7 @@ impl Cluster {
         broker.process = Some(command.spawn().expect("the broker's program can be run"));
     }
 
-    /// Kills a broker at once (`kill -9`) and waits until it is gone.
+    /// Sends SIGKILL to a broker and waits for it to exit.
     pub fn kill(&mut self, node: NodeId) {
         if let Some(mut process) = self.broker_mut(node).process.take() {
             process.kill().expect("a process of ours can be killed");
@@ -136,7 +137,7 @@ impl Cluster {
         }
     }
 
-    /// Kills all brokers, the signals first, so that they die together.
+    /// Kills all brokers. All are signalled before any is awaited, so that they die together.
     pub fn kill_all(&mut self) {
         for node in self.nodes() {
             self.signal(node, Signal::KILL);
@@ -146,67 +147,66 @@ impl Cluster {
         }
     }
 
-    /// Asks a broker to stop (SIGTERM) and waits until it has.
+    /// Sends SIGTERM to a broker and waits for it to exit.
     ///
     /// # Panics
-    /// If it does not run.
+    /// Panics if the broker is not running.
     pub fn stop(&mut self, node: NodeId) -> ExitStatus {
         self.signal(node, Signal::TERM);
         let mut process = self.broker_mut(node).process.take().expect("a running broker");
         process.wait().expect("a process of ours can be waited for")
     }
 
-    /// Asks a broker to stop, and does not wait.
+    /// Sends SIGTERM to a broker without waiting.
     pub fn ask_to_stop(&self, node: NodeId) {
         self.signal(node, Signal::TERM);
     }
 
-    /// Halts a broker (SIGSTOP) as if its machine hung.
+    /// Sends SIGSTOP to a broker, to simulate a hung machine.
     pub fn pause(&self, node: NodeId) {
         self.signal(node, Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Sends SIGCONT to a paused broker.
     pub fn resume(&self, node: NodeId) {
         self.signal(node, Signal::CONT);
     }
 
-    /// How a broker ended, if it has.
+    /// Returns a broker's exit status, or `None` while it is running.
     pub fn exit_status(&mut self, node: NodeId) -> Option<ExitStatus> {
         self.broker_mut(node).process.as_mut()?.try_wait().expect("a process of ours can be asked after")
     }
 
-    /// The id of a broker's process; `None` if it does not run.
+    /// Returns a broker's process id, or `None` if it is not running.
     #[must_use]
     pub fn process_id(&self, node: NodeId) -> Option<u32> {
         self.broker(node).process.as_ref().map(Child::id)
     }
 
-    /// Where clients reach a broker.
+    /// Returns a broker's gRPC address.
     #[must_use]
     pub fn address(&self, node: NodeId) -> String {
         format!("127.0.0.1:{}", self.broker(node).port)
     }
 
-    /// Where clients reach the cluster.
+    /// Returns the gRPC addresses of all brokers.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.nodes().into_iter().map(|node| self.address(node)).collect()
     }
 
-    /// A broker's directory.
     #[must_use]
     pub fn data_dir(&self, node: NodeId) -> &Path {
         &self.broker(node).data_dir
     }
 
-    /// What a broker has logged so far.
+    /// Returns a broker's log output so far.
     #[must_use]
     pub fn log(&self, node: NodeId) -> String {
         self.broker(node).log_text()
     }
 
-    /// A client of the cluster, once a broker answers.
+    /// Connects a client, waiting until a broker responds.
     pub async fn client(&self) -> Client {
         let config = ClientConfig::default().connect_timeout(PATIENCE);
         match Client::connect(self.addresses(), config).await {
@@ -215,10 +215,10 @@ impl Cluster {
         }
     }
 
-    /// Waits until all of these brokers are registered and alive, and each partition of `topics` has a live leader.
+    /// Waits until all brokers are registered and alive, and each partition of `topics` has a live leader.
     pub async fn wait_until_ready(&self, client: &Client, topics: &[&str]) -> ClusterMetadata {
         let wanted: Vec<String> = topics.iter().map(|&topic| topic.to_owned()).collect();
-        wait_for("a cluster that is ready", async || {
+        wait_for("the cluster to be ready", async || {
             let metadata = client.admin().cluster(wanted.clone()).await.ok()?;
             let alive = metadata.brokers.iter().filter(|broker| broker.alive).count();
             let leads = |partition: &PartitionInfo| {
@@ -232,7 +232,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a partition has a leader that `accept` likes.
+    /// Waits until a partition has a leader for which `accept` returns true.
     pub async fn wait_for_leader(
         &self,
         client: &Client,
@@ -253,7 +253,7 @@ impl Cluster {
         let Some(process) = &self.broker(node).process else { return };
         let id = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
         if let Some(id) = id {
-            // One that has ended by itself is found out by whoever waits for it.
+            // If the process has already exited, a later wait reports that.
             let _ = kill_process(id, signal);
         }
     }
@@ -280,7 +280,7 @@ impl Drop for Cluster {
         }
         match self.dir.take() {
             Some(dir) => eprintln!("the brokers' logs and data are kept in {}", dir.keep().display()),
-            // The folder is the caller's, who removes it.
+            // The caller owns the directory and will remove it, so print the logs instead.
             None => {
                 for broker in &self.brokers {
                     let log = broker.log_text();
@@ -293,13 +293,13 @@ impl Drop for Cluster {
     }
 }
 
-/// How long anything may take before a test gives up. Generous: a busy machine is not a failure.
+/// The timeout of any step of a test. It is generous so that a busy machine does not cause failures.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Asks again and again until there is an answer.
+/// Polls `ask` until it returns a value.
 ///
 /// # Panics
-/// If there is none for [`PATIENCE`].
+/// Panics if there is no value after [`PATIENCE`].
 pub async fn wait_for<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let answered = tokio::time::timeout(PATIENCE, async {
         loop {
@@ -315,5 +315,5 @@ pub async fn wait_for<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) ->
     }
 }
 
-/// How much of a broker's log is shown where a test fails.
+/// The number of log lines printed per broker when a test fails.
 const LINES_SHOWN: usize = 40;

@@ -1,5 +1,4 @@
-//! What brokers' clients notice of what goes on beside them: of a large topic that is deleted, and of others that want the
-//! processors.
+//! Measures how clients are affected by other activity: the deletion of a large topic, and competition for the CPUs.
 
 use std::fs::OpenOptions;
 use std::path::Path;
@@ -14,23 +13,23 @@ use raftline_proto::ids::PartitionIndex;
 
 use crate::cluster::Cluster;
 
-/// A large topic is deleted beside a paced load.
+/// Options for deleting a large topic during a fixed-rate load.
 #[derive(Clone, Copy, Debug)]
 pub struct Deleting {
-    /// Its partitions, each with a replica on all three brokers.
+    /// The topic's partition count. Each partition has a replica on all three brokers.
     pub partitions: u32,
-    /// What it takes of each broker's disk, in MiB.
+    /// The topic's size on each broker's disk, in MiB.
     pub mib: u64,
-    /// How long each measurement takes.
+    /// The duration of each measurement.
     pub watch: Duration,
-    /// How often both are measured.
+    /// The number of pairs of measurements, without and with a deletion.
     pub rounds: u32,
 }
 
-/// Prints the longest gap between the acknowledgements of others, without and with the deletion.
+/// Prints the longest gap between acknowledgements on another topic, without and with the deletion.
 ///
 /// # Errors
-/// The cluster does not do its part, or the longest gap with the deletions is more than twice the longest without.
+/// Fails if a request fails, or if the longest gap with a deletion is more than twice the longest without.
 pub async fn deleting(program: &str, deleting: Deleting) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "deleting", 3);
     let client = cluster.client().await;
@@ -65,19 +64,19 @@ pub async fn deleting(program: &str, deleting: Deleting) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Others take the processors while brokers are loaded.
+/// Options for loading the brokers while other processes compete for the CPUs.
 #[derive(Clone, Copy, Debug)]
 pub struct Starved {
-    /// Busy loops beside brokers and load, at the same priority.
+    /// The number of busy loops, which run at the same priority as the brokers and the load.
     pub loops: u32,
-    /// For how long.
+    /// The duration of the load.
     pub watch: Duration,
 }
 
-/// Prints how many leaders changed.
+/// Prints the number of leader changes under CPU starvation.
 ///
 /// # Errors
-/// The cluster does not do its part, or a leader changed.
+/// Fails if a request fails or a leader changed.
 pub async fn starved(program: &str, starved: Starved) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "starved", 3);
     let client = cluster.client().await;
@@ -106,10 +105,10 @@ pub async fn starved(program: &str, starved: Starved) -> anyhow::Result<()> {
 const PACED: &str = "paced";
 const RECORD_BYTES: usize = 1024;
 
-/// Between two records of the paced load.
+/// The interval between records of the fixed-rate load.
 const PACE: Duration = Duration::from_millis(2);
 
-/// Unacknowledged records of the load that goes as fast as it can.
+/// The maximum number of unacknowledged records in the full-speed load.
 const IN_FLIGHT: usize = 20_000;
 
 async fn create(cluster: &Cluster, client: &Client, name: &str, partitions: u32) -> anyhow::Result<()> {
@@ -119,7 +118,7 @@ async fn create(cluster: &Cluster, client: &Client, name: &str, partitions: u32)
     Ok(())
 }
 
-/// Gives each segment of a topic real extents, on every broker; says how many there are.
+/// Allocates `bytes` of disk space to each of a topic's segments on every broker. Returns the number of segments.
 async fn extend(cluster: &Cluster, client: &Client, topic: &str, bytes: u64) -> anyhow::Result<u32> {
     let metadata = client.admin().cluster(vec![topic.to_owned()]).await?;
     let mut count = 0;
@@ -141,10 +140,10 @@ async fn extend(cluster: &Cluster, client: &Client, topic: &str, bytes: u64) -> 
 fn reserve(path: &Path, bytes: u64) -> anyhow::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes)
-        .with_context(|| format!("{}: room for {bytes} bytes", path.display()))
+        .with_context(|| format!("{}: failed to allocate {bytes} bytes", path.display()))
 }
 
-/// The longest time without an acknowledgement under a paced load, while something else is done.
+/// Runs `beside` during a fixed-rate load, and returns the longest time between two acknowledgements.
 async fn longest_gap(
     client: &Client,
     watch: Duration,
@@ -181,7 +180,7 @@ async fn longest_gap(
     Ok(Duration::from_micros(longest.load(Ordering::Relaxed)))
 }
 
-/// Writes as fast as it can; says how many records were acknowledged.
+/// Produces at full speed for `watch`, and returns the number of acknowledged records.
 async fn flat_out(client: &Client, watch: Duration) -> anyhow::Result<f64> {
     let producer = client.producer(ProducerConfig::default());
     let value = vec![b'x'; RECORD_BYTES];
@@ -205,18 +204,18 @@ async fn flat_out(client: &Client, watch: Duration) -> anyhow::Result<f64> {
         });
     }
     producer.close().await?;
-    ensure!(!refused.load(Ordering::Relaxed), "a record was refused for good");
+    ensure!(!refused.load(Ordering::Relaxed), "a record was permanently rejected");
     let count = acknowledged.load(Ordering::Relaxed);
     Ok(f64::from(u32::try_from(count).unwrap_or(u32::MAX)))
 }
 
-/// The terms of the loaded partitions.
+/// Returns the Raft term of each partition of the loaded topic.
 async fn terms(client: &Client) -> anyhow::Result<Vec<u64>> {
     let metadata = client.admin().cluster(vec![PACED.to_owned()]).await?;
     Ok(metadata.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.term).collect())
 }
 
-/// A process that does nothing, as fast as it can. Ends with its value.
+/// A process that spins on a CPU until this value is dropped.
 struct BusyLoop(Child);
 
 impl BusyLoop {

@@ -1,7 +1,8 @@
-//! Hostile bytes on the Kafka port: requests of every API and version, whole, damaged, cut short and made up, sent by
-//! many connections at a set rate, while a well-behaved connection beside them measures its own round trips. What it
-//! measures is held against the same while as many sound requests are sent in the same way, in turns. The senders are a
-//! process that yields to all others: what they take of the processors is not the broker's.
+//! Sends malformed input to a live broker's Kafka listener.
+//!
+//! Many connections send valid, corrupted, truncated and random requests of every API and version, at a fixed rate.
+//! Meanwhile a well-behaved connection measures its round-trip times. For comparison, these rounds alternate with
+//! rounds of as many valid requests. The senders run in an idle-priority process, so they take no CPU from the broker.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -35,25 +36,25 @@ mod target;
 pub use target::HostileTarget;
 use target::TargetConnection;
 
-/// What to send.
+/// The volume and rate of the traffic, and the listener that receives it.
 #[derive(Clone, Copy, Debug)]
 pub struct Hostile {
-    /// Frames in all.
+    /// The total number of frames.
     pub frames: u64,
-    /// Connections that send them, each its part.
+    /// The number of concurrent connections, which share the frames equally.
     pub connections: u64,
-    /// Frames a second, all connections together.
+    /// Frames per second, over all connections.
     pub rate: u64,
-    /// Where the damage comes from.
+    /// The seed that determines the requests and their corruption.
     pub seed: u64,
-    /// What the listener demands.
+    /// The TLS and SASL settings of the listener.
     pub listener: ListenerSecurity,
 }
 
-/// Starts a broker and measures a connection to it, in turns: alone, beside sound requests, beside the hostile frames.
+/// Starts a broker and measures one connection's latency: alone, during valid requests, and during malformed ones.
 ///
 /// # Errors
-/// The broker died, alarmed, filled its log, or took more memory than its bound.
+/// Fails if the broker exits, logs an error, floods its log, or exceeds its memory bound.
 pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     let dir = tempfile::TempDir::with_prefix("raftline-hostile-")?;
     let flags = secure(dir.path(), hostile.listener)?;
@@ -129,7 +130,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes what such a listener needs into the folder, and gives the broker's flags.
+/// Writes the certificates and keys that `listener` needs to `folder`, and returns the broker's flags.
 fn secure(folder: &std::path::Path, listener: ListenerSecurity) -> anyhow::Result<Vec<String>> {
     let file = |key, name| format!("--{key}={}", folder.join(name).display());
     let mut flags = vec![format!("--kafka={listener}://127.0.0.1:0")];
@@ -157,8 +158,8 @@ fn secure(folder: &std::path::Path, listener: ListenerSecurity) -> anyhow::Resul
     Ok(flags)
 }
 
-/// Sends from a process of its own, which has a processor only when nobody else wants it, as though it were another machine.
-/// Returns how many connections the broker closed.
+/// Runs the senders in an idle-priority child process, which approximates a separate machine. Returns the number of
+/// connections that the broker closed.
 async fn send_from_outside(target: &HostileTarget, hostile: Hostile, frames: Frames) -> anyhow::Result<u64> {
     let mut arguments = vec![
         "senders".to_owned(),
@@ -194,16 +195,16 @@ async fn send_from_outside(target: &HostileTarget, hostile: Hostile, frames: Fra
     String::from_utf8(output.stdout)?.trim().parse().context("how many connections were closed")
 }
 
-/// What the senders send.
+/// The kind of traffic that the senders generate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frames {
-    /// Requests as clients make them.
+    /// Well-formed requests, as clients send them.
     Sound,
-    /// The same, damaged.
+    /// Randomly corrupted requests.
     Hostile,
 }
 
-/// Sends all of it, and returns how many connections the other end closed.
+/// Sends all frames, and returns the number of connections that the broker closed.
 #[must_use]
 pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
     let closed = Arc::new(AtomicU64::new(0));
@@ -229,13 +230,13 @@ pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
         })
         .collect();
     for sender in senders.into_iter().flatten() {
-        // A sender's panic shows in the output.
+        // A sender's panic has already been printed.
         drop(sender.join());
     }
     closed.load(Ordering::Relaxed)
 }
 
-/// One request, whole.
+/// A well-formed request, before any corruption.
 struct Whole {
     api: Api,
     version: i16,
@@ -272,7 +273,7 @@ fn sized(frame: &[u8]) -> Vec<u8> {
     [&size.to_be_bytes()[..], frame].concat()
 }
 
-/// One frame with its size, or what claims to be one.
+/// Generates one size-prefixed frame whose body, header or size may be corrupt.
 fn hostile_bytes(rng: &mut Random) -> Vec<u8> {
     let mut request = whole(rng);
     if !rng.one_in(8) {
@@ -290,8 +291,8 @@ fn hostile_bytes(rng: &mut Random) -> Vec<u8> {
     [&size.to_be_bytes()[..], &frame].concat()
 }
 
-/// A connection that is made anew whenever the broker closes it, and whose answers are thrown away. Also after a few
-/// frames: behind a request that waits, such as for the other members of its group, nothing is looked at.
+/// A connection that discards responses and reconnects whenever the broker closes it. It also reconnects after a few
+/// frames, because the broker processes nothing behind a blocked request, such as a join that awaits other members.
 struct Sender {
     target: HostileTarget,
     frames: Frames,
@@ -313,7 +314,7 @@ impl Sender {
             self.frames_left = 1 + rng.below(FRAMES_MAX);
             self.stream = match self.frames {
                 Frames::Sound => self.target.connect_well().ok(),
-                // A damaged login may have been cut off already.
+                // The broker may already have closed the connection after a corrupt login.
                 Frames::Hostile => {
                     self.target.connect_somehow(rng).or_else(|_| self.target.connect_well()).ok()
                 }
@@ -329,7 +330,7 @@ impl Sender {
     }
 }
 
-/// Reads what is there, and sees whether the other end is still there.
+/// Discards the pending responses, and returns whether the broker has kept the connection open.
 fn is_open(TargetConnection { socket, stream }: &mut TargetConnection) -> bool {
     let mut answers = [0; 16 << 10];
     if socket.set_nonblocking(true).is_err() {
@@ -345,18 +346,18 @@ fn is_open(TargetConnection { socket, stream }: &mut TargetConnection) -> bool {
     open && socket.set_nonblocking(false).is_ok()
 }
 
-/// A well-behaved connection that asks for metadata again and again.
+/// A well-behaved connection that times repeated Metadata requests.
 struct Meter {
     stop: Arc<AtomicBool>,
     asking: thread::JoinHandle<io::Result<Vec<Duration>>>,
 }
 
-/// How long round trips took.
+/// The durations of the measured round trips.
 #[derive(Default)]
 struct Took(Vec<Duration>);
 
 impl Took {
-    /// The time that this many of a hundred round trips stayed below.
+    /// Returns the round-trip time at percentile `part`.
     fn at(&self, part: usize) -> Duration {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
@@ -377,7 +378,7 @@ impl Meter {
         let stopped = Arc::clone(&stop);
         let asking = thread::Builder::new().name("meter".to_owned()).spawn(move || {
             let mut took = Vec::new();
-            // Version 1, no topics.
+            // Version 1, with an empty topic list.
             let request = frame(Api::Metadata, 1, &0_i32.to_be_bytes());
             let size = i32::try_from(request.len()).unwrap_or(i32::MAX);
             let request = [&size.to_be_bytes()[..], &request].concat();
@@ -392,11 +393,11 @@ impl Meter {
         Ok(Self { stop, asking })
     }
 
-    /// Adds what was measured.
+    /// Ends the measurement and appends its samples to `to`.
     fn stop(self, to: &mut Took) -> anyhow::Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let asked = self.asking.join().map_err(|_| anyhow::anyhow!("the meter panicked"))?;
-        to.0.extend(asked.context("a well-behaved connection was harmed")?);
+        to.0.extend(asked.context("the well-behaved connection failed")?);
         Ok(())
     }
 }
@@ -406,15 +407,15 @@ fn wall_clock() -> Instant {
     Instant::now()
 }
 
-/// Frames of one connection at most.
+/// The maximum number of frames sent on one connection.
 const FRAMES_MAX: usize = 8;
 
-/// Frames of one round, hostile or sound: some seconds of each in turn, so that the machine is the same for both.
+/// The most frames of each kind in one round. Alternating every few seconds gives both kinds the same conditions.
 const ROUND_FRAMES_MAX: u64 = 50_000;
 
-/// How long the other connection is measured alone, in each round.
+/// The time in each round during which the well-behaved connection is measured alone.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// The shares of memory that requests may take (`KAFKA_FRAME_KIBIBYTES_MAX`), and as much for small buffers, groups
-/// that damaged requests made, and the allocator's rounding.
+/// The allowed growth of peak memory: the budget for requests (`KAFKA_FRAME_KIBIBYTES_MAX`), and as much again for
+/// small buffers, groups created by corrupt requests, and allocator rounding.
 const GROWTH_KIB_MAX: u64 = 512 << 10;

@@ -1,7 +1,7 @@
-//! What brokers cost while nobody uses them: their processor time and memory, as the kernel counts them.
+//! Measures the CPU time and memory of idle brokers, as the kernel reports them.
 //!
-//! A cluster of broker processes is started, given some partitions and, if wanted, a load; then it is left alone until
-//! its groups rest, and watched. The load is timed as well, and so is a restart with all of its data.
+//! It starts a cluster, creates partitions and optionally writes data. It then waits until the groups are idle, and
+//! measures. If data was written, it also times a restart and measures again.
 
 use std::fs;
 use std::io;
@@ -13,34 +13,34 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 
 use crate::cluster::Cluster;
 
-/// What to measure.
+/// The cluster's contents and the timing of the measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Idle {
-    /// Topics of three partitions with three replicas each.
+    /// The number of topics, each with three partitions of three replicas.
     pub topics: u32,
-    /// MiB of records of 1 KiB to be written first, over all partitions.
+    /// The MiB to write beforehand, in 1 KiB records spread over all partitions.
     pub load_mib: u64,
-    /// How long the cluster is left alone before it is watched. Groups rest after 60 to 120 s.
+    /// The wait before the measurement. Groups become idle after 60 to 120 s.
     pub settle: Duration,
-    /// How long it is watched.
+    /// The duration of the measurement.
     pub watch: Duration,
 }
 
-/// What one broker costs.
+/// The resource usage of one broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
-    /// Processor time, in hundredths of a core.
+    /// CPU usage, as a percentage of one core.
     pub cpu_percent: f64,
     /// Resident memory, in KiB.
     pub resident_kib: u64,
-    /// The part of it that no file backs.
+    /// The resident memory that is not backed by a file, in KiB.
     pub anonymous_kib: u64,
 }
 
-/// Measures and prints: fresh or after the load, then after a `kill -9` of all brokers and their restart.
+/// Prints the idle cost. If data was written, repeats the measurement after killing and restarting all brokers.
 ///
 /// # Errors
-/// The cluster does not do its part, or this is not Linux.
+/// Fails if a request fails or the system is not Linux.
 pub async fn measure(program: &str, idle: Idle) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "idle", 3);
     let client = cluster.client().await;
@@ -75,7 +75,7 @@ pub async fn measure(program: &str, idle: Idle) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes records of 1 KiB to all partitions in turn.
+/// Produces 1 KiB records round-robin to all partitions.
 async fn load(client: &Client, topics: &[String], mib: u64) -> anyhow::Result<()> {
     let producer = client.producer(ProducerConfig::default());
     let value = vec![b'x'; RECORD_BYTES];
@@ -93,10 +93,10 @@ async fn load(client: &Client, topics: &[String], mib: u64) -> anyhow::Result<()
     Ok(())
 }
 
-/// With the record's own overhead of some bytes.
+/// The size of a value, without the few bytes of record overhead.
 const RECORD_BYTES: usize = 1024;
 
-/// Waits until each partition says where it ends, which only a leader in its own term does.
+/// Waits until each partition returns its end offset, which requires a leader that has committed in its own term.
 async fn every_partition_answers(client: &Client, topics: &[String]) -> anyhow::Result<()> {
     for topic in topics {
         for partition in 0..3 {
@@ -106,7 +106,7 @@ async fn every_partition_answers(client: &Client, topics: &[String]) -> anyhow::
     Ok(())
 }
 
-/// Leaves the brokers alone, then prints what each costs.
+/// Waits for the brokers to become idle, then measures and prints each one's usage.
 async fn watch(cluster: &Cluster, idle: Idle, when: &str) -> anyhow::Result<()> {
     println!(
         "{when}: left alone for {} s, then watched for {} s",
@@ -130,14 +130,14 @@ async fn watch(cluster: &Cluster, idle: Idle, when: &str) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// A broker's memory.
+/// A broker's peak usage of RAM.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Memory {
-    /// The most that was ever resident, in KiB.
+    /// The peak resident size, in KiB.
     pub(crate) peak_kib: u64,
 }
 
-/// Asks the kernel.
+/// Reads a broker's peak memory from `/proc`.
 pub(crate) fn memory(cluster: &Cluster, node: NodeId) -> anyhow::Result<Memory> {
     Ok(Memory { peak_kib: status_field(&proc_file(cluster, node, "status")?, "VmHWM")? })
 }
@@ -158,10 +158,10 @@ fn cost(cluster: &Cluster, node: NodeId, used: Duration, watched: Duration) -> a
     })
 }
 
-/// The processor time of a broker so far, user and system.
+/// Returns a broker's user and system CPU time so far.
 fn spent(cluster: &Cluster, node: NodeId) -> anyhow::Result<Duration> {
     let stat = proc_file(cluster, node, "stat")?;
-    // The second field is the program's name in brackets and may hold blanks; user and system time are 14 and 15.
+    // Field 2 is the program's name in parentheses, and may contain spaces. User and system time are fields 14 and 15.
     let after_name = stat.rsplit_once(')').context("no name in /proc/PID/stat")?.1;
     let mut fields = after_name.split_whitespace().skip(11);
     let mut next =

@@ -1,38 +1,38 @@
-//! Real input for the end-to-end tests: log files as they are found, line by line and back without losing a byte.
+//! Input for the end-to-end tests: real or generated log files, split into lines that join back to the same bytes.
 
 use std::path::{Path, PathBuf};
 
 use raftline_sim::random::Random;
 
-/// One file, cut into lines.
+/// One file, split into lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input {
-    /// A topic's name.
+    /// The name of the topic for this file.
     pub name: String,
-    /// What stands between line feeds: carriage returns stay, empty lines too. After a final line feed there is one
-    /// more, empty line, so that joining by line feeds gives the file again.
+    /// The bytes between line feeds, including carriage returns and empty lines. A final line feed is followed by an
+    /// empty line, so that joining the lines restores the file.
     pub lines: Vec<Vec<u8>>,
 }
 
 impl Input {
-    /// Cuts a file's content.
+    /// Splits `content` at line feeds.
     #[must_use]
     pub fn new(name: &str, content: &[u8]) -> Self {
         let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
         Self { name: name.to_owned(), lines }
     }
 
-    /// The file's content again.
+    /// Joins the lines into the original file.
     #[must_use]
     pub fn content(&self) -> Vec<u8> {
         self.lines.join(&b'\n')
     }
 }
 
-/// Names the folder with the real log files; by default it is looked for beside the workspace.
+/// The environment variable that names the directory of Loghub files. The default is next to the workspace.
 pub const FOLDER_VARIABLE: &str = "RAFTLINE_LOGHUB";
 
-/// The real log files; `None` where there are none.
+/// Reads the Loghub sample files, or returns `None` if there are none.
 #[must_use]
 pub fn loghub() -> Option<Vec<Input>> {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/loghub");
@@ -48,8 +48,8 @@ pub fn loghub() -> Option<Vec<Input>> {
     (!inputs.is_empty()).then_some(inputs)
 }
 
-/// Files of the same shape made from a seed: lines that end in CR LF, bare carriage returns, bytes that are no UTF-8,
-/// very long lines, empty ones, a file without a last line feed, and an empty file.
+/// Generates log files from a seed. They include CR LF endings, bare carriage returns, invalid UTF-8, very long and
+/// empty lines, a file without a final line feed, and an empty file.
 #[must_use]
 pub fn generated(seed: u64) -> Vec<Input> {
     let mut rng = Random::from_seed(seed);
@@ -96,14 +96,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_join_to_the_same_bytes() {
+    fn joining_the_lines_restores_the_file() {
         for content in [&b""[..], b"\n", b"a\r\n\rb\n\n", b"no end", b"\xff\xfe\n"] {
             assert_eq!(Input::new("x", content).content(), content);
         }
     }
 
     #[test]
-    fn generated_files_have_every_shape() {
+    fn generated_files_cover_all_edge_cases_and_are_deterministic() {
         let inputs = generated(1);
         assert_eq!(inputs.len(), 16);
         let lines = || inputs.iter().flat_map(|input| &input.lines);

@@ -1,4 +1,4 @@
-//! For how long clients wait when a broker fails: the longest time that any partition goes without an acknowledgement
+//! Measures how long clients wait when a broker fails: the longest time for which any partition acknowledges nothing
 //! (docs/failures.md).
 
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 
 use crate::cluster::Cluster;
 
-/// What is done to brokers.
+/// A failure that is injected into the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Interruption {
     Nothing,
-    /// One is stopped in good order, as in a rolling restart.
+    /// One broker shuts down gracefully, as in a rolling restart.
     Stop,
     Kill,
-    /// One stands still for [`PAUSE`].
+    /// One broker is suspended for [`PAUSE`].
     Pause,
-    /// All are killed and started again at once.
+    /// All brokers are killed and restarted immediately.
     KillAll,
 }
 
@@ -35,18 +35,18 @@ const FAULTS: [Interruption; 5] = [
 const TOPIC: &str = "interrupted";
 const PARTITIONS: u32 = 8;
 
-/// Between two records: each partition gets one every 16 ms.
+/// The interval between records. Each partition gets one every 16 ms.
 const PACE: Duration = Duration::from_millis(2);
 
 const PAUSE: Duration = Duration::from_secs(8);
 
-/// From one fault to the next.
+/// The duration of the load around one failure.
 const WATCH: Duration = Duration::from_secs(12);
 
-/// Prints the shortest and the longest interruption of `rounds` faults of each kind.
+/// Injects each kind of failure `rounds` times, and prints the shortest and longest interruption.
 ///
 /// # Errors
-/// The cluster does not do its part, or a record is refused for good.
+/// Fails if a request fails or a record is permanently rejected.
 pub async fn interrupted(program: &str, rounds: u32) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "interrupted", 3);
     let client = cluster.client().await;
@@ -82,7 +82,7 @@ async fn longest_gap(
     let last: Arc<Vec<AtomicU64>> = Arc::new((0..PARTITIONS).map(|_| AtomicU64::new(0)).collect());
     let longest = Arc::new(AtomicU64::new(0));
     let found = Arc::clone(&longest);
-    // A task of its own: brokers are waited for on this one's thread.
+    // The load needs its own task, because waiting for a broker process blocks this thread.
     let load = tokio::spawn(async move {
         let mut pace = tokio::time::interval(PACE);
         let mut tickets = Vec::new();
@@ -103,7 +103,7 @@ async fn longest_gap(
             }));
         }
         for ticket in tickets {
-            ticket.await?.context("a record was refused for good")?;
+            ticket.await?.context("a record was permanently rejected")?;
         }
         producer.close().await?;
         anyhow::Ok(())
@@ -113,7 +113,7 @@ async fn longest_gap(
     Ok(Duration::from_micros(found.load(Ordering::Relaxed)))
 }
 
-/// Does it to the broker that leads partition 0, and sees to it that all run again.
+/// Injects `fault` into the leader of partition 0, then brings all brokers back.
 async fn inflict(cluster: &mut Cluster, client: &Client, fault: Interruption) -> anyhow::Result<()> {
     tokio::time::sleep(WATCH / 12).await;
     let victim = leader(client).await?;

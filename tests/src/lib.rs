@@ -1,6 +1,8 @@
-//! Raftline's proof: the deterministic simulator ([`sim`]), and what the end-to-end tests share: clusters of broker
-//! processes ([`cluster`]) and files to feed them with ([`inputs`]); what idle brokers cost ([`idle`]), and what
-//! hostile bytes do to them ([`hostile`]); and the faults that all of this has to notice ([`mutations`]).
+//! Test infrastructure that uses real broker processes. The simulator is in the `raftline-sim` crate.
+//!
+//! - [`cluster`] and [`inputs`] provide broker processes and input files for the end-to-end tests.
+//! - [`idle`] measures the cost of idle brokers, and [`hostile`] sends them malformed requests.
+//! - [`mutations`] checks that the tests catch deliberate bugs.
 #![forbid(unsafe_code)]
 
 pub mod cluster;
@@ -14,11 +16,11 @@ pub mod versions;
 
 use std::io::Write;
 
-/// Says of the test under way that it cannot be run here, and why: on a line that begins with `SKIPPED`, which the test
-/// harness does not swallow, so that it can be counted.
+/// Reports that the current test cannot run here, and why. The line starts with `SKIPPED` and bypasses the test
+/// harness's output capture, so that skips can be counted.
 pub fn skipped(why: &str) {
     let current = std::thread::current();
     let test = current.name().unwrap_or("a test");
-    // If nobody can read it, nobody counts it.
+    // If stderr is closed, the line has no reader anyway.
     drop(writeln!(std::io::stderr(), "SKIPPED {test}: {why}"));
 }

@@ -1,5 +1,5 @@
-//! `raftline-tests`: the simulator on the command line, the cost of idle brokers, and the broker process of the
-//! end-to-end tests.
+//! The `raftline-tests` command, which runs the simulator, the mutants and measurements of real clusters. It also
+//! serves as the broker process of the end-to-end tests.
 #![forbid(unsafe_code)]
 
 use raftline_broker::security::ListenerSecurity;
@@ -16,7 +16,7 @@ use raftline_tests::interrupted;
 use raftline_tests::mutations::judge::{self, Choice};
 use raftline_tests::versions;
 
-/// Raftline's proof.
+/// Run Raftline's simulator, mutants and cluster measurements.
 #[derive(Parser)]
 struct Cli {
     #[command(subcommand)]
@@ -25,52 +25,52 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs whole clusters in virtual time, one per seed, and checks every property after every event.
+    /// Simulate one cluster per seed in virtual time, checking every property after every event.
     Sim(raftline_sim::cli::SimArgs),
-    /// Measures what the brokers of an idle cluster cost, and how soon a killed cluster is back.
+    /// Measure the CPU and memory of idle brokers, and the restart time of a killed cluster.
     Idle(IdleArgs),
-    /// Measures what others notice while a large topic is deleted.
+    /// Measure how deleting a large topic affects other topics.
     Deleting(DeletingArgs),
-    /// Measures for how long partitions take no records when a broker fails.
+    /// Measure how long partitions accept no records when a broker fails.
     Interrupted {
-        /// How often each fault comes.
+        /// Number of times to inject each failure.
         #[arg(long, default_value_t = 5)]
         rounds: u32,
     },
-    /// Upgrades a cluster of an older version to this one under load, back, and for good.
+    /// Upgrade a cluster from an older version under load, roll it back, and upgrade it permanently.
     Versions {
-        /// The older version's `raftline`.
+        /// Path of the older version's `raftline`.
         #[arg(long)]
         before: PathBuf,
     },
-    /// Counts leader changes while others take the processors.
+    /// Count leader changes while other processes compete for the CPUs.
     Starved(StarvedArgs),
-    /// Sends hostile bytes to a broker's Kafka port and sees what they do to it and to others.
+    /// Send malformed requests to a broker's Kafka listener, and measure the effect on it and on other clients.
     Hostile(HostileArgs),
-    /// Switches deliberate faults on, one at a time, and sees each be noticed.
+    /// Enable mutants one at a time, and check that each is caught.
     Mutations {
-        /// Only these; tests/mutations lists them.
+        /// Run only these mutants; tests/mutations lists the names.
         #[arg(conflicts_with = "essential")]
         names: Vec<String>,
         /// Run only the mutants that break durability or election safety.
         #[arg(long)]
         essential: bool,
     },
-    /// The senders of `hostile`: print how many connections were closed.
+    /// Run the senders of `hostile`, and print how many connections were closed.
     #[command(hide = true)]
     Senders {
-        /// Where the broker's files are.
+        /// Directory with the broker's files.
         folder: std::path::PathBuf,
         #[command(flatten)]
         what: HostileArgs,
-        /// Send sound requests.
+        /// Send well-formed requests.
         #[arg(long)]
         sound: bool,
     },
-    /// Runs `raftlined` with these arguments: the brokers of the end-to-end tests.
+    /// Run `raftlined`, as a broker of the end-to-end tests.
     #[command(hide = true)]
     Broker {
-        /// As `raftlined` takes them.
+        /// Arguments for `raftlined`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
@@ -78,39 +78,39 @@ enum Command {
 
 #[derive(clap::Args)]
 struct IdleArgs {
-    /// Topics, of three partitions each.
+    /// Number of topics, each with three partitions.
     #[arg(long, default_value_t = 10)]
     topics: u32,
-    /// MiB of records written before.
+    /// MiB of records to write beforehand.
     #[arg(long, default_value_t = 0)]
     load_mib: u64,
-    /// Seconds without use before the watch begins.
+    /// Idle seconds before the measurement starts.
     #[arg(long, default_value_t = 150)]
     settle: u64,
-    /// Seconds of the watch.
+    /// Seconds to measure.
     #[arg(long, default_value_t = 60)]
     watch: u64,
 }
 
 #[derive(clap::Args)]
 struct DeletingArgs {
-    /// Partitions of the topic.
+    /// Number of partitions in the deleted topic.
     #[arg(long, default_value_t = 300)]
     partitions: u32,
-    /// MiB that it takes of each broker's disk.
+    /// Size of the topic on each broker's disk, in MiB.
     #[arg(long, default_value_t = 8192)]
     mib: u64,
-    /// Seconds of each measurement.
+    /// Seconds per measurement.
     #[arg(long, default_value_t = 20)]
     watch: u64,
-    /// How often.
+    /// Number of measurements without and with a deletion.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
 }
 
 #[derive(clap::Args)]
 struct StarvedArgs {
-    /// Busy loops beside brokers and load.
+    /// Number of busy loops that compete with the brokers and the load.
     #[arg(long, default_value_t = 4)]
     loops: u32,
     /// Seconds of load.
@@ -120,19 +120,19 @@ struct StarvedArgs {
 
 #[derive(clap::Args)]
 struct HostileArgs {
-    /// How many frames.
+    /// Total number of frames.
     #[arg(long, default_value_t = 1_000_000)]
     frames: u64,
-    /// Over how many connections.
+    /// Number of concurrent connections.
     #[arg(long, default_value_t = 32)]
     connections: u64,
-    /// Frames a second.
+    /// Frames per second.
     #[arg(long, default_value_t = 5_000)]
     rate: u64,
     /// The listener's scheme: plaintext, tls, sasl, sasl+tls, mtls.
     #[arg(long, default_value = "plaintext", value_parser = |text: &str| ListenerSecurity::of_scheme(text).ok_or("no such scheme"))]
     listener: ListenerSecurity,
-    /// Repeats the same frames.
+    /// Random seed; the same seed sends the same frames.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -210,7 +210,7 @@ fn hostile(hostile: Hostile) -> ExitCode {
     with_brokers(async |program| raftline_tests::hostile::run(program, hostile).await)
 }
 
-/// Runs something that starts brokers; this program is one.
+/// Calls `run` in a Tokio runtime with this program's path, which it can use to start brokers.
 fn with_brokers(run: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> ExitCode {
     let program = std::env::current_exe().map(|path| path.to_string_lossy().into_owned());
     let done = program.map_err(anyhow::Error::from).and_then(|program| {

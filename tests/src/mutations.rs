@@ -1,7 +1,7 @@
-//! Faults that are planted on purpose, to see which test notices them.
+//! Mutation testing: deliberate bugs, called mutants, that the tests must catch.
 //!
-//! `tests/mutations/*.toml` say what they are. All are compiled into one copy of the sources ([`plant`]), each behind a
-//! question for its name, and then switched on one at a time ([`judge`]). The sources themselves know nothing of them.
+//! `tests/mutations/*.toml` defines the mutants. [`plant`] compiles them all into one copy of the source, each behind a
+//! run-time check of its name. [`judge`] then enables them one at a time. The real source contains no trace of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,26 +12,26 @@ use serde::Deserialize;
 pub mod judge;
 pub mod plant;
 
-/// The environment variable that switches a fault on, by its name.
+/// The environment variable that holds the name of the enabled mutant.
 pub const SWITCH: &str = "PLANTED_FAULT";
 
-/// One fault: a few places in the sources that read otherwise.
+/// A deliberate bug, defined as a few replacements in the source.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlantedFault {
-    /// Unique, in words and hyphens.
+    /// A unique name of hyphenated words.
     pub name: String,
-    /// What is wrong then, in a sentence.
+    /// A one-sentence description of the bug.
     pub what: String,
-    /// The project stands on what this fault breaks: every change is tried against it.
+    /// True if the mutant breaks a core guarantee, and so is run for every change.
     #[serde(default)]
     pub essential: bool,
-    /// Arguments of `cargo test --workspace` that name the tests which must fail. Without them the simulator must.
+    /// Arguments of `cargo test --workspace` that select the tests which must fail. If `None`, the simulator must fail.
     pub test: Option<String>,
-    /// The simulator must fail within so many seeds, 1,000 if nothing is said.
+    /// The number of seeds within which the simulator must fail; 1,000 by default.
     #[serde(default = "default_seeds")]
     pub seeds: u64,
-    /// All of them together are the fault.
+    /// The replacements, which are all enabled together.
     #[serde(rename = "edit")]
     pub edits: Vec<Edit>,
 }
@@ -41,40 +41,40 @@ fn default_seeds() -> u64 {
 }
 
 impl PlantedFault {
-    /// The name that the tests share which have to notice it, if it says one.
+    /// Returns the name filter of the tests that must catch this mutant, if there is one.
     #[must_use]
     pub fn tests(&self) -> Option<&str> {
         self.target().map(|(_, name)| name).filter(|name| !name.is_empty())
     }
 
-    /// The test target that has to notice it, and the name of its tests that do, empty for all. `None`: the simulator.
+    /// Returns the test target and name filter, which is empty for all tests. Returns `None` for a simulator mutant.
     fn target(&self) -> Option<(&str, &str)> {
         let test = self.test.as_deref()?;
-        // `--lib`, or `--test` and its name.
+        // The target is either `--lib` or `--test NAME`.
         let spaces = if test.starts_with("--test ") { 1 } else { 0 };
         let end = test.match_indices(' ').nth(spaces).map_or(test.len(), |(at, _)| at);
         Some((&test[..end], test[end..].trim_start()))
     }
 }
 
-/// A whole expression, or whole statements, that reads otherwise.
+/// A replacement of a whole expression or of whole statements.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Edit {
-    /// From the project's root.
+    /// The path from the workspace root.
     pub file: PathBuf,
-    /// Text that is in the file once, before the place that is meant. Without it, `old` is there once.
+    /// Unique text that precedes `old`. Without it, `old` itself must be unique in the file.
     pub after: Option<String>,
-    /// What is there.
+    /// The text to replace.
     pub old: String,
-    /// What is to be there instead. Empty: nothing.
+    /// The replacement, which may be empty.
     pub new: String,
 }
 
-/// Reads the faults that the sources in `root` come with.
+/// Reads all mutant definitions of the checkout at `root`.
 ///
 /// # Errors
-/// A list cannot be read, or two faults have one name.
+/// Fails if a file cannot be read or parsed, or two mutants have the same name.
 pub fn read(root: &Path) -> Result<Vec<PlantedFault>> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -88,14 +88,14 @@ pub fn read(root: &Path) -> Result<Vec<PlantedFault>> {
     let mut faults: Vec<PlantedFault> = Vec::new();
     for list in lists {
         let text = fs::read_to_string(&list)?;
-        let List { fault } =
-            toml::from_str(&text).with_context(|| format!("{} is no list of faults", list.display()))?;
+        let List { fault } = toml::from_str(&text)
+            .with_context(|| format!("{} is not a valid list of mutants", list.display()))?;
         faults.extend(fault);
     }
     let mut names: Vec<_> = faults.iter().map(|fault| &fault.name).collect();
     names.sort();
     for pair in names.windows(2) {
-        ensure!(pair[0] != pair[1], "two faults are named {}", pair[0]);
+        ensure!(pair[0] != pair[1], "two mutants are named {}", pair[0]);
     }
     Ok(faults)
 }

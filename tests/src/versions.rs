@@ -1,5 +1,6 @@
-//! An upgrade as people do it: brokers are replaced by newer ones, one after the other and under load, and back again; then it is
-//! finalized, and the older version is refused if it does not know the new feature level. No acknowledged record is lost, doubled or out of order.
+//! Tests a rolling upgrade under load. Brokers are upgraded one by one, rolled back, and upgraded again. After the
+//! upgrade is finalized, an older version that lacks the new feature level must refuse to start. No acknowledged record
+//! may be lost, duplicated or reordered.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,19 +17,19 @@ use crate::cluster::{Cluster, PATIENCE, wait_for};
 
 const TOPIC: &str = "upgraded";
 
-/// Between two records.
+/// The interval between two records.
 const PACE: Duration = Duration::from_millis(2);
 
-/// Enough for each broker to coordinate some.
+/// The number of consumer groups, enough for each broker to coordinate some.
 const GROUPS: u32 = 12;
 
-/// Records from the replacement of one broker to the next.
+/// The number of records written between two broker restarts.
 const BETWEEN: u64 = 500;
 
-/// Upgrades brokers of the version `before`, whose binary `raftline` this is, to `program`.
+/// Upgrades a cluster from the `raftline` binary `before` to `program`.
 ///
 /// # Errors
-/// The cluster does not do its part, or a record is lost, doubled or out of order.
+/// Fails if a request fails, or a record is lost, duplicated or reordered.
 pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(before.to_str().context("a path that is not text")?, "versions", 3);
     let client = cluster.client().await;
@@ -41,7 +42,7 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
 
     let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let load = tokio::spawn(write_on(client.clone(), Arc::clone(&stop), Arc::clone(&written)));
-    // Forth, back and forth again; each broker is the first to go once.
+    // Upgrade, roll back and upgrade again, starting with a different broker each time.
     for (next, order) in [(program, [1, 2, 3]), (before, [3, 1, 2]), (program, [2, 3, 1])] {
         for node in order.map(NodeId) {
             cluster.stop(node);
@@ -58,7 +59,7 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
             }
         }
     }
-    // Until the last one has said what it knows, there is nothing to finalize.
+    // Finalizing has no effect until the last broker has reported its supported level.
     let finalize =
         async || client.admin().finalize_upgrade(None).await.ok().filter(|level| *level == FEATURE_LEVEL_MAX);
     let level = wait_for("the upgrade to be finalized", finalize).await;
@@ -82,7 +83,7 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whichever broker is asked, and whichever coordinates a group: offsets are committed and found again.
+/// Commits and fetches offsets for all groups, which exercises every broker as a coordinator.
 async fn groups(client: &Client, offset: u64) -> anyhow::Result<()> {
     let partition = TopicPartition { topic: TOPIC.into(), partition: PartitionIndex(0) };
     for group in 0..GROUPS {
@@ -97,7 +98,7 @@ async fn groups(client: &Client, offset: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the broker that was started last takes part again, as operators do before they stop the next.
+/// Waits until the restarted broker is in sync again, as an operator would before stopping the next one.
 async fn whole(cluster: &Cluster, client: &Client, started: NodeId) {
     wait_for("the broker to catch up", async || {
         client.admin().node_status(started).await.ok()?;
@@ -108,7 +109,7 @@ async fn whole(cluster: &Cluster, client: &Client, started: NodeId) {
     .await;
 }
 
-/// Writes numbers until it is to stop, and counts them. Each has to be acknowledged.
+/// Produces consecutive numbers until `stop` is set, and counts them in `written`. Fails unless all are acknowledged.
 async fn write_on(client: Client, stop: Arc<AtomicBool>, written: Arc<AtomicU64>) -> anyhow::Result<()> {
     let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
     let mut pace = tokio::time::interval(PACE);
@@ -120,7 +121,7 @@ async fn write_on(client: Client, stop: Arc<AtomicBool>, written: Arc<AtomicU64>
         written.fetch_add(1, Ordering::Relaxed);
     }
     for ticket in tickets {
-        ticket.await.context("a record was refused for good")?;
+        ticket.await.context("a record was permanently rejected")?;
     }
     producer.close().await?;
     Ok(())
@@ -140,7 +141,7 @@ async fn check(client: &Client, written: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The older version does not run on the directory any more, and says why.
+/// Checks that the older version refuses to start on the finalized directory, and logs the reason.
 async fn refuse(cluster: &mut Cluster, node: NodeId, before: &Path) -> anyhow::Result<()> {
     cluster.stop(node);
     cluster.run(before);
@@ -148,8 +149,8 @@ async fn refuse(cluster: &mut Cluster, node: NodeId, before: &Path) -> anyhow::R
     cluster.start_broker(node);
     let status = wait_for("the older broker to end", async || cluster.exit_status(node)).await;
     let log = cluster.log(node).split_off(told);
-    let line = log.lines().find(|line| line.contains("run a newer")).context("it did not say why")?;
-    ensure!(!status.success(), "it ended as if all were well");
+    let line = log.lines().find(|line| line.contains("run a newer")).context("no reason was logged")?;
+    ensure!(!status.success(), "the older broker exited successfully");
     println!("the older version says: {line}");
     cluster.kill(node);
     Ok(())

@@ -1,4 +1,4 @@
-//! Many seeds: run, counted, and judged together.
+//! Runs many seeds, sums up their outcomes, and decides whether the campaign as a whole passes.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -10,37 +10,37 @@ use super::run::{self, Outcome, Story, Verdict};
 use super::trace::mix;
 use super::world::Counts;
 
-/// What a campaign came to.
+/// The totals of a campaign.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Seeds that proved something.
+    /// The number of seeds that passed with enough activity to count.
     pub good: u64,
-    /// Seeds in which too little happened.
+    /// The seeds that passed with too little activity to count.
     pub void: Vec<u64>,
-    /// Seeds that broke a property, with what was broken.
+    /// The seeds that violated a property, each with its violation.
     pub bad: Vec<(u64, String)>,
-    /// How much happened.
+    /// The activity counters, summed over all runs.
     pub counts: Counts,
-    /// The situations reached.
+    /// The coverage marks reached.
     pub marks: Marks,
-    /// Events in all stories.
+    /// The number of trace events in all runs.
     pub events: u64,
-    /// Facts judged.
+    /// The number of facts checked.
     pub facts: u64,
-    /// Virtual time.
+    /// The total virtual time.
     pub elapsed: Duration,
-    /// Of that, in runs where bytes rot and replicas move or brokers join.
+    /// The part of `elapsed` in runs that combine corruption with reassignments or joining brokers.
     pub elapsed_moving_rotten: Duration,
-    /// The longest that a cluster took to become whole.
+    /// The longest time that a cluster took to recover after the faults stopped.
     pub recovery_max: Duration,
-    /// The seed that took it.
+    /// The seed with the longest recovery.
     pub slowest: u64,
-    /// All stories in one number: the same while a change changes no run.
+    /// A combined hash of all traces. It stays the same if a code change alters no run.
     pub hash: u64,
 }
 
 impl Summary {
-    /// Takes in a seed's outcome.
+    /// Adds one seed's outcome to the totals.
     pub fn add(&mut self, outcome: &Outcome) {
         match &outcome.verdict {
             Verdict::Good => self.good += 1,
@@ -66,23 +66,23 @@ impl Summary {
         mine.served += theirs.served;
         mine.messages += theirs.messages;
         mine.closed_by_disk += theirs.closed_by_disk;
-        // The same in whatever order the seeds come to their ends.
+        // The result must not depend on the order in which seeds finish.
         self.hash = self.hash.wrapping_add(mix(outcome.seed ^ outcome.hash.rotate_left(32)));
     }
 
-    /// Seeds taken in.
+    /// Returns the number of seeds run so far.
     #[must_use]
     pub fn seeds(&self) -> u64 {
         self.good + self.void.len() as u64 + self.bad.len() as u64
     }
 
-    /// Situations that no seed reached.
+    /// Returns the coverage marks that no seed reached.
     #[must_use]
     pub fn missed(&self) -> Vec<Mark> {
         self.marks.missed()
     }
 
-    /// Why the campaign proves nothing or shows a fault; `None` if it is green.
+    /// Returns why the campaign fails: a violation, too many void seeds, or a missed mark. Returns `None` if it passes.
     #[must_use]
     pub fn complaint(&self) -> Option<String> {
         if let Some((seed, text)) = self.bad.iter().min() {
@@ -100,7 +100,7 @@ impl Summary {
     }
 }
 
-/// The command that repeats a seed with its story.
+/// Returns the shell command that reruns `seed` and prints its trace.
 #[must_use]
 pub fn replay(seed: u64) -> String {
     format!("cargo run --release -p raftline-sim -- --seed {seed}")
@@ -147,16 +147,16 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Whether to go on after a bad seed.
+/// The action to take after a seed violates a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnBad {
-    /// Stop at the first.
+    /// End the campaign.
     Stop,
-    /// Run all seeds.
+    /// Run the remaining seeds.
     GoOn,
 }
 
-/// Runs seeds on so many threads, each seed on one. `progress` sees every outcome as it comes.
+/// Runs `seeds` on `threads` threads, each seed on one thread. Calls `progress` after every seed.
 #[must_use]
 pub fn campaign(
     seeds: impl Iterator<Item = u64> + Send,
@@ -185,7 +185,7 @@ pub fn campaign(
     summary.into_inner().expect("no holder of this lock panics")
 }
 
-/// Runs a plan; a panic of the code under test is a broken property like any other.
+/// Runs a plan, and reports a panic in the code under test as a violation.
 #[must_use]
 pub fn run_guarded(plan: Plan) -> Outcome {
     let seed = plan.seed;

@@ -1,4 +1,4 @@
-//! One checker per property, each in its own file, each judging facts alone and tested with hand-made bad histories.
+//! The checkers, one per property and file. They see only facts, and are tested with small invalid histories.
 
 mod acked;
 mod append_durable;
@@ -33,23 +33,23 @@ use std::fmt;
 use super::facts::Fact;
 use super::ledger::Ledger;
 
-/// A property of the whole cluster's history.
+/// An invariant over the history of the whole cluster.
 pub trait Check: fmt::Debug {
     /// Returns the property's name for failure reports.
     fn name(&self) -> &'static str;
 
-    /// Takes in the next fact; `ledger` holds everything first committed before it.
+    /// Checks the next fact. `ledger` holds the entries that were committed before it.
     ///
     /// # Errors
-    /// Says in words what was broken, with both sides of the contradiction.
+    /// Describes the violation, including both of the conflicting observations.
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String>;
 }
 
-/// A property that does not hold.
+/// A failed property, with the name of the checker that detected it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub check: &'static str,
-    /// What was seen.
+    /// A description of the conflicting observations.
     pub text: String,
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// All checkers and the ledger they share.
+/// All checkers, and the ledger that they share.
 #[derive(Debug)]
 pub struct Checks {
     checks: Vec<Box<dyn Check>>,
@@ -104,10 +104,10 @@ impl Default for Checks {
 }
 
 impl Checks {
-    /// Shows a fact to every checker, then enters it into the ledger.
+    /// Passes a fact to every checker, then records it in the ledger.
     ///
     /// # Errors
-    /// The first property found broken.
+    /// Returns the first violation found.
     pub fn observe(&mut self, fact: &Fact<'_>) -> Result<(), Violation> {
         self.facts += 1;
         for check in &mut self.checks {
@@ -119,13 +119,13 @@ impl Checks {
         Ok(())
     }
 
-    /// What was committed so far.
+    /// Returns the record of all committed entries.
     #[must_use]
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// How many facts were judged.
+    /// Returns the number of facts checked so far.
     #[must_use]
     pub fn facts(&self) -> u64 {
         self.facts

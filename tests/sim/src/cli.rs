@@ -12,36 +12,36 @@ use crate::shrink::shrink;
 /// Options of a simulation run.
 #[derive(clap::Args)]
 pub struct SimArgs {
-    /// Repeat this one seed and print its story.
+    /// Replay one seed and print its trace.
     #[arg(long)]
     seed: Option<u64>,
-    /// How many seeds to run.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = DEFAULT_SEEDS)]
     seeds: u64,
-    /// The first of them.
+    /// First seed to run.
     #[arg(long, default_value_t = 0)]
     start: u64,
-    /// With --seed: first leave out the faults, clients and nodes that it fails without.
+    /// With --seed: first remove the faults, clients and nodes that the failure does not need.
     #[arg(long, requires = "seed")]
     shrink: bool,
-    /// Pass over seeds in whose runs no partition moves.
+    /// Run only seeds that reassign partitions.
     #[arg(long)]
     moving: bool,
-    /// Pass over seeds whose runs lack this fault.
+    /// Run only seeds that include this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
-    /// Threads; each runs whole seeds.
+    /// Number of threads; each runs whole seeds.
     #[arg(long)]
     threads: Option<usize>,
-    /// Go on after the first bad seed.
+    /// Continue after the first failing seed.
     #[arg(long)]
     all: bool,
-    /// How many of the story's last lines to print.
+    /// Number of lines to print from the end of the trace.
     #[arg(long, default_value_t = 400)]
     lines: usize,
 }
 
-/// The default campaign: every mutation that must die dies within these seeds, and every mark is reached.
+/// The size of the default campaign, which is enough to catch every simulator mutant and to reach every coverage mark.
 const DEFAULT_SEEDS: u64 = 1000;
 
 /// Runs one seed or a campaign, and prints the result.
@@ -54,7 +54,7 @@ pub fn run(sim: &SimArgs) -> ExitCode {
     }
 }
 
-/// The least plan that breaks the same property as the seed.
+/// Returns the smallest plan found that violates the same property as `seed`.
 fn shrunk(seed: u64) -> Plan {
     let broken = |plan: &Plan| match campaign::run_guarded(plan.clone()).verdict {
         Verdict::Bad(violation) => Some(violation.check),
@@ -110,7 +110,7 @@ fn many(sim: &SimArgs) -> ExitCode {
     print!("{summary}");
     let spent = begun.elapsed().as_secs_f64();
     println!("took {spent:.1} s, {:.1} seeds per second", f64_of(summary.seeds()) / spent);
-    // Chosen seeds need not reach every mark.
+    // A filtered set of seeds need not reach every mark.
     match summary.complaint().filter(|_| sim.with.is_none() && !sim.moving || !summary.bad.is_empty()) {
         Some(complaint) => {
             println!("RED: {complaint}");
@@ -146,7 +146,7 @@ fn progress(
     }
 }
 
-/// Before a release build's abort there is nothing but the panic's own output: it has to say how to repeat it.
+/// Makes a panic print the command that replays it. A release build aborts on panic, so there is no later chance.
 fn name_seed_on_panic(seed: u64) {
     let earlier = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {

@@ -1,5 +1,4 @@
-//! The cluster's users: virtual clients that follow the rules of a real client library. They know only what answers
-//! tell them.
+//! Simulated clients, which follow the rules of a real client library and learn about the cluster from its responses.
 
 pub mod admin;
 pub mod consumer;
@@ -25,148 +24,138 @@ use raftline_shard::types::{CoordinatorCommand, DeleteUpTo, Durability, OffsetQu
 
 use super::random::Random;
 
-/// What a client asks of a node.
+/// The body of a client's request.
 #[derive(Clone, Debug)]
 pub enum Ask {
-    /// To append a batch.
+    /// Append a batch to a partition.
     Produce {
-        /// The partition's group.
         group: GroupId,
         batch: Bytes,
         info: BatchInfo,
-        /// When to answer.
+        /// The durability required before the acknowledgement.
         durability: Durability,
     },
     Fetch {
-        /// The partition's group.
         group: GroupId,
-        /// The first offset wanted.
+        /// The first offset to return.
         from: Offset,
-        /// The leader epoch that the client knows.
+        /// The latest leader epoch that the client knows.
         known_term: Option<Term>,
-        /// Answer once this much is there.
+        /// The amount of data that completes the fetch early.
         bytes_min: u64,
-        /// At most this much.
+        /// The size limit of the response.
         bytes_max: u64,
-        /// How long to wait for it.
+        /// The longest wait for `bytes_min`.
         wait: Duration,
     },
-    /// An offset.
-    Offset {
-        /// The partition's group.
-        group: GroupId,
-        query: OffsetQuery,
-    },
-    /// Something of the coordinator.
+    /// Look up an offset of a partition.
+    Offset { group: GroupId, query: OffsetQuery },
+    /// Send a command to the controller.
     Coordinate(CoordinatorCommand),
-    /// To delete the oldest records.
-    Delete {
-        /// The partition's group.
-        group: GroupId,
-        up_to: DeleteUpTo,
-    },
-    /// To hand leadership of a group over.
+    /// Delete the oldest records of a partition.
+    Delete { group: GroupId, up_to: DeleteUpTo },
+    /// Transfer the leadership of a group.
     Transfer(GroupId),
-    /// Something of a consumer group's coordinator.
+    /// Send a request to a consumer group's coordinator.
     Group(Box<GroupRequest>),
 }
 
-/// A request on its way: to whom, and the client's own name for it.
+/// A request with its destination and correlation tag.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Comes back with the answer.
+    /// A number chosen by the client and echoed with the response.
     pub tag: u64,
     pub to: NodeId,
     pub ask: Ask,
 }
 
-/// What a client is answered.
+/// A node's reply to a client.
 #[derive(Clone, Debug)]
 pub enum Response {
-    /// By a shard.
+    /// A reply from a shard.
     Shard(OutReply),
-    /// By a group coordinator.
+    /// A reply from a group coordinator.
     Group(Answer),
 }
 
-/// What a client wants after it was woken or answered.
+/// The actions that a client requests after a wake-up or a response.
 #[derive(Debug, Default)]
 pub struct Wishes {
-    /// Requests to send now, in this order.
+    /// The requests to send now, in order.
     pub calls: Vec<Call>,
     pub wake: Option<Monotonic>,
-    /// The client was refused something that must not be refused: in words.
+    /// A description of a response that no correct cluster would send. It fails the run.
     pub outrage: Option<String>,
 }
 
 impl Wishes {
-    /// Asks to be woken at `at`, or sooner.
+    /// Requests a wake-up at `at`, unless an earlier one is already requested.
     pub fn wake_at(&mut self, at: Monotonic) {
         self.wake = Some(self.wake.map_or(at, |known| known.min(at)));
     }
 }
 
-/// What clients share: the time, their chance, and who there is to ask.
+/// The inputs that all clients share, such as the time, the random generator and the node list.
 #[derive(Debug)]
 pub struct Around<'a> {
-    /// The virtual time.
+    /// The current virtual time.
     pub now: Monotonic,
-    /// The clients' stream of chance.
+    /// The random generator shared by all clients.
     pub rng: &'a mut Random,
-    /// Every node.
+    /// All nodes of the cluster.
     pub nodes: &'a [NodeId],
-    /// How long to wait for an answer.
+    /// The timeout of a request.
     pub patience: Duration,
-    /// Whether faults are over: go easy, and finish.
+    /// True once the faults have stopped, so that clients finish their work.
     pub calm: bool,
-    /// What is known of schemas where that is known best.
+    /// The latest schemas that any node has published.
     pub schemas: Schemas,
 }
 
 impl Around<'_> {
-    /// Another node to try.
+    /// Picks a random node.
     pub fn any_node(&mut self) -> NodeId {
         *self.rng.pick(self.nodes).expect("a cluster has nodes")
     }
 
-    /// The one that was named, or any.
+    /// Returns `named`, or a random node if it is `None`.
     pub fn node_or_any(&mut self, named: Option<NodeId>) -> NodeId {
         named.unwrap_or_else(|| self.any_node())
     }
 
-    /// A short pause before the next try.
+    /// Returns the time of the next retry, after a short random delay.
     pub fn backoff(&mut self) -> Monotonic {
         self.now + self.rng.span(Duration::from_millis(5), Duration::from_millis(40))
     }
 }
 
-/// Somebody who uses the cluster, one request or some at a time.
+/// A simulated application or operator.
 #[derive(Debug)]
 pub enum Client {
-    /// Writes.
+    /// Writes to one partition.
     Producer(producer::Producer),
-    /// Reads.
+    /// Reads one partition.
     Consumer(consumer::Consumer),
     /// Creates topics and registers brokers.
     Admin(admin::Admin),
-    /// Deletes.
+    /// Deletes the oldest records of one partition.
     Eraser(eraser::Eraser),
-    /// Asks for offsets.
+    /// Queries the offsets of one partition.
     Inquirer(inquirer::Inquirer),
-    /// Makes topics and deletes them.
+    /// Creates, alters and deletes topics.
     Meddler(meddler::Meddler),
-    /// Moves partitions.
+    /// Reassigns partitions.
     Mover(mover::Mover),
     /// Registers schemas.
     Registrar(registrar::Registrar),
-    /// Has lost disks replaced.
+    /// Sends the commands that replace disks and recover partitions.
     Replacer(replacer::Replacer),
-    /// Reads as one of a consumer group.
+    /// Takes part in a consumer group.
     Member(Box<member::Member>),
 }
 
 impl Client {
-    /// Its time has come.
+    /// Runs the client when its timer fires.
     pub fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
         match self {
             Self::Producer(producer) => producer.wake(around, wishes),
@@ -182,7 +171,7 @@ impl Client {
         }
     }
 
-    /// An answer came; `None`: its connection broke.
+    /// Delivers a response, or `None` if the connection broke.
     pub fn answered(
         &mut self,
         tag: u64,

@@ -1,5 +1,5 @@
-//! What the checkers judge: facts, as the world sees them happen. A checker knows nothing of shards, disks or
-//! networks, so that a bad history can be written by hand.
+//! The observations that the simulator passes to the checkers. Checkers know nothing about shards, disks or networks,
+//! so tests can easily construct invalid histories.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,11 +14,11 @@ use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{Durability, RequestId, ServedBy};
 
-/// One life of a node: a restart makes another.
+/// One run of a node's process, from a start to the next crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
     pub node: NodeId,
-    /// Its how-many-eth start.
+    /// The number of earlier starts of this node.
     pub start: u32,
 }
 
@@ -28,31 +28,31 @@ impl fmt::Display for Life {
     }
 }
 
-/// An entry, boiled down from the bytes that a replica really holds.
+/// A summary of an entry, computed from the bytes that a replica actually holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
-    /// The header as it stands in the log.
+    /// The header as stored in the log.
     pub header: EntryHeader,
-    /// Stands for every byte of the entry.
+    /// A hash of the whole entry.
     pub bytes: u64,
-    /// Stands for what the producer sent: a batch without what the leader stamps. Zero where there is no batch.
+    /// A hash of the batch without the fields that the leader sets, or zero if the entry has no batch.
     pub content: u64,
-    /// The idempotent producer's stamp.
+    /// The id, epoch and sequence of an idempotent producer.
     pub producer: Option<ProducerBatch>,
-    /// Records that are there: fewer than `header.record_count` if compaction dropped some.
+    /// The number of records present, which is below `header.record_count` if compaction removed some.
     pub records: u32,
-    /// What it has all replicas keep, if it commands a compaction.
+    /// The compaction rule, if the entry is a compaction command.
     pub rule: Option<Rule>,
-    /// What else it says, if it is a command.
+    /// The meaning of any other command that the checkers track.
     pub told: Option<CommandFact>,
 }
 
-/// What a command tells all replicas of a log's beginning.
+/// A command that affects how far a log may be trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandFact {
-    /// All below is deleted.
+    /// The records below this offset are deleted.
     DeleteBelow(Offset),
-    /// What is known of idempotent producers: entries before it are not needed for that any more.
+    /// A snapshot of producer state, which no longer depends on earlier entries.
     Producers,
 }
 
@@ -62,7 +62,7 @@ impl Digest {
         self.header.id
     }
 
-    /// Whether it is as its leader made it: compaction took nothing away.
+    /// Returns whether the entry is as its leader wrote it, with nothing removed by compaction.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         match self.header.kind {
@@ -76,20 +76,20 @@ impl Digest {
         }
     }
 
-    /// Whether it carries records.
+    /// Returns whether the entry holds a record batch.
     #[must_use]
     pub fn is_data(&self) -> bool {
         self.header.kind == EntryKind::Data
     }
 }
 
-/// Where an idempotent producer begins: every other one shortly before sequences wrap.
+/// Returns a producer's initial sequence number. Producers with even ids start just before the wraparound.
 #[must_use]
 pub fn first_sequence(id: ProducerId) -> u32 {
     if id.0.is_multiple_of(2) { SEQUENCE_MAX - 20 } else { 0 }
 }
 
-/// What a node's stable storage holds of one group, read from the simulated disk as a power cut would leave it.
+/// One replica's durable state, read from the simulated disk as a power cut would leave it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OnDisk {
     pub hard_state: HardState,
@@ -97,109 +97,105 @@ pub struct OnDisk {
     pub last: EntryId,
 }
 
-/// A batch as a consumer got it.
+/// A summary of a batch that a consumer received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServedBatch {
     /// The first record's offset.
     pub base_offset: Offset,
-    /// How many offsets it takes.
+    /// The number of offsets that the batch spans.
     pub offset_count: u32,
-    /// Records in it: fewer if compaction dropped some.
+    /// The number of records present, which is lower if compaction removed some.
     pub record_count: u32,
-    /// As [`Digest::content`].
+    /// The same hash as [`Digest::content`].
     pub content: u64,
 }
 
-/// What is asked about a partition's offsets.
+/// The kind of offset that a client looks up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Queried {
-    /// Where it begins.
+    /// The log start offset.
     Start,
-    /// Where it ends.
+    /// The high watermark.
     End,
-    /// Where a leader's part of it ends.
+    /// The end offset of a leader epoch.
     EndOfTerm(Term),
 }
 
-/// What is told about a partition's offsets.
+/// The result of an offset query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answered {
-    /// The first offset.
+    /// The log start offset.
     Start(Offset),
     /// The high watermark.
     End(Offset),
-    /// The end of a term, or of the last one before it that wrote anything.
+    /// The end offset of a term, or of the latest earlier term that wrote an entry.
     EndOfTerm(Term, Offset),
 }
 
-/// A record, boiled down.
+/// The hashes of one record's key and value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFact {
-    /// Stands for its key.
+    /// A hash of the key.
     pub key: Option<u64>,
-    /// Stands for its value; `None` deletes the key.
+    /// A hash of the value, or `None` for a tombstone.
     pub value: Option<u64>,
 }
 
-/// What all replicas of a group keep: as [`raftline_proto::command::Command::Compact`] says.
+/// The parameters of a [`raftline_proto::command::Command::Compact`], which all replicas of a group apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// The compaction point.
+    /// The compaction point: the last index to compact.
     pub through: Index,
-    /// Tombstones below go.
+    /// The offset below which tombstones are removed.
     pub tombstones_before: Offset,
 }
 
-/// Something that happened.
+/// An observation for the checkers.
 #[derive(Clone, Debug)]
 pub enum Fact<'a> {
-    /// A replica became leader; `log` is its whole log at that moment.
+    /// A replica became leader.
     Elected {
         life: Life,
         group: GroupId,
         term: Term,
-        /// Its log, from `log_start` on.
+        /// The replica's whole log at that moment.
         log: &'a [Digest],
         /// The entry before the first of `log`.
         log_start: EntryId,
-        /// What was in force before and after the turn in which it won: it did by one of them.
+        /// The memberships before and after the turn of the election. A majority of either one suffices.
         memberships: &'a [Membership],
     },
-    /// A replica appended an entry after `previous` (not yet durable).
+    /// A replica appended an entry, which is not yet durable.
     Appended {
         life: Life,
         group: GroupId,
-        /// The entry before.
+        /// The entry that precedes `entry` in this log.
         previous: EntryId,
         entry: &'a Digest,
     },
-    /// A replica cut its log.
+    /// A replica truncated its log.
     Truncated {
         life: Life,
         group: GroupId,
-        /// The first entry gone.
+        /// The first entry removed.
         from: Index,
-        /// Its commit index at that moment.
+        /// The replica's commit index at that moment.
         commit: Index,
     },
-    /// A node goes by other metadata now.
-    Published {
-        life: Life,
-        /// What it knows of the cluster.
-        image: &'a Arc<MetadataImage>,
-    },
-    /// A replica let go of all it had, since the group has settled without it.
+    /// A node published a new metadata image.
+    Published { life: Life, image: &'a Arc<MetadataImage> },
+    /// A replica was deleted or lost, so its earlier claims no longer apply.
     Left { node: NodeId, group: GroupId },
-    /// A node was readmitted without hearing all of a group: it may begin in an earlier term than it had.
+    /// A node was readmitted without hearing from every replica, so its term may be lower than before.
     TermForgotten { node: NodeId, group: GroupId },
-    /// A replica threw its log away and begins anew where its leader's log begins.
+    /// A replica discarded its log and restarted at the start of its leader's log.
     Reset {
         life: Life,
         group: GroupId,
-        /// The entry before the first.
+        /// The entry before the new first entry.
         start: EntryId,
     },
-    /// A replica learnt that more entries are committed. The first such fact of a life begins at its log's start.
+    /// A replica's commit index advanced. After a restart, the first such fact begins at the log's start.
     Committed {
         life: Life,
         group: GroupId,
@@ -208,175 +204,158 @@ pub enum Fact<'a> {
         /// The newly committed entries, in order, as this replica holds them.
         entries: &'a [Digest],
     },
-    /// Entries that nobody had committed before now are: always seen at a leader first.
+    /// Entries were committed for the first time. This is always observed at a leader.
     FirstCommitted {
         group: GroupId,
-        /// The leader's term.
+        /// The term of that leader.
         term: Term,
-        /// Whether the last of them is where that leader's commit index is: it may have heard of another term since, or its
-        /// log may not be read that far.
+        /// Whether the last entry is at the leader's commit index. It may not be if the leader has since seen another
+        /// term, or if the simulator has not read its log that far.
         is_commit_index: bool,
-        /// Which entries, in order.
+        /// The newly committed entries, in order.
         entries: &'a [Digest],
-        /// What was in force before and after the turn in which this came about: it did by one of them.
+        /// The memberships before and after the turn of the commit. A majority of either one suffices.
         memberships: &'a [Membership],
-        /// For each entry, the voters whose disk holds just this entry now.
+        /// For each entry, the voters that have exactly this entry on disk now.
         holders: &'a [Vec<NodeId>],
     },
-    /// A replica sent a message, and this is what its disk held at that moment.
+    /// A replica sent a message that requires durable state.
     Spoke {
         life: Life,
         group: GroupId,
         to: NodeId,
         message: &'a Message,
-        /// What a power cut would leave of its hard state and log.
+        /// The hard state and log end that a power cut at that moment would leave.
         disk: &'a OnDisk,
     },
-    /// A replica's high watermark, whenever it is seen.
+    /// A replica's high watermark was observed.
     Watermark {
         life: Life,
         group: GroupId,
-        /// One past the last committed record.
+        /// The offset after the last committed record.
         high_watermark: Offset,
     },
-    /// A consumer was answered.
+    /// A fetch was answered.
     Served {
-        /// Who was allowed to answer.
+        /// The replicas that the fetch allowed to respond.
         served_by: ServedBy,
-        /// By whom.
         life: Life,
         group: GroupId,
-        /// What was asked for.
+        /// The offset that was requested.
         from: Offset,
-        /// What came with the answer.
+        /// The high watermark in the response.
         high_watermark: Offset,
-        /// What was given.
+        /// The batches in the response.
         batches: &'a [ServedBatch],
     },
-    /// Somebody asks a node about a partition's offsets.
+    /// An offset query arrived at a node.
     Asked {
-        /// Tells questions apart.
+        /// A unique id of the query.
         question: u64,
         group: GroupId,
         query: Queried,
     },
-    /// He is told.
+    /// An offset query was answered.
     Told {
-        /// As asked.
+        /// The id of the matching `Asked` fact.
         question: u64,
-        /// By whom.
         life: Life,
         group: GroupId,
         answer: Answered,
     },
-    /// A producer was answered that its batch is safe.
+    /// A batch was acknowledged to its producer.
     Acked {
-        /// Into which group.
         group: GroupId,
-        /// At which offset.
         base_offset: Offset,
-        /// As [`Digest::content`].
+        /// The same hash as [`Digest::content`].
         content: u64,
         record_count: u32,
-        /// What was promised.
+        /// The durability that the acknowledgement promises.
         durability: Durability,
     },
-    /// A leader refused an idempotent producer's batch for its sequence number.
+    /// A leader rejected an idempotent producer's batch as out of sequence.
     SequenceRefused {
         life: Life,
         group: GroupId,
-        /// The term that it leads in, or led in when it last took a turn.
+        /// The term in which the replica led at its last turn.
         term: Term,
         producer: ProducerBatch,
-        /// What the leader expects next.
+        /// The sequence number that the leader expects next.
         expected: u32,
     },
-    /// What a replica knows of idempotent producers: when it is elected, and at the end of a run.
+    /// A replica's producer state, observed at its election and at the end of the run.
     Producers {
         life: Life,
         group: GroupId,
         term: Term,
-        /// Of each that it knows, the stamp that it expects next.
+        /// For each known producer, the epoch and the next expected sequence.
         next: &'a [ProducerBatch],
     },
-    /// A node started again and opened a group; `last` is where its recovered log ends.
+    /// A node opened a group's log and recovered it.
     Reopened {
         life: Life,
         group: GroupId,
-        /// The last entry found.
+        /// The last entry of the recovered log.
         last: EntryId,
-        /// The hard state found.
+        /// The recovered term and vote.
         hard_state: HardState,
     },
-    /// The last entry of a log went bad in a power cut. All other replicas have it.
-    TailRotted {
-        /// On whose disk.
-        node: NodeId,
-        group: GroupId,
-        last: Index,
-    },
-    /// A node could not open a group, or its log failed while running, without a fault that allows it.
+    /// A power cut corrupted the last entry of a log. All other replicas have that entry.
+    TailRotted { node: NodeId, group: GroupId, last: Index },
+    /// A log could not be opened, or failed later, and no injected fault explains it.
     Failed {
         life: Life,
         group: GroupId,
-        /// The node's own words.
+        /// The node's error message.
         reason: &'a str,
     },
-    /// The node under test says that something impossible happened.
-    Alarmed {
-        life: Life,
-        group: GroupId,
-        /// What it says.
-        alarm: &'a str,
-    },
-    /// Somebody asks what a consumer group has committed.
+    /// A node reported a broken invariant.
+    Alarmed { life: Life, group: GroupId, alarm: &'a str },
+    /// A request for a consumer group's committed offsets arrived.
     GroupFetchAsked { request: RequestId, group: &'a str },
-    /// It is answered: partitions with their offsets.
+    /// That request was answered with these partitions and offsets.
     GroupFetched { life: Life, request: RequestId, offsets: &'a [(i32, i64)] },
-    /// A member of a consumer group asks for something to be committed.
+    /// A member's offset commit arrived.
     GroupCommitAsked {
         request: RequestId,
-        /// The group's name.
         group: &'a str,
-        /// The member's own, or its epoch.
+        /// The member's generation or epoch.
         generation: i32,
     },
-    /// A member of a consumer group was answered that this is committed.
+    /// A member's offset commit was acknowledged.
     GroupCommitted {
-        /// By whom.
         life: Life,
-        /// As it was asked for.
+        /// The id of the matching `GroupCommitAsked` fact.
         request: RequestId,
-        /// The group's name.
         group: &'a str,
         partition: i32,
         /// The next offset to read.
         offset: i64,
     },
-    /// What a group coordinator takes for committed.
+    /// The state that a group coordinator considers committed.
     Groups {
         life: Life,
-        /// Of which partition of the internal topic.
+        /// The coordinator's partition of the internal topic.
         of: GroupId,
-        /// The term in which it leads.
+        /// The term in which the coordinator leads.
         term: Term,
-        /// One for each key.
+        /// The latest record of each key.
         records: &'a [GroupRecord],
     },
-    /// How full something bounded is.
+    /// The size of a bounded queue or resource was measured.
     Filled {
         life: Life,
         what: &'static str,
-        /// How much is in it.
+        /// The current size, in the resource's own unit.
         level: u64,
-        /// How much may be.
+        /// The largest size allowed.
         bound: u64,
     },
-    /// The end of a run, faults long gone: one replica's log and state.
+    /// A replica's log and state at the end of the run, long after the last fault.
     Final {
         life: Life,
         group: GroupId,
-        /// The leader it knows.
+        /// The leader according to this replica.
         leader: Option<NodeId>,
         term: Term,
         commit: Index,
@@ -384,105 +363,100 @@ pub enum Fact<'a> {
         /// The entry before the first of `log`.
         log_start: EntryId,
     },
-    /// What a batch says that a producer is about to send.
+    /// A producer is about to send a batch.
     Batch {
-        /// As [`Digest::content`].
+        /// The same hash as [`Digest::content`].
         content: u64,
-        /// Its records, in order.
+        /// The batch's records, in order.
         records: &'a [RecordFact],
     },
-    /// What a replica's log holds, after a compaction, a restart, or at the end.
+    /// All records of a replica, observed after a compaction, after a restart, and at the end.
     Held {
         life: Life,
         group: GroupId,
-        /// Where the log begins.
+        /// The log start offset.
         start: Offset,
-        /// What it says that it is compacted by.
+        /// The rule that the replica claims to have applied.
         clean: Rule,
-        /// Entries through here are known to be committed.
+        /// The last index known to be committed.
         committed: Index,
-        /// Every record of it.
+        /// The records in the log, by offset.
         records: &'a BTreeMap<Offset, RecordFact>,
     },
-    /// A client was given a producer id.
-    IdGiven {
-        /// By whom.
-        life: Life,
-        id: ProducerId,
-    },
-    /// A client was answered that everything below is deleted.
+    /// A block of producer ids was allocated to a client.
+    IdGiven { life: Life, id: ProducerId },
+    /// A deletion of records was acknowledged.
     Deleted {
         group: GroupId,
-        /// The first offset left.
+        /// The new log start offset.
         start_offset: Offset,
     },
-    /// A topic says how much of its partitions' logs stays, if not all does: for each partition, once.
+    /// A partition's retention settings, reported once if its topic has any.
     Keeps {
         group: GroupId,
-        /// Segments go while at least so much is left.
+        /// The `retention.bytes`: segments are deleted only while this much remains.
         bytes: Option<u64>,
-        /// Records go that are older, in milliseconds.
+        /// The `retention.ms`: older records are deleted.
         age_ms: Option<i64>,
     },
-    /// A leader has its group let go of records.
+    /// A leader proposed to trim the log for retention.
     Decided {
         life: Life,
         group: GroupId,
-        /// Records below.
+        /// The proposed start offset.
         below: Offset,
         reason: TrimReason,
-        /// What would be left of its log then.
+        /// The size of the leader's log after the trim.
         left_bytes: u64,
-        /// How old the newest of these records is by a right clock, in milliseconds; `None` if there are none.
+        /// The true age of the newest record to be deleted, or `None` if there is none.
         newest_age_ms: Option<i64>,
     },
-    /// A replica let go of its log's beginning.
+    /// A replica trimmed the start of its log.
     LetGo {
         life: Life,
         group: GroupId,
-        /// The last entry gone.
+        /// The last entry removed.
         start: EntryId,
-        /// The first offset left.
+        /// The new log start offset.
         start_offset: Offset,
     },
-    /// A node started again: where a log begins.
+    /// The start of a log that was just reopened.
     Begins {
         life: Life,
         group: GroupId,
-        /// The entry before the first.
+        /// The entry before the log's first entry.
         start: EntryId,
-        /// The first offset left.
+        /// The log start offset.
         start_offset: Offset,
     },
-    /// A consumer was answered that what it asked for is gone.
+    /// A fetch failed because its offset is below the log start.
     SentOn {
-        /// By whom.
         life: Life,
         group: GroupId,
-        /// The first offset left, as it was told.
+        /// The log start offset in the response.
         start_offset: Offset,
     },
-    /// The end of a run: how large a replica's log is.
+    /// The size of a replica's log at the end of the run.
     FinalBytes {
         life: Life,
         group: GroupId,
         bytes: u64,
-        /// It is less than this above what the topic keeps, once retention has looked.
+        /// The exclusive limit by which the log may exceed `retention.bytes` after retention has run.
         unsettled_bytes_max: u64,
     },
-    /// The end of a run, and nothing was written for long: whether a topic that keeps its records for a while only still
-    /// has any.
+    /// The records left in a replica at the end of the run. Nothing was written for a long time, so a topic with
+    /// `retention.ms` must be empty.
     FinalAge {
         life: Life,
         group: GroupId,
-        /// How many offsets are left.
+        /// The number of offsets in the log.
         left: u64,
     },
-    /// The end of a run: the first offset that a replica shows.
+    /// The start offset that a replica reports at the end of the run.
     FinalStart { life: Life, group: GroupId, start_offset: Offset },
-    /// The end of a run: something that had to happen by now did not, or something goes on that should rest.
+    /// The cluster failed to recover or to become idle, or a client got an impossible response.
     NotLive {
-        /// What, in words.
+        /// A description of the failure.
         what: &'a str,
     },
 }

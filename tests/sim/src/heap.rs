@@ -1,5 +1,5 @@
-//! What happens next: a heap ordered by virtual time; what is due at the same moment comes in an order drawn from
-//! the seed.
+//! The event queue and virtual clock. Events are ordered by time, and the seed determines the order of simultaneous
+//! ones.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -8,7 +8,7 @@ use raftline_proto::time::Monotonic;
 
 use super::random::Random;
 
-/// Everything that is going to happen, soonest first.
+/// All scheduled events, earliest first.
 #[derive(Debug)]
 pub struct EventHeap<T> {
     heap: BinaryHeap<Due<T>>,
@@ -26,26 +26,26 @@ struct Due<T> {
 }
 
 impl<T> EventHeap<T> {
-    /// Empty, at time zero.
+    /// Creates an empty heap at time zero.
     #[must_use]
     pub fn new(ties: Random) -> Self {
         Self { heap: BinaryHeap::new(), scheduled: 0, now: Monotonic::ZERO, ties }
     }
 
-    /// The virtual time: that of the event taken last.
+    /// Returns the virtual time, which is the time of the last event popped.
     #[must_use]
     pub fn now(&self) -> Monotonic {
         self.now
     }
 
-    /// Plans `what` for `at`, or for now if that is past.
+    /// Schedules `what` at `at`, or now if `at` is in the past.
     pub fn push(&mut self, at: Monotonic, what: T) {
         self.scheduled += 1;
         let due = Due { at: at.max(self.now), tie: self.ties.any(), sequence: self.scheduled, what };
         self.heap.push(due);
     }
 
-    /// Takes the next event and moves the clock to it, unless it is later than `through`.
+    /// Removes the next event and advances the clock to it. Returns `None` if no event is due by `through`.
     pub fn pop(&mut self, through: Monotonic) -> Option<T> {
         if self.heap.peek()?.at > through {
             return None;
@@ -55,20 +55,19 @@ impl<T> EventHeap<T> {
         Some(due.what)
     }
 
-    /// Has the events that `is_due` picks happen now.
+    /// Reschedules all events that match `is_due` to the current time.
     pub fn bring_forward(&mut self, is_due: impl Fn(&T) -> bool) {
         let mut planned = std::mem::take(&mut self.heap).into_vec();
         planned.iter_mut().filter(|due| is_due(&due.what)).for_each(|due| due.at = self.now);
         self.heap = planned.into();
     }
 
-    /// How many events are planned.
+    /// Returns the number of scheduled events.
     #[must_use]
     pub fn len(&self) -> usize {
         self.heap.len()
     }
 
-    /// Whether nothing is planned.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()
@@ -96,7 +95,7 @@ impl<T> PartialOrd for Due<T> {
 }
 
 impl<T> Ord for Due<T> {
-    /// Reversed: the standard heap gives the greatest first.
+    /// Compares in reverse, because `BinaryHeap` pops the greatest item first.
     fn cmp(&self, other: &Self) -> Ordering {
         other.key().cmp(&self.key())
     }
@@ -115,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn time_orders_and_the_seed_breaks_ties() {
+    fn orders_by_time_and_breaks_ties_by_seed() {
         assert_eq!(drain(1, &[(30, 3), (10, 1), (20, 2)]), [1, 2, 3]);
         let tied: Vec<(u64, u32)> = (0..16).map(|what| (5, what)).collect();
         assert_eq!(drain(1, &tied), drain(1, &tied));
@@ -123,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_never_goes_back_and_stops_at_the_bound() {
+    fn the_clock_never_goes_back_and_pop_respects_the_bound() {
         let mut heap = EventHeap::new(Random::from_seed(1));
         heap.push(Monotonic(10), 'a');
         assert_eq!(heap.pop(Monotonic(9)), None);

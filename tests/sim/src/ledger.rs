@@ -1,4 +1,4 @@
-//! What was committed: the truth that all else is compared with.
+//! The record of all committed entries, against which the checkers compare everything else.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use raftline_proto::ids::{GroupId, Index, Offset, Term};
 
 use super::facts::{Digest, Fact, RecordFact, Rule};
 
-/// Every entry that anybody ever committed, by group and index.
+/// Every entry that any replica has committed, by group and index.
 #[derive(Debug, Default)]
 pub struct Ledger {
     groups: BTreeMap<GroupId, Vec<LedgerEntry>>,
@@ -18,37 +18,37 @@ pub struct Ledger {
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerEntry {
     pub digest: Digest,
-    /// In which term it was committed: its own or a later one.
+    /// The term of the commit, which is the entry's own term or a later one.
     pub committed_in: Term,
 }
 
 impl Ledger {
-    /// The committed entries of a group: entry `n` at position `n - 1`.
+    /// Returns a group's committed entries. Index `n` is at position `n - 1`.
     #[must_use]
     pub fn entries(&self, group: GroupId) -> &[LedgerEntry] {
         self.groups.get(&group).map_or(&[], Vec::as_slice)
     }
 
-    /// The entry at an index.
+    /// Returns the committed entry at `index`.
     #[must_use]
     pub fn get(&self, group: GroupId, index: Index) -> Option<&LedgerEntry> {
         let position = usize::try_from(index.previous()?.0).ok()?;
         self.entries(group).get(position)
     }
 
-    /// The last committed index.
+    /// Returns a group's highest committed index.
     #[must_use]
     pub fn last(&self, group: GroupId) -> Index {
         Index(self.entries(group).len() as u64)
     }
 
-    /// One past the last committed record.
+    /// Returns the offset after the last committed record.
     #[must_use]
     pub fn next_offset(&self, group: GroupId) -> Offset {
         self.entries(group).last().map_or(Offset::ZERO, |entry| entry.digest.header.next_offset())
     }
 
-    /// The data entry whose first record has this offset.
+    /// Returns the data entry whose first record has `base_offset`.
     #[must_use]
     pub fn at_offset(&self, group: GroupId, base_offset: Offset) -> Option<&LedgerEntry> {
         let entries = self.entries(group);
@@ -60,18 +60,18 @@ impl Ledger {
             .find(|entry| entry.digest.is_data())
     }
 
-    /// The groups that have committed anything.
+    /// Returns the groups that have at least one committed entry.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.groups.keys().copied()
     }
 
-    /// What a batch says.
+    /// Returns the records of the batch whose hash is `content`.
     #[must_use]
     pub fn batch(&self, content: u64) -> &[RecordFact] {
         self.batches.get(&content).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether every committed entry that ends at or before an offset is covered by the group's last rule.
+    /// Returns whether the group's latest compaction rule covers all records below `offset`.
     #[must_use]
     pub fn is_compacted_before(&self, group: GroupId, offset: Offset) -> bool {
         let through = self.rule(group).through;
@@ -79,13 +79,13 @@ impl Ledger {
             && self.get(group, through).is_some_and(|entry| entry.digest.header.next_offset() >= offset)
     }
 
-    /// The last rule that a group has committed.
+    /// Returns the latest compaction rule that a group has committed.
     #[must_use]
     pub fn rule(&self, group: GroupId) -> Rule {
         self.rules.get(&group).copied().unwrap_or_default()
     }
 
-    /// Takes in what was sent and what was first committed; any other fact changes nothing.
+    /// Records sent batches and first commits, and ignores all other facts.
     pub fn observe(&mut self, fact: &Fact<'_>) {
         if let Fact::Batch { content, records } = fact {
             self.batches.insert(*content, records.to_vec());

@@ -1,11 +1,11 @@
-//! The simulator: whole clusters from one seed, on one thread, in virtual time.
+//! The deterministic simulator, which runs a whole cluster from one seed, on one thread, in virtual time.
 //!
-//! Under test are the real shard, the real executor and the real storage. Replaced are exactly three things: the
-//! clock ([`heap`]), the disk (`raftline_storage::SimDisk`) and the network ([`network`]). One seed decides
-//! everything ([`plan`], [`random`]): the same seed gives the same story, event for event ([`trace`]).
+//! It runs the production shard, executor and storage code, and replaces exactly three things: the clock ([`heap`]),
+//! the disk (`raftline_storage::SimDisk`) and the network ([`network`]). The seed determines everything ([`plan`],
+//! [`random`]), so the same seed produces the same events ([`trace`]).
 //!
-//! After every event the checkers ([`check`]) judge what happened from plain facts ([`facts`]), read from the logs'
-//! own bytes and the disks' durable images. Coverage marks ([`marks`]) tell what situations were reached.
+//! After every event, the checkers ([`check`]) examine observations ([`facts`]) taken from the bytes of the logs and
+//! from the durable state of the disks. Coverage marks ([`marks`]) record which situations a run reached.
 //!
 //! In reading order: [`plan`], [`world`], [`node`], [`clients`], [`facts`], [`check`], [`run`], [`campaign`].
 #![forbid(unsafe_code)]

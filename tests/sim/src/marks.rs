@@ -1,35 +1,35 @@
-//! Coverage marks: situations that a campaign must have been in, or its green light means little.
+//! Coverage marks: situations that a campaign must reach at least once in order to pass.
 
 use std::fmt;
 
-/// A situation worth having been in.
+/// A situation that the simulator is expected to exercise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mark {
-    /// A follower cut its log because the leader's differed.
+    /// A follower truncated its log because it conflicted with the leader's.
     FollowerTruncates,
     /// A new leader had an uncommitted entry of an older term.
     OldTermPendingAtElection,
-    /// Recovery cut a torn tail.
+    /// Log recovery removed a torn tail.
     TornTailCut,
     /// An entry was committed before the leader's own disk held it.
     CommitBeforeLeaderSync,
-    /// A replica let go of all it had, since its partition had moved elsewhere.
+    /// A replica was deleted because its partition was reassigned.
     ReplicaLeft,
-    /// A retry of an idempotent producer was answered as a duplicate.
+    /// An idempotent producer's retry was recognised as a duplicate.
     DuplicateAnswered,
-    /// A retry of an idempotent producer was answered as a duplicate by another leader than took it first.
+    /// A duplicate was recognised by a different node from the one that first received the batch.
     DuplicateAcrossLeaders,
-    /// An idempotent producer's sequence passed its greatest number within a batch.
+    /// An idempotent producer's sequence wrapped around within a batch.
     SequenceWrapped,
-    /// A candidate was refused.
+    /// A vote request was refused.
     VoteRefused,
     /// A pre-vote was refused because a leader was alive.
     PreVoteRefused,
-    /// An append was refused because the entry before it differed.
+    /// An append was rejected because the previous entry did not match.
     AppendRejected,
-    /// A leader stepped down without having been replaced.
+    /// A leader stepped down while its process kept running.
     SteppedDown,
-    /// Leadership was handed over on request.
+    /// Leadership was transferred on request.
     Transferred,
     /// A node died in the middle of a turn.
     CrashInTurn,
@@ -37,11 +37,11 @@ pub enum Mark {
     PowerLossWithUnsynced,
     /// All nodes lost power at once.
     PowerLossOfAll,
-    /// A minority, or the leader, was cut off.
+    /// The network was split in two.
     Partitioned,
-    /// A leader was cut off or died right after its election.
+    /// A leader was isolated or killed right after its election.
     ReignCutShort,
-    /// Messages went one way only.
+    /// The network dropped messages in one direction only.
     OneWayPartition,
     /// A message arrived twice.
     Duplicated,
@@ -49,119 +49,119 @@ pub enum Mark {
     Reordered,
     /// A message of an old connection arrived after a reset.
     StaleDelivered,
-    /// A node was stopped for a while and went on.
+    /// A node or shard was paused and later resumed.
     Paused,
-    /// A shard's thread or disk hung for so long that its node said so.
+    /// A shard's thread or disk hung long enough for its node to report it.
     ShardStuck,
-    /// A produce was answered that leadership was lost.
+    /// A produce failed because the replica lost its leadership.
     LeadershipLostAnswered,
     /// A log rolled over to a new segment.
     SegmentRolled,
     /// A fetch was parked and answered later.
     FetchParked,
-    /// A question about offsets waited until a leader was sure of itself.
+    /// An offset query waited until the leader had confirmed its leadership.
     QuestionParked,
-    /// Somebody was told where the part of an earlier leader ends.
+    /// A client was given the end offset of a leader epoch.
     EpochValidated,
-    /// A disk was full and had room again.
+    /// A disk was filled, and freed again later.
     DiskWasFull,
-    /// A sync failed and the process stopped.
+    /// An fsync failed and the process exited.
     SyncFailed,
     /// A log was compacted.
     Compacted,
-    /// A log lost tombstones.
+    /// Compaction removed tombstones.
     TombstonesDropped,
     /// Records were deleted by request.
     Erased,
-    /// Retention let go of records: more was left than the topic says is kept.
+    /// Retention deleted records because of `retention.bytes`.
     Retained,
-    /// Retention let go of records: they were older than the topic says.
+    /// Retention deleted records because of `retention.ms`.
     Outlived,
-    /// A topic was deleted beside the load.
+    /// A topic was deleted during the workload.
     TopicDeleted,
-    /// A clock was days off where records go by age.
+    /// One clock jumped by up to several days, in a run with `retention.ms`.
     ClockOff,
-    /// All clocks jumped by the same there.
+    /// All clocks jumped by the same amount, in a run with `retention.ms`.
     ClocksOffTogether,
-    /// A replica was so far behind that it began anew where its leader's log begins.
+    /// A partition's replica lagged so far that it was reset to the start of its leader's log.
     BegunAnew,
-    /// A replica of the coordinator group did.
+    /// A replica of the metadata group was reset in the same way.
     MetadataBegunAnew,
-    /// The coordinator group's log began with a snapshot when it was opened.
+    /// The metadata group's log started with a snapshot when it was opened.
     SnapshotFirst,
-    /// A replica was closed because bytes of its log had gone bad.
+    /// A replica was closed because its log was corrupt.
     RotFound,
-    /// A replica that had lost the last of what it had acknowledged told its leader, which sends it again.
+    /// A replica lost its last acknowledged entry, and asked its leader to resend it.
     TornTailTold,
-    /// A node whose disk had been set back was refused by its peers.
+    /// A node with a rolled-back disk was rejected by its peers.
     OldDiskRefused,
-    /// A node did not start, or closed a replica, because a part of its disk was gone.
+    /// A node refused to start, or closed a replica, because part of its data directory was missing.
     LostPartRefused,
-    /// A process wanted to open more than it could.
+    /// A process ran out of file descriptors.
     DescriptorsShort,
-    /// How much everybody holds was looked at in a long run.
+    /// Resource usage was checked during a long run.
     GrowthWatched,
     /// A new group coordinator found groups in its log.
     GroupsTakenOver,
-    /// One began with a snapshot.
+    /// A new group coordinator started from a snapshot.
     GroupsRestored,
-    /// What a group coordinator appended was refused.
+    /// A group coordinator's append was rejected.
     GroupsRefused,
-    /// A member's commit was acknowledged.
+    /// A member's offset commit was acknowledged.
     GroupCommitted,
-    /// A node that joined later heard of the metadata.
+    /// A node that joined the cluster later received the metadata.
     Joined,
-    /// A node came back with an empty disk, since its own was lost.
+    /// A node rejoined with an empty disk after losing its own.
     DiskReplaced,
     /// A running node was drained and removed.
     BrokerRetired,
-    /// An operator had another number of nodes decide about the metadata.
+    /// An operator changed the number of metadata voters.
     VotersCounted,
-    /// A rotten replica made way for a new one.
+    /// A corrupt replica was replaced by a new one.
     RotReplaced,
-    /// A replica was repaired while another one of its group was rotten.
+    /// A replica was repaired while another replica of its group was corrupt.
     RepairedBesideRot,
-    /// Directories for a new cluster were made of a backup.
+    /// Data directories for a new cluster were restored from a backup.
     Restored,
-    /// One node went on alone, and the others came back empty.
+    /// The cluster was recovered from one node, and the others rejoined with empty disks.
     MetadataRecovered,
-    /// A node was readmitted though a replica of a partition did not tell its term.
+    /// A node was readmitted although one replica of a partition did not report its term.
     ReadmittedByFewer,
-    /// The replica that was to be recovered from had lost its votes.
+    /// The survivor of an unsafe recovery had lost its votes.
     SurvivorWithoutVotes,
-    /// One of two replicas, with which the partition began, had lost its log.
+    /// A partition's original sole replica lost its log after a second replica was added.
     FounderLost,
-    /// Terms were told to a node that ran already.
+    /// A node that was already running received the terms that it lacked.
     ReadmittedLater,
-    /// A partition went on without its majority, and an old replica made way for a new one.
+    /// A partition was recovered without its majority, and an old replica was replaced.
     Recovered,
-    /// A node came back without the votes of a shard.
+    /// A node was readmitted after losing a shard's votes.
     Readmitted,
-    /// The coordinator's was.
+    /// The metadata group's log was replaced by the leader's sealed segments.
     MetadataShipped,
     /// A partition's log was replaced by the leader's sealed segments.
     SegmentsShipped,
-    /// An entry was committed in a group in which a witness votes.
+    /// An entry was committed in a group that has a witness.
     Witnessed,
-    /// A damaged log of the coordinator group was repaired, or began anew.
+    /// A corrupt log of the metadata group was repaired or discarded.
     MetadataHealed,
-    /// A hole in a log was filled with another replica's entries.
+    /// A corrupt range of a log was repaired with another replica's entries.
     RangeRepaired,
-    /// A replica that does not lead answered a linearizable read.
+    /// A follower served a linearizable read.
     FollowerReadIndex,
-    /// A leader answered a read by its lease.
+    /// A leader served a read under its lease.
     LeaseRead,
-    /// A consumer got records from a replica that does not lead.
+    /// A consumer fetched records from a follower.
     FollowerServed,
-    /// Entries for a follower were not in memory, and another thread read them.
+    /// Entries for a follower were not in memory, and a reader thread loaded them.
     ReplicatedCold,
-    /// One write of the journal made several logs durable.
+    /// One journal write made several logs durable.
     Journaled,
-    /// A power cut left entries in the journal alone.
+    /// A power cut left entries that existed only in the journal.
     OnlyInJournal,
 }
 
-/// All marks: what [`Marks`] counts.
+/// Every mark in declaration order, which [`Marks`] uses as its index.
 pub const ALL: [Mark; 77] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
@@ -242,7 +242,7 @@ pub const ALL: [Mark; 77] = [
     Mark::OnlyInJournal,
 ];
 
-/// How often each mark was hit.
+/// A hit counter for each mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks([u64; ALL.len()]);
 
@@ -253,25 +253,25 @@ impl Default for Marks {
 }
 
 impl Marks {
-    /// Counts one hit.
+    /// Increments the counter of `mark`.
     pub fn hit(&mut self, mark: Mark) {
         self.0[mark as usize] += 1;
     }
 
-    /// How often.
+    /// Returns the number of hits of `mark`.
     #[must_use]
     pub fn count(&self, mark: Mark) -> u64 {
         self.0[mark as usize]
     }
 
-    /// Adds another run's hits.
+    /// Adds the counters of another run.
     pub fn add(&mut self, other: &Self) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0) {
             *mine += theirs;
         }
     }
 
-    /// The marks that were never hit.
+    /// Returns the marks that were never hit.
     #[must_use]
     pub fn missed(&self) -> Vec<Mark> {
         ALL.into_iter().filter(|mark| self.count(*mark) == 0).collect()
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_mark_has_its_own_place() {
+    fn all_is_in_declaration_order_and_counts_add_up() {
         for (place, mark) in ALL.into_iter().enumerate() {
             assert_eq!(mark as usize, place, "{mark:?}");
         }

@@ -1,5 +1,5 @@
-//! The network between nodes: for every ordered pair a connection with two classes of messages, each in order unless
-//! a fault says otherwise. It decides what becomes of a message and when; the world carries it out.
+//! The simulated network. Each ordered pair of nodes has a connection with two streams, which preserve order unless a
+//! fault applies. This module decides whether and when a message arrives, and the world delivers it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,40 +9,40 @@ use raftline_proto::time::Monotonic;
 
 use super::random::{Odds, Random};
 
-/// Which of the two streams of a connection a message takes.
+/// One of the two streams of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Votes, liveness, answers.
+    /// Votes, heartbeats and replies.
     Control,
     /// Appends with entries.
     Bulk,
 }
 
-/// How the network behaves in this run.
+/// The network's latencies and fault probabilities.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// The shortest time that a message takes.
+    /// The minimum latency of a message.
     pub delay_min: Duration,
-    /// The longest, but for spikes.
+    /// The maximum latency, except for spikes.
     pub delay_max: Duration,
-    /// A message that takes up to [`Rules::spike_max`] instead. It holds up what comes after it in its stream.
+    /// The chance that a message takes up to [`Rules::spike_max`], which also delays later messages in its stream.
     pub spike: Odds,
-    /// The longest spike.
+    /// The maximum latency of a spike.
     pub spike_max: Duration,
-    /// A message that vanishes though the connection stays.
+    /// The chance that a message is lost while the connection stays up.
     pub loss: Odds,
-    /// A message that comes twice.
+    /// The chance that a message is delivered twice.
     pub duplicate: Odds,
-    /// A message that does not wait for those before it.
+    /// The chance that a message may overtake earlier ones.
     pub reorder: Odds,
-    /// A message of a connection that is gone, delivered all the same.
+    /// The chance that a message is delivered although its connection has closed.
     pub stale: Odds,
-    /// What a stream holds before the sender is told "busy".
+    /// The bytes that a stream buffers before it reports that it is busy.
     pub stream_bytes_max: u64,
 }
 
 impl Rules {
-    /// A network without faults: what the end of every run gets.
+    /// Returns these rules without any faults, for the end of a run.
     #[must_use]
     pub fn quiet(self) -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Rules {
     }
 }
 
-/// All connections.
+/// The connections between all pairs of nodes.
 #[derive(Debug)]
 pub struct Network {
     rules: Rules,
@@ -64,63 +64,62 @@ pub struct Network {
     rng: Random,
 }
 
-/// The connection that one node dialled to another.
+/// The connection from one node to another.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
     connected: bool,
-    /// Counts connections, so that what an old one carried is known.
+    /// A counter of reconnections, which identifies messages from an old connection.
     generation: u64,
-    /// How many partitions cut this direction now.
+    /// The number of network partitions that currently block this direction.
     cuts: u32,
-    /// When the last message of each class arrives.
+    /// The arrival time of the last message in each stream.
     last_arrival: [Monotonic; 2],
-    /// Bytes under way in each class.
+    /// The bytes in flight in each stream.
     under_way: [u64; 2],
 }
 
-/// One copy of a message under way.
+/// The addressing and size of a message in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flight {
-    /// Who sent it.
     pub from: NodeId,
     pub to: NodeId,
     pub class: Class,
     pub bytes: u64,
-    /// The connection it left on.
+    /// The generation of the connection on which it was sent.
     pub generation: u64,
 }
 
-/// What becomes of a message.
+/// The outcome of sending a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Refused: no connection, or its stream is full.
+    /// Rejected, because there is no connection or the stream is full.
     Busy,
-    /// It vanishes on the way.
+    /// Accepted, but never delivered.
     Lost,
-    /// It arrives at these times, in this way.
+    /// Accepted and scheduled for delivery.
     Arrives {
-        /// When, and whether it is a second copy.
+        /// The arrival times. A second one means that the message is duplicated.
         at: Vec<Monotonic>,
-        /// To be handed back on each arrival.
+        /// The value to pass to `Network::arrive` at each of those times.
         flight: Flight,
-        /// Whether it may overtake others.
+        /// Whether the message may overtake earlier ones.
         overtakes: bool,
     },
 }
 
-/// What becomes of a message that arrives.
+/// The outcome of a message that reaches its destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// It is handed over.
+    /// Delivered normally.
     Good,
-    /// It is handed over though its connection is gone.
+    /// Delivered although its connection has closed.
     Stale,
-    /// It died with its connection, or in a partition.
+    /// Dropped, because its connection closed or the network is partitioned.
     Dead,
 }
 
 impl Network {
-    /// Connections between all pairs of `nodes`, none of them up.
+    /// Creates a disconnected link for every ordered pair of `nodes`.
     #[must_use]
     pub fn new(nodes: &[NodeId], rules: Rules, rng: Random) -> Self {
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
@@ -128,18 +127,16 @@ impl Network {
         Self { rules, links, rng }
     }
 
-    /// Changes the rules from now on.
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
     }
 
-    /// The rules in force.
     #[must_use]
     pub fn rules(&self) -> Rules {
         self.rules
     }
 
-    /// Sends a message of so many bytes.
+    /// Decides the outcome of a message of size `bytes` that is sent at `now`.
     pub fn send(&mut self, now: Monotonic, from: NodeId, to: NodeId, class: Class, bytes: u64) -> Fate {
         let rules = self.rules;
         let Some(link) = self.links.get_mut(&(from, to)).filter(|link| link.connected) else {
@@ -172,7 +169,7 @@ impl Network {
         }
     }
 
-    /// A copy arrives.
+    /// Removes one copy of a message from its stream, and decides whether it is delivered.
     pub fn arrive(&mut self, flight: Flight) -> Arrival {
         let Some(link) = self.links.get_mut(&(flight.from, flight.to)) else {
             return Arrival::Dead;
@@ -190,13 +187,13 @@ impl Network {
         if self.rng.hit(self.rules.stale) { Arrival::Stale } else { Arrival::Dead }
     }
 
-    /// Whether `from` has a connection to `to`, and which.
+    /// Returns the generation of the connection from `from` to `to`, or `None` if it is down.
     #[must_use]
     pub fn connection(&self, from: NodeId, to: NodeId) -> Option<u64> {
         self.links.get(&(from, to)).filter(|link| link.connected).map(|link| link.generation)
     }
 
-    /// Tries to connect. Needs both directions, as any handshake. Returns whether it is newly connected.
+    /// Tries to connect, which requires both directions to work. Returns whether a new connection was established.
     pub fn dial(&mut self, from: NodeId, to: NodeId) -> bool {
         let cut = |pair| self.links.get(&pair).is_none_or(|link| link.cuts > 0);
         if cut((from, to)) || cut((to, from)) {
@@ -211,7 +208,7 @@ impl Network {
         }
     }
 
-    /// Breaks a connection; what is under way on it dies. Returns whether there was one.
+    /// Closes a connection, which drops its messages in flight. Returns whether it was open.
     pub fn hang_up(&mut self, from: NodeId, to: NodeId) -> bool {
         match self.links.get_mut(&(from, to)) {
             Some(link) if link.connected => {
@@ -222,7 +219,7 @@ impl Network {
         }
     }
 
-    /// Cuts these directions; cuts add up.
+    /// Blocks the given directions. Overlapping cuts must each be undone.
     pub fn cut(&mut self, directions: &[(NodeId, NodeId)]) {
         for pair in directions {
             if let Some(link) = self.links.get_mut(pair) {
@@ -240,20 +237,20 @@ impl Network {
         }
     }
 
-    /// Undoes all cuts.
+    /// Removes every network partition.
     pub fn mend_all(&mut self) {
         for link in self.links.values_mut() {
             link.cuts = 0;
         }
     }
 
-    /// Every ordered pair.
+    /// Returns every ordered pair of nodes.
     #[must_use]
     pub fn pairs(&self) -> Vec<(NodeId, NodeId)> {
         self.links.keys().copied().collect()
     }
 
-    /// The most bytes under way on one stream.
+    /// Returns the largest number of bytes in flight on any stream.
     #[must_use]
     pub fn fullest(&self) -> u64 {
         self.links.values().flat_map(|link| link.under_way).max().unwrap_or(0)
@@ -295,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_keeps_its_order_and_its_bound() {
+    fn a_stream_preserves_order_and_enforces_its_bound() {
         let mut network = network(rules());
         let mut last = Monotonic::ZERO;
         for _ in 0..10 {
@@ -309,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_dies_with_its_connection() {
+    fn messages_in_flight_are_dropped_with_their_connection() {
         let mut network = network(rules());
         let (_, flight) = arrivals(network.send(Monotonic::ZERO, A, B, Class::Control, 1));
         assert!(network.hang_up(A, B));
@@ -321,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_goes_one_way_but_no_handshake_passes_it() {
+    fn a_one_way_cut_allows_reverse_traffic_but_blocks_reconnecting() {
         let mut network = network(rules());
         network.cut(&[(B, A)]);
         assert!(matches!(network.send(Monotonic::ZERO, A, B, Class::Control, 1), Fate::Arrives { .. }));
@@ -332,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_happen_when_asked_for() {
+    fn loss_and_duplication_follow_the_rules() {
         let mut lossy = network(Rules { loss: Odds::percent(100), ..rules() });
         assert_eq!(lossy.send(Monotonic::ZERO, A, B, Class::Control, 1), Fate::Lost);
         let mut twice = network(Rules { duplicate: Odds::percent(100), ..rules() });

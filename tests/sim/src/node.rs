@@ -1,5 +1,5 @@
-//! One simulated node: a disk that stays, and a process that comes and goes. The process is the real shard and the
-//! real executor; what is missing is only what the world replaces.
+//! A simulated node: a persistent disk, and a process that can crash and restart. The process consists of the
+//! production shard and executor, and the world provides their environment.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -21,84 +21,84 @@ use super::facts::Life;
 use super::plan::Plan;
 use super::world::{Coordinators, new_pulse};
 
-/// A machine: its disk, and the process on it, if one runs.
+/// A simulated machine with its disk, its process and its current faults.
 pub struct Node {
     pub id: NodeId,
-    /// Outlives every process.
+    /// The disk, which survives process restarts.
     pub disk: SimDisk,
-    /// Made when the directory was formatted.
+    /// The id assigned when the data directory was formatted.
     pub incarnation: Incarnation,
-    /// How often a process was started here.
+    /// The number of processes started on this machine.
     pub starts: u32,
-    /// The process, while it runs.
+    /// The running process, if any.
     pub process: Option<Process>,
-    /// How far the wall clock is off, in milliseconds.
+    /// The error of the wall clock, in milliseconds.
     pub wall_skew: i64,
-    /// How fast its monotonic clock runs, in percent of virtual time.
+    /// The speed of the monotonic clock, as a percentage of virtual time.
     pub clock_rate: u64,
-    /// The process is stopped until then.
+    /// The time until which the process is suspended.
     pub paused_until: Monotonic,
-    /// Syncs are slow until then.
+    /// The time until which fsyncs are slow.
     pub slow_until: Monotonic,
-    /// Syncs that begin before then end after it.
+    /// The time before which no newly started fsync completes.
     pub hangs_until: Monotonic,
-    /// The disk is full now.
+    /// Whether the disk is currently full.
     pub is_full: bool,
-    /// A sync is going to fail, or just did.
+    /// Whether an fsync is set to fail, or has just failed.
     pub sync_fails: bool,
-    /// The process dies after so many more effects, if set, and how.
+    /// A scheduled crash: the number of effects to perform first, and the kind of crash.
     pub dies_after: Option<(usize, Death)>,
-    /// How many files and directories the process may have open, if that is bounded now. Only what it does itself is: the
-    /// checkers look into its logs, too.
+    /// The current limit on open descriptors, if any. It applies only to the process, not to the checkers that read its
+    /// logs.
     pub descriptors_max: Option<usize>,
-    /// The directory's identity file.
+    /// The contents of the directory's identity file.
     pub papers: Papers,
-    /// Its disk at an earlier moment.
+    /// An earlier state of the disk, to which it can be rolled back.
     pub snapshot: Option<Snapshot>,
-    /// It comes back with a wrong disk.
+    /// Whether the next start uses a rolled-back or incomplete disk.
     pub is_due_a_wrong_disk: bool,
-    /// What is wrong with its disk, if something is.
+    /// The defect of the current disk, if it is not the correct one.
     pub wrong: Option<WrongDisk>,
-    /// What was durable on the right disk then.
+    /// The durable state of the correct disk, while a wrong one is in use.
     pub right_image: Option<SimDisk>,
-    /// What was durable on the disk that it had before, if that was lost.
+    /// The durable state of the previous disk, if that was lost.
     pub former_image: Option<SimDisk>,
-    /// Where the cluster was when the node came back with an empty disk, if it did.
+    /// The cluster's state when this node rejoined with an empty disk, if it did.
     pub joined: Option<Joined>,
-    /// No process starts until the right disk is there.
+    /// Whether the node is prevented from starting until an operator intervenes.
     pub is_barred: bool,
 }
 
-/// What production keeps in the directory's identity file, each change of it durable at once.
+/// The simulated identity file of a data directory. Every change is durable immediately.
 #[derive(Clone, Debug, Default)]
 pub struct Papers {
-    /// How often the directory was started.
+    /// The number of times that a broker started on this directory.
     pub starts: u64,
-    /// For each shard, the generation of its state file when it was opened last.
+    /// For each shard, the generation of its state file when it was last opened.
     pub promised: Vec<u64>,
-    /// How much it had on record when it was started first since a peer let the node in.
+    /// The count of recorded state changes at the first start since a peer last accepted this node.
     pub alone_with: Option<u64>,
-    /// The last start of each peer that was met.
+    /// The latest known start of each peer.
     pub peers: BTreeMap<NodeId, Start>,
 }
 
-/// What a disk held at some moment, after a power cut.
+/// The durable state of a disk at one moment.
 pub struct Snapshot {
     pub disk: SimDisk,
-    /// Its identity file.
+    /// The identity file at that moment.
     pub papers: Papers,
 }
 
-/// What is wrong with a disk, and how it becomes right again.
+/// The defect of a disk, with the data needed to undo it.
 pub enum WrongDisk {
-    /// It is as it was at an earlier moment.
+    /// The disk was rolled back to a snapshot.
     SetBack {
-        /// The right one.
+        /// The correct disk, to be put back later.
         right: SimDisk,
-        /// Its identity file.
+        /// The correct disk's identity file.
         papers: Papers,
     },
-    /// These folders are gone.
+    /// These directories are missing.
     Lost(Vec<PathBuf>),
 }
 
@@ -111,85 +111,85 @@ impl std::fmt::Debug for WrongDisk {
     }
 }
 
-/// How a process ends.
+/// The way in which a process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Death {
-    /// Killed: what it had written is in the page cache.
+    /// The process is killed, and its writes survive in the page cache.
     Kill,
     /// The machine lost power.
     PowerLoss,
 }
 
-/// A running process.
+/// A running broker: its shards, heartbeat monitor and group coordinators.
 pub struct Process {
-    /// Which of the node's lives.
+    /// The node and start number of this process.
     pub life: Life,
-    /// As peers see it.
+    /// The id by which peers recognise this process.
     pub boot: BootId,
-    /// When it started.
+    /// The virtual time of the start.
     pub born: Monotonic,
-    /// Beside the shards.
+    /// The heartbeat monitor, which runs independently of the shards.
     pub pulse: Pulse,
-    /// When its next beat is planned.
+    /// The time of the next scheduled heartbeat tick.
     pub beat_at: Option<Monotonic>,
-    /// Whether its replica of the coordinator group is closed.
+    /// Whether this node's replica of the metadata group is closed.
     pub metadata_closed: bool,
     pub shards: Vec<Unit>,
-    /// The most that each peer said it has on record.
+    /// The highest count of recorded state changes that each peer has reported.
     pub heard: BTreeMap<NodeId, u64>,
-    /// When a sync was done last.
+    /// The time at which an fsync last completed.
     pub synced: Option<Monotonic>,
-    /// The coordinators of consumer groups.
+    /// The consumer group coordinators on this node.
     pub coordinators: Coordinators,
 }
 
-/// One shard of a process and what drives it.
+/// One shard with its executor, inbox and scheduling state.
 pub struct Unit {
-    /// The thinking part.
+    /// The pure state machine.
     pub shard: Shard,
-    /// The acting part.
+    /// The component that performs the shard's effects.
     pub executor: Executor<SimDisk>,
-    /// Answers of the last turn: they come before all else.
+    /// Results of the last turn's effects, which are processed before the inbox.
     pub answers: Vec<Event<Payload>>,
-    /// What has arrived.
+    /// Events waiting for a turn.
     pub inbox: VecDeque<Event<Payload>>,
-    /// Whether a turn is planned.
+    /// Whether a turn is already scheduled.
     pub turn_due: bool,
-    /// Its thread hangs until then.
+    /// The time until which this shard's thread hangs.
     pub paused_until: Monotonic,
-    /// Turns so far.
+    /// The number of turns taken.
     pub turns: u64,
-    /// The deadline that a wake-up is planned for.
+    /// The time of the scheduled wake-up.
     pub wake_at: Option<Monotonic>,
     /// The sync round in flight.
     pub round: Option<SyncInFlight>,
-    /// Sync rounds so far.
+    /// The number of sync rounds started.
     pub rounds: u64,
-    /// Groups open here.
+    /// The groups that this shard has opened.
     pub groups: BTreeMap<GroupId, ()>,
 }
 
-/// From so many records on a shard's state file is written anew: some seconds' worth.
+/// The number of records at which a state file is rewritten. It is reached within a few seconds.
 const STATE_RECORDS: u64 = 32;
 
-/// The least size and age at which the journal's laps end. Runs differ by up to 16 times that.
+/// The minimum size and age at which a journal lap ends. Runs use up to 16 times these values.
 const LAP_BYTES: u64 = 1024;
 const LAP_MILLIS: u64 = 200;
 
-/// A sync round in flight.
+/// A sync round whose parts have not all completed.
 pub struct SyncInFlight {
-    /// The whole, to be given back.
+    /// The round itself, which is returned to the executor at the end.
     pub whole: SyncRound<SimDisk>,
-    /// What is to be done, each at its own time.
+    /// The individual fsyncs, which complete at different times.
     pub parts: Vec<SyncPart<SimDisk>>,
-    /// How many parts are still to come.
+    /// The number of parts that have not completed.
     pub left: usize,
-    /// When it began.
+    /// The virtual time at which the round started.
     pub since: Monotonic,
 }
 
 impl Node {
-    /// A machine with an empty disk.
+    /// Creates a machine with no process and no faults.
     #[must_use]
     pub fn new(id: NodeId, disk: SimDisk, incarnation: Incarnation) -> Self {
         Self {
@@ -218,17 +218,17 @@ impl Node {
         }
     }
 
-    /// Where the broker's files are.
+    /// Returns the path at which every node keeps its files.
     #[must_use]
     pub fn data_dir() -> PathBuf {
         PathBuf::from("/data")
     }
 
-    /// Starts a process, as production does: the directory, then shard by shard the state file and the shard itself.
-    /// The effects of the start are returned for each shard.
+    /// Starts a process as production does: it checks the directory, then opens each shard's state file and creates the
+    /// shard. Returns each shard's initial effects.
     ///
     /// # Errors
-    /// If the directory cannot be read: in words.
+    /// Returns a description if the directory cannot be used.
     pub fn start(
         &mut self,
         now: Monotonic,
@@ -305,13 +305,13 @@ impl Node {
         Ok(effects)
     }
 
-    /// Whether its disk is as it was at an earlier moment.
+    /// Returns whether the node is using a rolled-back disk.
     #[must_use]
     pub fn is_set_back(&self) -> bool {
         matches!(self.wrong, Some(WrongDisk::SetBack { .. }))
     }
 
-    /// What the running process says of itself when it meets a peer.
+    /// Returns the start record that the running process sends in a peer handshake.
     #[must_use]
     pub fn introduces(&self) -> Option<Start> {
         let process = self.process.as_ref()?;
@@ -319,7 +319,7 @@ impl Node {
         Some(Start { number: self.papers.starts, boot: process.boot, recorded })
     }
 
-    /// Notes in the identity file what was heard of a peer's directory.
+    /// Saves a peer's reported count of state changes in the identity file.
     pub fn keep_heard(&mut self, peer: NodeId) {
         let heard = self.process.as_ref().and_then(|process| process.heard.get(&peer)).copied();
         if let Some(start) = self.papers.peers.get_mut(&peer) {
@@ -327,40 +327,40 @@ impl Node {
         }
     }
 
-    /// Both clocks of the running process.
+    /// Returns the monotonic and wall clocks of the running process at virtual time `now`.
     #[must_use]
     pub fn clocks(&self, now: Monotonic) -> Now {
         self.clocks_since(self.process.as_ref().map_or(Monotonic::ZERO, |process| process.born), now)
     }
 
-    /// Both clocks of a process that was born then.
+    /// Returns both clocks of a process that started at `born`.
     fn clocks_since(&self, born: Monotonic, now: Monotonic) -> Now {
         let millis = i64::try_from(now.0 / 1000).expect("virtual time is short");
         let wall = Timestamp(WALL_START + millis + self.wall_skew);
         Now { monotonic: Monotonic(now.0.saturating_sub(born.0) * self.clock_rate / 100), wall }
     }
 
-    /// A moment of the process's clock, in virtual time.
+    /// Converts a reading of the process's monotonic clock to virtual time.
     #[must_use]
     pub fn virtual_time(&self, local: Monotonic) -> Monotonic {
         let born = self.process.as_ref().map_or(Monotonic::ZERO, |process| process.born);
         born + Duration::from_micros((local.0 * 100).div_ceil(self.clock_rate))
     }
 
-    /// The life that runs now.
+    /// Returns the identity of the running process, if any.
     #[must_use]
     pub fn life(&self) -> Option<Life> {
         self.process.as_ref().map(|process| process.life)
     }
 
-    /// The running unit of a shard, if that life still runs.
+    /// Returns a shard of the process `life`, or `None` if that process has died.
     pub fn unit(&mut self, life: Life, shard: usize) -> Option<&mut Unit> {
         self.process.as_mut().filter(|process| process.life == life)?.shards.get_mut(shard)
     }
 }
 
 impl Process {
-    /// How much its shards have put on record.
+    /// Returns the number of state changes that all shards have recorded.
     #[must_use]
     pub fn recorded(&self) -> u64 {
         self.shards.iter().map(|unit| unit.executor.recorded()).sum()
@@ -368,8 +368,8 @@ impl Process {
 }
 
 impl Unit {
-    /// What the pulse can see of it, with moments as the process has them. A turn takes no time here: a thread that hangs
-    /// does so between two, as one that was descheduled does while it is parked.
+    /// Returns the shard's health for the heartbeat monitor, with times converted by `local`. Simulated turns take no
+    /// time, so a thread hangs only between turns, like a parked thread that is not scheduled.
     #[must_use]
     pub fn vitals(&self, local: impl Fn(Monotonic) -> Monotonic) -> ShardVitals {
         ShardVitals {
@@ -397,12 +397,12 @@ impl Unit {
     }
 }
 
-/// Formats the directory, durably.
+/// Creates the data directory and fsyncs it.
 fn make_dirs(disk: &SimDisk, dir: &Path) -> std::io::Result<()> {
     disk.create_dir_all(dir)?;
     disk.sync_dir(Path::new("/"))?;
     disk.sync_dir(dir)
 }
 
-/// 2024-01-01: what a right wall clock shows at the virtual start.
+/// The true wall-clock time at the start of a run: 2024-01-01, in milliseconds.
 pub const WALL_START: i64 = 1_704_067_200_000;

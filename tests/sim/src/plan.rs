@@ -1,5 +1,5 @@
-//! Everything that one seed decides before a run begins: the cluster, its timings, the workload, and which faults
-//! there are (each on or off by a coin, then its strength).
+//! The configuration that a seed determines before a run: the cluster, its timings, the workload and the faults. Each
+//! kind of fault is randomly enabled, and then given a random intensity.
 
 mod places;
 
@@ -11,202 +11,201 @@ use raftline_shard::config::Timings;
 use super::network::Rules;
 use super::random::{Odds, Random};
 
-/// One run's setup.
+/// The complete configuration of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed that drew it.
+    /// The seed from which this plan was generated.
     pub seed: u64,
-    /// Which kind of run.
     pub family: Family,
-    /// How many nodes.
+    /// The total number of nodes.
     pub nodes: u32,
-    /// So many of them are there from the beginning, and vote in the coordinator group. The others join.
+    /// The number of initial nodes, which are the voters of the metadata group. The others join later.
     pub founders: u32,
     /// Shards per node.
     pub shards: u32,
-    /// What the shards decide by.
+    /// The shards' timeouts and intervals.
     pub timings: Timings,
-    /// Entries on their way to one follower of a group, in bytes: a tiny window sends them one by one.
+    /// The replication window per follower and group. A tiny window sends entries one by one.
     pub in_flight_bytes_max: u64,
-    /// After so many changes the metadata are written into their log again.
+    /// The number of metadata changes between two snapshots.
     pub snapshot_after: usize,
-    /// How many files the logs of a shard have open between its turns, about.
+    /// The approximate limit on log files that a shard keeps open between turns.
     pub files_open_max: usize,
-    /// A segment's size.
+    /// The `segment.bytes` of all topics.
     pub segment_bytes: u64,
-    /// The topics, by their partition counts.
+    /// The partition count of each topic.
     pub topics: Vec<u32>,
-    /// The network while faults are on.
+    /// The network's behaviour until the faults stop.
     pub network: Rules,
     pub disks: Disks,
-    /// Which faults come again and again, and how far apart on average.
+    /// The recurring faults, each with its mean interval.
     pub faults: Vec<(Fault, Duration)>,
-    /// Who uses the cluster.
+    /// The producers and consumers.
     pub load: Load,
-    /// What becomes of old records.
+    /// Compaction, retention and operator activity.
     pub upkeep: Upkeep,
     /// Consumer groups, if there are any.
     pub grouping: Option<Grouping>,
-    /// A new leader is cut off or dies soon after its election.
+    /// The chance that a new leader is isolated or killed soon after its election.
     pub short_reigns: Odds,
-    /// How long the cluster is left alone at first.
+    /// The initial period without faults.
     pub grace: Duration,
-    /// How long faults go on.
+    /// The time at which the faults stop.
     pub safety: Duration,
-    /// A long run, in which what grows is watched.
+    /// True for a long run that checks for unbounded growth.
     pub is_watched: bool,
 }
 
-/// Kinds of runs.
+/// A preset of timings and sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {
-    /// Timings and sizes near the real ones.
+    /// Timings and sizes close to production's.
     Plain,
-    /// Tiny segments, fast elections, slow syncs, many faults: rare orders of events become common.
+    /// Tiny segments, fast elections, slow fsyncs and many faults, which make rare interleavings common.
     Adversarial,
 }
 
-/// How the disks behave.
+/// The latency of fsyncs.
 #[derive(Clone, Copy, Debug)]
 pub struct Disks {
-    /// The shortest sync.
+    /// The minimum duration of an fsync.
     pub sync_min: Duration,
-    /// The longest usual one.
+    /// The maximum duration, except for stalls.
     pub sync_max: Duration,
-    /// A sync that takes up to [`Disks::stall_max`].
+    /// The chance that an fsync takes up to [`Disks::stall_max`].
     pub stall: Odds,
-    /// The longest stall.
+    /// The maximum duration of a stall.
     pub stall_max: Duration,
 }
 
-/// Something that goes wrong.
+/// A kind of failure or operator action that the simulator injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Fault {
-    /// A process dies; what it had written stays in the page cache.
+    /// A process is killed; its writes stay in the page cache.
     Kill,
     /// A node loses power: unsynced writes are lost, kept or torn.
     PowerLoss,
     /// All nodes lose power at once.
     PowerLossOfAll,
-    /// A process dies in the middle of a turn: some effects were performed, others were not.
+    /// A process dies in the middle of a turn, with only some effects performed.
     CrashInTurn,
-    /// The nodes fall into two parts that do not hear each other.
+    /// The network splits into two parts.
     Partition,
-    /// Messages between some nodes go one way only.
+    /// Messages between some nodes are dropped in one direction.
     OneWay,
-    /// A connection breaks and is made anew.
+    /// A connection breaks and is re-established.
     Reset,
-    /// A process is stopped for a while.
+    /// A process is suspended for a while.
     Pause,
-    /// One shard's thread hangs for a while, the others go on.
+    /// One shard's thread hangs for a while; the others continue.
     PauseShard,
-    /// A disk's syncs hang for a while.
+    /// A disk's fsyncs hang for a while.
     HangDisk,
     /// A wall clock jumps.
     ClockJump,
     /// A disk becomes slow for a while.
     SlowDisk,
-    /// A disk fills up, and has room again later.
+    /// A disk fills up, and is freed later.
     DiskFull,
-    /// The next sync on a disk fails; the process stops.
+    /// The next fsync on a disk fails, and the process exits.
     SyncFails,
-    /// An operator hands leadership over.
+    /// An operator transfers a partition's leadership.
     Transfer,
-    /// Bytes of one log go bad on a running node: a bit flips, a sector is lost or misdirected, a file is shortened.
+    /// A log on a running node is corrupted: a flipped bit, a lost or misdirected sector, or a shortened file.
     Rot,
-    /// A node comes back with a disk that was set back to an earlier moment, or lacks a part. Later it has the right one.
+    /// A node restarts with a rolled-back or incomplete disk, and gets the correct one later.
     WrongDisk,
-    /// A node's disk is lost, and it comes back with an empty one.
+    /// A node loses its disk, and rejoins with an empty one.
     LostDisk,
-    /// A node's state file is damaged, and it readmits itself.
+    /// A node's state file is corrupted, and the node is readmitted.
     LostVotes,
-    /// Most replicas of a partition go away, and an operator recovers it.
+    /// A partition loses a majority of its replicas, and an operator recovers it.
     LostMajority,
-    /// All nodes but one lose their disks. An operator recovers the metadata and each partition, and the others come back empty.
+    /// All nodes but one lose their disks; an operator recovers the metadata and partitions, and the others rejoin
+    /// empty.
     LostBrokers,
-    /// A partition of one replica gets a second one. The first loses its votes and its log, and an operator recovers it.
+    /// A partition grows from one replica to two; the first loses its votes and log, and an operator recovers it.
     LostFounder,
-    /// A process can open few files more for a while, or none.
+    /// A process can open few or no more files for a while.
     FewDescriptors,
-    /// A running node is drained and removed, and joins again with an empty disk.
+    /// A running node is drained and removed, and rejoins with an empty disk.
     Retirement,
 }
 
-/// Who uses the cluster.
+/// The number and behaviour of producers and consumers.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Idempotent producers for each partition.
+    /// The number of idempotent producers per partition.
     pub idempotent: u32,
-    /// Other producers for each partition.
+    /// The number of non-idempotent producers per partition.
     pub plain: u32,
-    /// Consumers for each partition.
+    /// The number of consumers per partition.
     pub consumers: u32,
-    /// Batches that a producer has in flight.
+    /// The maximum number of batches that an idempotent producer has in flight.
     pub window: u64,
-    /// Most records in a batch.
+    /// The maximum number of records in a batch.
     pub records_max: u32,
-    /// Longest value of a record.
+    /// The maximum padding of a record's value.
     pub value_bytes_max: usize,
-    /// Mean pause between two batches of a producer.
+    /// The mean pause between two batches of a producer.
     pub pause: Duration,
-    /// Longest delay between a client and a node, either way.
+    /// The maximum one-way latency between a client and a node.
     pub delay_max: Duration,
-    /// A request that arrives only long after its client has given it up.
+    /// The chance that a request is delayed by up to several seconds, often past its timeout.
     pub straggler: Odds,
-    /// How long a client waits for an answer.
+    /// The timeout of a client's request.
     pub patience: Duration,
 }
 
-/// What becomes of old records.
+/// The background activity of a run: compaction, retention, deletions and operator commands.
 #[derive(Clone, Debug, Default)]
 pub struct Upkeep {
-    /// For each topic, its configs beside the segments' size.
+    /// The configs of each topic, other than `segment.bytes`.
     pub configs: Vec<Vec<(&'static str, String)>>,
-    /// Keys of a compacted topic's records.
+    /// The number of distinct keys in a compacted topic.
     pub keys: u64,
-    /// Mean pause between two deletions of the oldest records of a topic that is not compacted, if there are any.
+    /// The mean pause between requests to delete records of an uncompacted topic, if enabled.
     pub erasures: Option<Duration>,
-    /// An operator who makes topics, changes and grows them, if there is one.
+    /// The settings of the client that creates and alters extra topics, if enabled.
     pub meddling: Option<Meddling>,
-    /// Mean pause between two changes of somebody who registers schemas, if anybody does.
+    /// The mean pause between a client's schema changes, if enabled.
     pub registering: Option<Duration>,
-    /// Mean pause between two moves of partitions, if anybody moves them.
+    /// The mean pause between partition reassignments, if enabled.
     pub moving: Option<Duration>,
 }
 
-/// Consumer groups that read the first topic: one of each protocol.
+/// The settings of two consumer groups, one per protocol, that read the first topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Grouping {
-    /// Members of each.
+    /// The number of members in each group.
     pub members: u32,
-    /// The topic's partitions.
+    /// The partition count of the topic.
     pub partitions: i32,
-    /// Silent for so long, a member is put out.
+    /// The session timeout of a member.
     pub session: Duration,
-    /// Mean pause between two requests of a member.
+    /// The mean pause between two requests of a member.
     pub heartbeats: Duration,
-    /// After so many records a coordinator writes its state into the log again.
+    /// The number of records between two snapshots of a coordinator.
     pub snapshot_after: u64,
 }
 
-/// What becomes of topics that nobody uses.
+/// The settings for creating and altering extra topics that have no producers.
 #[derive(Clone, Copy, Debug)]
 pub struct Meddling {
-    /// Mean pause between two changes.
+    /// The mean pause between two changes.
     pub pause: Duration,
-    /// Whether each is deleted in the end.
+    /// Whether each topic is finally deleted.
     pub deletes: bool,
 }
 
 impl Upkeep {
-    /// Whether anything ever goes.
+    /// Returns whether records can be removed by compaction, retention or request.
     #[must_use]
     pub fn is_any(&self) -> bool {
         self.erasures.is_some() || self.configs.iter().any(|configs| !configs.is_empty())
     }
 
-    /// How much of each partition's log of a topic stays, in bytes, and for how long, in milliseconds; `None` if all does,
-    /// or for ever.
+    /// Returns a topic's `retention.bytes` and `retention.ms`, each `None` if it is not set.
     #[must_use]
     pub fn retention(&self, topic: TopicId) -> (Option<u64>, Option<i64>) {
         let nth = usize::try_from(topic.0).ok().and_then(|id| id.checked_sub(1));
@@ -216,7 +215,7 @@ impl Upkeep {
         (bytes, value("retention.ms").map(|ms| ms.parse().expect("a number of milliseconds")))
     }
 
-    /// The longest time that records of any topic stay for, if they go by age.
+    /// Returns the largest `retention.ms` of any topic, or `None` if no topic sets it.
     #[must_use]
     pub fn retention_ms_max(&self) -> Option<u64> {
         let ages = self.configs.iter().flatten().filter(|(name, _)| *name == "retention.ms");
@@ -225,7 +224,7 @@ impl Upkeep {
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Generates the plan that `seed` determines.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut rng = Random::from_seed(seed);
@@ -267,8 +266,8 @@ impl Plan {
         plan
     }
 
-    /// An entry of an old term that is on a majority and still lost needs one short reign after the other, each leaving entries behind on a minority. So leaders
-    /// fall right after their elections, entries travel one by one, and little else goes wrong.
+    /// Aims at losing an old term's entry that is on a majority, which takes several short terms that each leave
+    /// entries on a minority. Leaders fail right after election, entries are sent one by one, and other faults are few.
     fn shorten_reigns(&mut self, rng: &mut Random) {
         self.short_reigns = Odds::percent(u32::try_from(rng.between(30, 80)).expect("small"));
         self.in_flight_bytes_max = rng.between(1, 400);
@@ -370,8 +369,8 @@ impl Plan {
         }
     }
 
-    /// Half of the topics are compacted, at a pace that fits the length of a run. Some of the others lose their oldest
-    /// records by request.
+    /// Enables compaction for half of the topics, at a pace that suits a run. In some runs, a client deletes the oldest
+    /// records of the others.
     fn draw_upkeep(&mut self, rng: &mut Random) {
         self.upkeep.keys = rng.between(2, 12);
         for _ in 0..self.topics.len() {
@@ -397,7 +396,7 @@ impl Plan {
         }
     }
 
-    /// Some topics that are not compacted keep a few segments only.
+    /// Limits some uncompacted topics to a few segments.
     fn draw_retention(&mut self, rng: &mut Random) {
         let segment_bytes = self.segment_bytes;
         for configs in self.upkeep.configs.iter_mut().filter(|configs| configs.is_empty()) {
@@ -410,8 +409,8 @@ impl Plan {
         }
     }
 
-    /// Some topics that are not compacted keep their records for a few seconds only. Where that is so, clocks that are off
-    /// by more than a fraction of that are doubted.
+    /// Gives some uncompacted topics a retention of a few seconds. In those runs, brokers distrust a clock that is off
+    /// by more than a fraction of that time.
     fn draw_age(&mut self, rng: &mut Random) {
         let compacts = |configs: &[(&str, String)]| configs.iter().any(|(name, _)| *name == "cleanup.policy");
         for configs in self.upkeep.configs.iter_mut().filter(|configs| !compacts(configs)) {
@@ -421,7 +420,7 @@ impl Plan {
         }
         if self.upkeep.retention_ms_max().is_some() {
             self.timings.clock_off_max = Duration::from_millis(300);
-            // The pulse of a node without peers looks at its clock every ten intervals only.
+            // A node without peers checks its clock only every ten heartbeat intervals.
             self.timings.clock_settle = Duration::from_millis(500).max(self.timings.alive_interval * 15);
             self.timings.retention_interval = self
                 .timings
@@ -430,7 +429,7 @@ impl Plan {
         }
     }
 
-    /// In some runs topics are made, changed and grown beside those that are used. In half of these they are deleted, too.
+    /// In some runs, adds a client that creates, alters and grows extra topics. In half of those it also deletes them.
     fn draw_meddling(&mut self, rng: &mut Random) {
         if !rng.hit(Odds::percent(25)) {
             return;
@@ -443,14 +442,14 @@ impl Plan {
         self.upkeep.meddling = Some(Meddling { pause, deletes: rng.coin() });
     }
 
-    /// In some runs schemas are registered.
+    /// In some runs, adds clients that register schemas.
     fn draw_registering(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(20)) {
             self.upkeep.registering = Some(rng.span(Duration::from_millis(20), Duration::from_millis(400)));
         }
     }
 
-    /// In some runs consumer groups read the first topic.
+    /// In some runs, adds consumer groups that read the first topic.
     fn draw_grouping(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(25)) {
             self.grouping = Some(Grouping {
@@ -484,7 +483,7 @@ impl Plan {
         }
     }
 
-    /// Where there are enough replicas, bytes go bad in some runs.
+    /// In some runs with more than one node, enables log corruption.
     fn draw_rot(&mut self, rng: &mut Random) {
         if self.nodes > 1 && rng.hit(Odds::percent(25)) {
             let mean = rng.span(Duration::from_millis(300), Duration::from_millis(1500));
@@ -492,7 +491,7 @@ impl Plan {
         }
     }
 
-    /// A few clusters are larger: more nodes, shards and partitions, with less to do for each.
+    /// In a few runs, uses more nodes, shards and partitions, with less load per partition.
     fn draw_size(&mut self, rng: &mut Random) {
         if !rng.hit(Odds::percent(3)) {
             return;
@@ -503,7 +502,7 @@ impl Plan {
         self.load = Load { idempotent: 1, plain: 0, pause: self.load.pause * 5, ..self.load };
     }
 
-    /// A few runs last for minutes, with few faults: then what grows shows.
+    /// In a few runs, replaces the plan with one that lasts minutes and has few faults, to expose unbounded growth.
     fn draw_length(&mut self, rng: &mut Random) {
         if !rng.hit(Odds::percent(2)) {
             return;
@@ -525,7 +524,7 @@ impl Plan {
         *self = plan;
     }
 
-    /// In some runs processes are short of descriptors now and then.
+    /// In some runs, enables descriptor shortages or a low limit on open files.
     fn draw_descriptors(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(15)) {
             let mean = rng.span(self.safety / 20, self.safety / 6);
@@ -543,12 +542,12 @@ impl Plan {
         };
         let mut kinds: Vec<Fault> = FAULTS.into_iter().filter(|_| rng.hit(odds)).collect();
         for needed in [Fault::Kill, Fault::Partition] {
-            // Too few kinds prove little.
+            // A run needs at least two kinds of faults to be useful.
             if kinds.len() < 2 && !kinds.contains(&needed) {
                 kinds.push(needed);
             }
         }
-        // Many kinds come the more rarely: what is down all the time acknowledges nothing.
+        // With more kinds, each is rarer, since a cluster that is always down acknowledges nothing.
         let crowd = u32::try_from(kinds.len()).expect("few kinds").max(3) / 3;
         for fault in kinds {
             self.faults.push((fault, rng.span(scale / 2, scale * 3) * crowd));
@@ -556,7 +555,7 @@ impl Plan {
     }
 }
 
-/// What may go wrong again and again, but for what is drawn on its own.
+/// The common recurring faults. The others have their own `draw_*` methods.
 const FAULTS: [Fault; 15] = [
     Fault::Kill,
     Fault::PowerLoss,
@@ -580,7 +579,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_reach_every_fault_and_both_families() {
+    fn seeds_cover_the_common_faults_and_both_families() {
         let plans: Vec<Plan> = (0..200).map(Plan::draw).collect();
         for fault in
             FAULTS.into_iter().chain([Fault::Rot, Fault::WrongDisk, Fault::LostDisk, Fault::FewDescriptors])

@@ -1,4 +1,4 @@
-//! One seed, from its plan to its verdict.
+//! Runs one seed: injects faults, waits for recovery, and produces a verdict.
 
 use std::time::Duration;
 
@@ -10,57 +10,56 @@ use super::plan::{Family, Plan};
 use super::trace::Trace;
 use super::world::{Counts, World};
 
-/// What became of a seed.
+/// The verdict and statistics of one run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub seed: u64,
-    /// Good, bad, or void.
     pub verdict: Verdict,
-    /// How much happened.
+    /// The activity counters, which decide whether the run is void.
     pub counts: Counts,
-    /// The situations reached.
+    /// The coverage marks reached.
     pub marks: Marks,
-    /// Stands for the whole story.
+    /// The hash of the whole trace.
     pub hash: u64,
-    /// Events in the story.
+    /// The number of trace events.
     pub events: u64,
-    /// Facts judged.
+    /// The number of facts checked.
     pub facts: u64,
-    /// Virtual time until everything was well after the last fault.
+    /// The virtual time from the last fault until the cluster had recovered.
     pub recovery: Duration,
-    /// Virtual time in all.
+    /// The total virtual time.
     pub elapsed: Duration,
-    /// The last lines of the story, if they were kept.
+    /// The last lines of the trace, if they were requested.
     pub lines: Vec<String>,
 }
 
-/// How a run ended.
+/// The pass or fail result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Enough happened, and every property held.
+    /// Every property held, and the run had enough activity to count.
     Good,
-    /// Every property held, but too little happened to prove anything.
+    /// Every property held, but the run had too little activity to count.
     Void,
-    /// A property was broken.
+    /// A property was violated.
     Bad(Violation),
 }
 
-/// How much of the story to keep.
+/// The amount of detail to keep about a run's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Story {
-    /// Only its hash.
+    /// Only the trace's hash.
     Hash,
-    /// The last lines too.
+    /// The hash, and this many lines from the end.
     Lines(usize),
 }
 
-/// Runs a seed.
+/// Generates the plan for `seed` and simulates it.
 #[must_use]
 pub fn run(seed: u64, story: Story) -> Outcome {
     run_plan(Plan::draw(seed), story)
 }
 
-/// The same plan comes to the same end, whichever way it is told.
+/// Simulates `plan`. The result does not depend on `story`.
 #[must_use]
 pub fn run_plan(plan: Plan, story: Story) -> Outcome {
     let seed = plan.seed;
@@ -96,8 +95,8 @@ pub fn run_plan(plan: Plan, story: Story) -> Outcome {
     }
 }
 
-/// How long the cluster may take to become whole. A leader within five election timeouts; the rest is
-/// for requests that wait out their clients' patience, and for what has to be sent again.
+/// Returns the time allowed for recovery. A leader must be elected within five election timeouts. The remainder covers
+/// client timeouts and retransmissions.
 fn recovery_limit(plan: &Plan) -> Duration {
     let elections = plan.timings.alive_lapse + plan.timings.election_max * 5;
     let rest = match plan.family {
@@ -111,7 +110,7 @@ fn is_void(counts: &Counts) -> bool {
     counts.acks < ACKS_MIN || counts.elections < ELECTIONS_MIN || counts.faults < FAULTS_MIN
 }
 
-/// With fewer, a run proves nothing.
+/// The minimum activity for a run not to be void.
 const ACKS_MIN: u64 = 30;
 const ELECTIONS_MIN: u64 = 3;
 const FAULTS_MIN: u64 = 2;

@@ -1,24 +1,24 @@
-//! A smaller plan that fails as a seed does: what can be left out has nothing to do with it.
+//! Minimises a failing plan by removing the parts that the failure does not need.
 
 use super::plan::Plan;
 use super::random::Odds;
 
-/// Leaves out one thing after the other, and keeps each plan that still `fails`.
+/// Repeatedly removes one element from `plan`, keeping each change after which `fails` still holds.
 pub fn shrink(mut plan: Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
-    // Any change makes another run of it, so what was needed before may not be now.
+    // Start over after each change: it alters the whole run, so an element that was needed may no longer be.
     while let Some(smaller) = smaller(&plan).find(&fails) {
         plan = smaller;
     }
     plan
 }
 
-/// The plan with one thing less, in all ways that there are.
+/// Returns every plan that differs from `plan` by one simplification.
 fn smaller(plan: &Plan) -> impl Iterator<Item = Plan> + use<> {
     let mut plans = Vec::new();
     let mut without = |change: &dyn Fn(&mut Plan)| {
         let mut less = plan.clone();
         change(&mut less);
-        // Not all parts of a plan can be compared otherwise.
+        // Compare the `Debug` output, since some parts of a plan do not implement `PartialEq`.
         if format!("{less:?}") != format!("{plan:?}") {
             plans.push(less);
         }
@@ -47,7 +47,7 @@ mod tests {
     use crate::plan::Fault;
 
     #[test]
-    fn what_a_failure_needs_is_all_that_is_left() {
+    fn shrinking_keeps_only_what_the_failure_needs() {
         let fails = |plan: &Plan| plan.has(Fault::Pause) && plan.grouping.is_some();
         let plan =
             (0..1000).map(Plan::draw).find(|plan| fails(plan) && plan.nodes > 3 && plan.faults.len() > 3);

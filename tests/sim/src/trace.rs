@@ -1,4 +1,4 @@
-//! The run's story: always as a hash (same seed, same hash), and line by line when someone wants to read it.
+//! The trace of a run's events. It is always kept as a hash, which proves determinism, and optionally as text.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// The story so far.
+/// A running hash of all events, and optionally their most recent lines.
 #[derive(Debug)]
 pub struct Trace {
     hash: u64,
@@ -14,32 +14,32 @@ pub struct Trace {
     lines: Lines,
 }
 
-/// How much of the story is kept as text.
+/// The part of the trace that is kept as text.
 #[derive(Debug)]
 enum Lines {
     Off,
     Last { lines: VecDeque<String>, bound: usize },
 }
 
-/// Where something happened.
+/// The node and group that an event concerns.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Place {
-    /// On which node; `None`: on a client, or in the world around.
+    /// The node, or `None` for an event of a client or of the whole simulation.
     pub node: Option<NodeId>,
     pub group: Option<GroupId>,
 }
 
 impl Place {
-    /// In the world around.
+    /// The place of an event that concerns no particular node.
     pub const WORLD: Self = Self { node: None, group: None };
 
-    /// On a node.
+    /// Returns the place of an event that concerns a whole node.
     #[must_use]
     pub const fn on(node: NodeId) -> Self {
         Self { node: Some(node), group: None }
     }
 
-    /// On a node's replica of a group.
+    /// Returns the place of an event that concerns one replica.
     #[must_use]
     pub const fn at(node: NodeId, group: GroupId) -> Self {
         Self { node: Some(node), group: Some(group) }
@@ -47,19 +47,19 @@ impl Place {
 }
 
 impl Trace {
-    /// A trace of the hash only: what campaigns use.
+    /// Creates a trace that keeps no text, as campaigns need.
     #[must_use]
     pub fn hash_only() -> Self {
         Self { hash: 0xcbf2_9ce4_8422_2325, events: 0, lines: Lines::Off }
     }
 
-    /// A trace that also keeps its last `bound` lines.
+    /// Creates a trace that also keeps its last `bound` lines.
     #[must_use]
     pub fn with_lines(bound: usize) -> Self {
         Self { lines: Lines::Last { lines: VecDeque::new(), bound }, ..Self::hash_only() }
     }
 
-    /// One event. `digest` stands for the detail in the hash; the detail itself is only made if lines are kept.
+    /// Records an event. The hash covers `what` and `digest`, but not `detail`, which is called only if lines are kept.
     pub fn event(
         &mut self,
         at: Monotonic,
@@ -83,19 +83,19 @@ impl Trace {
         }
     }
 
-    /// Stands for everything that happened, in its order.
+    /// Returns the hash of all events, which depends on their order.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// How many events there were.
+    /// Returns the number of events recorded.
     #[must_use]
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// The lines kept, oldest first.
+    /// Returns the kept lines, oldest first.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         let kept = match &self.lines {
             Lines::Off => None,
@@ -105,7 +105,7 @@ impl Trace {
     }
 }
 
-/// Mixes 64 bits well enough that any difference in the story shows (the finaliser of splitmix64).
+/// Scrambles 64 bits with the finaliser of splitmix64, so that any change to an event changes the hash.
 #[must_use]
 pub fn mix(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -113,7 +113,7 @@ pub fn mix(value: u64) -> u64 {
     value ^ (value >> 31)
 }
 
-/// Fixed columns: seconds, node, group, what, detail.
+/// Formats an event in fixed columns: seconds, node, group, name and detail.
 fn line(at: Monotonic, place: Place, what: &str, detail: &str) -> String {
     let mut line = String::with_capacity(64 + detail.len());
     let node = place.node.map_or_else(|| "-".to_owned(), |node| format!("n{node}"));
@@ -139,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_tells_stories_and_their_orders_apart() {
+    fn the_hash_depends_on_events_and_their_order_but_not_on_kept_lines() {
         assert_eq!(story(9, &[1, 2]).hash(), story(0, &[1, 2]).hash(), "keeping lines changes nothing");
         assert_ne!(story(9, &[1, 2]).hash(), story(9, &[2, 1]).hash());
         assert_ne!(story(9, &[1, 2]).hash(), story(9, &[1, 2, 3]).hash());
     }
 
     #[test]
-    fn lines_have_fixed_columns_and_only_the_last_stay() {
+    fn lines_have_fixed_columns_and_only_the_last_are_kept() {
         let trace = story(2, &[1, 2, 3]);
         let lines: Vec<&str> = trace.lines().collect();
         assert_eq!(

@@ -1,9 +1,8 @@
-//! The world: the cluster, the network and the clients of one run, and the loop that lets things happen.
+//! The state of one run (nodes, network and clients) and its event loop.
 //!
-//! In reading order: this file (what there is, what can happen), `turn` (a shard's turn and what comes out of it),
-//! `watch` and `report` (what the checkers are shown), `compacting`, `retaining`, `disks`, `rotting`, `swapping`,
-//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `retiring`, `readmitting`, `recovering`, `surviving`, `restoring`,
-//! `users`, `requests`, `growing`, `ending`.
+//! This file defines the state and the events. Read `turn` next, which runs a shard and handles its output, and then
+//! `faults` and `disks`. Each of the other modules extends `World` with one subject: peer or client traffic, a
+//! multi-step fault and its repair, a source of facts for the checkers, or the end of the run.
 
 mod compacting;
 mod coordinating;
@@ -58,7 +57,7 @@ pub use pulse::{News, new_pulse};
 use users::Users;
 use watch::Views;
 
-/// One run.
+/// The complete state of one simulated cluster.
 pub struct World {
     pub(super) plan: Plan,
     pub(super) heap: EventHeap<Step>,
@@ -69,44 +68,43 @@ pub struct World {
     pub(super) counts: Counts,
     pub(super) views: Views,
     durable: DurableLogs,
-    /// The logs whose last entry went bad in a power cut, with that entry of the latest time.
+    /// For each log whose last entry was corrupted in a power cut, the most recent such entry.
     torn: BTreeMap<(NodeId, GroupId), EntryId>,
-    /// The node on which bytes of a group's log have gone bad. One for each group: its other replicas are sound.
+    /// The replicas whose logs are currently corrupt. Usually a group has at most one.
     rotten: BTreeSet<(GroupId, NodeId)>,
-    /// When a node lost power last.
+    /// The time of the most recent power loss.
     power_lost: Option<Monotonic>,
-    /// The node whose disk is lost, until it is back with another.
+    /// The node that lost its disk, until it has rejoined with a new one.
     replacing: Option<NodeId>,
     /// The node that is being drained, until it is removed.
     retiring: Option<NodeId>,
-    /// The node whose state file is damaged, until it is readmitted.
+    /// The node whose state file is corrupt, until it is readmitted.
     voteless: Option<(NodeId, readmitting::Loss)>,
-    /// The founder that has lost its log, and the other replica, until the operator has seen it.
+    /// A founder that lost its log and the partition's other replica, until the operator starts the recovery.
     stranded: Option<(NodeId, NodeId)>,
-    /// The node and the shard that may have replicas which wait for terms.
+    /// The node and shard whose replicas may still be waiting for their terms after a readmission.
     unknown: Option<(NodeId, u32)>,
     recovering: Option<recovering::Recovering>,
     survivor: Option<surviving::Survivor>,
     former_survivor: Option<NodeId>,
-    /// Pairs that are trying to connect.
+    /// The pairs of nodes with a scheduled connection attempt.
     dialling: BTreeSet<(NodeId, NodeId)>,
-    /// When the faults ended; `None` before.
+    /// The time at which the faults stopped, or `None` while they continue.
     calm_since: Option<Monotonic>,
     rng: Random,
 }
 
-/// The checkers, the trace and the marks: where everything that happens is shown.
+/// The observers of a run: the checkers, the trace and the coverage marks.
 pub struct Judge {
     pub checks: Checks,
     pub trace: Trace,
-    /// The situations reached.
     pub marks: Marks,
-    /// The first property found broken: the run ends.
+    /// The first violation found, which ends the run.
     pub violation: Option<Violation>,
 }
 
 impl Judge {
-    /// Shows the checkers a fact.
+    /// Passes a fact to the checkers, and keeps the first violation.
     pub fn fact(&mut self, fact: &Fact<'_>) {
         if self.violation.is_none()
             && let Err(violation) = self.checks.observe(fact)
@@ -116,48 +114,48 @@ impl Judge {
     }
 }
 
-/// How much happened: a run with too little of it proves nothing.
+/// The activity counters of a run. A run with too little activity is void.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Batches acknowledged with quorum durability.
     pub acks: u64,
-    /// Elections won.
+    /// The number of elections won.
     pub elections: u64,
-    /// Faults injected.
+    /// The number of faults injected.
     pub faults: u64,
-    /// Processes started.
+    /// The number of processes started.
     pub starts: u64,
     /// Records served to consumers.
     pub served: u64,
-    /// Messages between nodes, signs of life left out.
+    /// Raft messages between nodes, which excludes heartbeats.
     pub messages: u64,
-    /// Logs closed by a full disk or a failed sync.
+    /// Logs closed because of a full disk or a failed fsync.
     pub closed_by_disk: u64,
 }
 
-/// Something that is going to happen.
+/// A scheduled event of the simulation.
 pub(super) enum Step {
     /// A shard takes a turn.
     Turn(Life, usize),
-    /// A shard's deadline, planned for this moment.
+    /// A shard's timer fires. The time identifies the timer, so that outdated ones are ignored.
     Wake(Life, usize, Monotonic),
-    /// A part of the sync round in flight is done.
+    /// One part of a sync round completes.
     SyncPart { life: Life, shard: usize, round: u64, part: usize, early: bool },
-    /// A file was extended ahead.
+    /// A background thread preallocates a file.
     Allocate { life: Life, shard: usize, group: GroupId, allocation: Box<Allocation<SimDisk>> },
-    /// Files get other names, or are removed.
+    /// A background thread renames or removes files.
     Files { life: Life, shard: usize, work: Box<FileWork<SimDisk>> },
-    /// Trash goes, unless its process has ended.
+    /// A background thread frees deleted files, unless its process has died.
     Free(Life, Trash<SimDisk>),
-    /// Another thread has come round to a read.
+    /// A background thread performs a read.
     Read { life: Life, shard: usize, job: ReadJob<SimDisk> },
-    /// A log's compaction is run, or what was done is taken over.
+    /// A compaction job runs, or its result is installed.
     Compact { life: Life, shard: usize, work: Box<CompactionWork> },
-    /// A node's pulse, planned for this moment.
+    /// A node's heartbeat timer fires. The time identifies the timer.
     Beat(Life, Monotonic),
-    /// A node's pulse hears something.
+    /// An input reaches a node's heartbeat monitor after a pause.
     News(Life, Box<News>),
-    /// A message arrives.
+    /// A peer message arrives.
     Arrive { flight: Flight, boot: BootId, message: Box<PeerMessage>, nth: usize },
     /// A node tries to connect to another.
     Dial(NodeId, NodeId),
@@ -165,54 +163,54 @@ pub(super) enum Step {
     Broken { from: NodeId, to: NodeId, generation: u64 },
     /// A client's request arrives.
     Request { client: usize, call: Box<Call>, straggles: bool },
-    /// A client is answered.
+    /// A response reaches a client.
     Response { client: usize, tag: u64, reply: Option<Box<Response>> },
-    /// Something reaches a group coordinator.
+    /// An input reaches a group coordinator.
     Bring { life: Life, group: GroupId, number: u64, brought: Brought },
-    /// A node looks what it is to coordinate.
+    /// A node starts or stops group coordinators to match its leaderships.
     Arrange(Life),
-    /// A client wakes.
+    /// A client's timer fires.
     Client { client: usize, at: Monotonic },
-    /// A fault comes.
+    /// The fault at this index of the plan is injected.
     Fault(usize),
-    /// A new leader's reign is cut short.
+    /// A newly elected leader is isolated or killed.
     Fall(Life, GroupId),
-    /// A partition ends.
+    /// A network partition ends.
     Mend(Vec<(NodeId, NodeId)>),
-    /// A node's scrub comes by.
+    /// A node's scrubber makes a full pass.
     Scrub(NodeId),
-    /// A disk has room again.
+    /// A full disk is freed.
     Roomy(NodeId),
-    /// A node's process may open what it likes again. It was short so often before.
+    /// A node's descriptor limit is lifted. The number is its count of shortages before the limit was set.
     Descriptors(NodeId, u64),
-    /// What grows is looked at.
+    /// Resource usage is checked against its bounds.
     Growth,
-    /// An operator puts a node's right disk in place.
+    /// An operator puts a node's correct disk back.
     RightDisk(NodeId),
-    /// An operator looks how far the replacement of a lost disk is.
+    /// An operator checks on the replacement of a lost disk.
     Replace,
-    /// An operator looks how far the removal of a running node is.
+    /// An operator checks on the removal of a running node.
     Retire,
-    /// An operator looks how far an unsafe recovery is.
+    /// An operator checks on an unsafe recovery.
     Recover,
-    /// An operator takes the next step from one node to a whole cluster.
+    /// An operator takes the next step in rebuilding the cluster from one node.
     Regrow,
-    /// An operator finds a partition without a leader, whose founder has lost its log.
+    /// An operator checks on a partition whose founder has lost its log.
     Rescue,
-    /// A node asks for terms that it lacks.
+    /// A readmitted node asks for the terms that it still lacks.
     Readmit,
     /// A process starts.
     Start(NodeId),
 }
 
-/// How far a compaction is.
+/// A compaction that is waiting to be run or to be installed.
 pub(super) enum CompactionWork {
     Begun(CompactionJob<SimDisk>),
     Done(CompactionDone<SimDisk>),
 }
 
 impl World {
-    /// The world of a plan, before anything has happened.
+    /// Creates the cluster for `plan`, and schedules its first starts, faults and clients.
     #[must_use]
     pub fn new(plan: Plan, trace: Trace) -> Self {
         let mut rng = Random::from_seed(plan.seed ^ 0x5eed);
@@ -265,7 +263,7 @@ impl World {
         world
     }
 
-    /// Lets things happen up to this moment, or until a property is broken.
+    /// Processes events up to and including the time `through`, or until a property is violated.
     pub fn run(&mut self, through: Monotonic) {
         while self.judge.violation.is_none()
             && let Some(step) = self.heap.pop(through)
@@ -274,7 +272,7 @@ impl World {
         }
     }
 
-    /// The virtual time.
+    /// Returns the current virtual time.
     #[must_use]
     pub fn now(&self) -> Monotonic {
         self.heap.now()
@@ -303,7 +301,7 @@ impl World {
             Step::Arrive { flight, boot, message, nth } => self.arrive(flight, boot, *message, nth),
             Step::Dial(from, to) => self.dial(from, to),
             Step::Broken { from, to, generation } => self.broken(from, to, generation),
-            // What was on its way for seconds is lost in the end: a quiet cluster is to be seen.
+            // Drop long-delayed requests once the faults have stopped, so that the cluster can become idle.
             Step::Request { straggles: true, .. } if self.calm_since.is_some() => {}
             Step::Request { client, call, .. } => self.request(client, *call),
             Step::Response { client, tag, reply } => self.response(client, tag, reply.map(|reply| *reply)),
@@ -329,7 +327,7 @@ impl World {
         }
     }
 
-    /// All nodes.
+    /// Returns the ids of all nodes, running or not.
     pub(super) fn ids(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
     }
@@ -342,7 +340,7 @@ impl World {
         self.judge.marks.hit(mark);
     }
 
-    /// Starts a process where none runs.
+    /// Starts a process on a node, unless one is running or the node is barred.
     fn start(&mut self, id: NodeId) {
         if !self.readmit(id) {
             return;
@@ -367,7 +365,7 @@ impl World {
                 }
                 self.plan_beat(life);
             }
-            // It says so and stops, as it has to; somebody starts it again.
+            // Exiting on a full or failing disk is correct, so restart the node later.
             Err(reason) if self.nodes.get(&id).is_some_and(|node| node.is_full || node.sync_fails) => {
                 self.trace(Place::on(id), "no start", u64::from(start), || reason);
                 self.with_node(id, |node| {
@@ -386,12 +384,11 @@ impl World {
         self.connect_after_start(id);
     }
 
-    /// The clients, for the report at the end.
     pub(super) fn clients(&self) -> &[Client] {
         self.users.clients()
     }
 
-    /// The fault kinds of this run.
+    /// Returns the kinds of faults that this run injects.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         self.plan.faults.iter().map(|(fault, _)| *fault).collect()

@@ -1,4 +1,4 @@
-//! Faults that the simulator found, each told again in its smallest form.
+//! Bugs that the simulator found, each reduced to a minimal test.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ fn open(disk: &SimDisk) -> Log<SimDisk> {
     Log::open(disk.clone(), Path::new("/log"), GROUP, OPTIONS, Position::ZERO).expect("the log opens")
 }
 
-/// An entry of the given index, with a filler for a payload.
+/// Appends an entry at `index` with a filler payload of size `bytes`.
 fn append(log: &mut Log<SimDisk>, index: u64, bytes: u32) {
     let header = EntryHeader {
         group: GROUP,
@@ -34,10 +34,10 @@ fn sync(log: &mut Log<SimDisk>) -> EntryId {
     log.durable_through(ticket.through())
 }
 
-/// Simulator seed 619. A segment that is dead because the entry before it was lost in a power cut must not come back
-/// to life in the next one, when that entry is there again: it would cut what was acknowledged after it.
+/// Found by simulator seed 619. A segment is orphaned when a power cut loses the entry before it. If that entry is
+/// written again, the segment must not reappear after the next power cut, since it would replace acknowledged entries.
 #[test]
-fn a_dead_segment_stays_dead_over_the_next_power_cut() {
+fn an_orphaned_segment_does_not_reappear_after_the_next_power_cut() {
     let mut tried = 0;
     for seed in 0..200 {
         let disk = SimDisk::new();
@@ -45,7 +45,7 @@ fn a_dead_segment_stays_dead_over_the_next_power_cut() {
         append(&mut log, 1, 1000);
         sync(&mut log);
         append(&mut log, 2, 2500);
-        // Does not fit any more: a second segment, which goes on after entry 2.
+        // This entry does not fit, so it starts a second segment that continues from entry 2.
         append(&mut log, 3, 1000);
         let disk = disk.crash(seed);
         let mut log = open(&disk);
@@ -58,7 +58,7 @@ fn a_dead_segment_stays_dead_over_the_next_power_cut() {
         assert_eq!(sync(&mut log).index, Index(3));
         for second in 0..20 {
             let found = open(&disk.crash(second)).last().index;
-            assert_eq!(found, Index(3), "seeds {seed} and {second}: what was durable is gone");
+            assert_eq!(found, Index(3), "seeds {seed} and {second}: durable entries were lost");
         }
         assert_eq!(open(&disk.durable()).last().index, Index(3), "seed {seed}");
     }

@@ -1,4 +1,4 @@
-//! The listener that is sent to, and what has to be done there before the first frame: TLS, a login.
+//! Connects to the listener under test, including the TLS handshake and the SASL login.
 
 use super::sized;
 use super::support::{Random, frame, mutate};
@@ -15,10 +15,10 @@ use std::time::Duration;
 pub(super) const USER: &str = "ann";
 pub(super) const PASSWORD: &str = "pencil";
 
-/// A broker's Kafka listener.
+/// The address and security settings of a broker's Kafka listener.
 #[derive(Clone)]
 pub struct HostileTarget {
-    /// Of the broker's data, and of the certificates.
+    /// The directory with the broker's data and the certificates.
     pub(super) folder: PathBuf,
     address: SocketAddr,
     tls: Option<Arc<ClientConfig>>,
@@ -31,13 +31,15 @@ impl<S: Read + Write + Send> ByteStream for S {}
 
 pub(super) struct TargetConnection {
     pub(super) socket: TcpStream,
-    /// The same, or TLS over it.
+    /// The socket itself, or a TLS stream over it.
     pub(super) stream: Box<dyn ByteStream>,
 }
 
 impl HostileTarget {
+    /// Reads the listener's address and certificates from `folder`.
+    ///
     /// # Errors
-    /// No broker listens whose files are in that folder.
+    /// Fails if no broker has written its address there, or the certificates cannot be loaded.
     pub fn find(folder: &Path, security: ListenerSecurity) -> anyhow::Result<Self> {
         let address = std::fs::read_to_string(folder.join("node-1/kafka.addr"))?.trim().parse()?;
         let [authority, certificate, key] =
@@ -62,7 +64,8 @@ impl HostileTarget {
         Ok(connection)
     }
 
-    /// Half of them log in. The others skip that or damage it, from other addresses; some write past TLS.
+    /// Opens a connection that may misbehave. With SASL, half skip or corrupt the login, from other loopback addresses.
+    /// A few write plain bytes on a TLS connection.
     pub(super) fn connect_somehow(&self, rng: &mut Random) -> io::Result<TargetConnection> {
         let logs_in = !self.has_sasl || rng.one_in(2);
         let mut connection =
@@ -81,7 +84,7 @@ impl HostileTarget {
         Ok(connection)
     }
 
-    /// From 127.0.0.`host`.
+    /// Connects from the source address 127.0.0.`host`.
     fn dial(&self, host: u8) -> io::Result<TargetConnection> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         if host != 1 {
@@ -90,7 +93,7 @@ impl HostileTarget {
         socket.connect(&self.address.into())?;
         let mut socket = TcpStream::from(socket);
         socket.set_nodelay(true)?;
-        // A broker that waits for the rest of a frame is not waited for.
+        // Time out if the broker is waiting for the rest of a frame.
         socket.set_write_timeout(Some(Duration::from_secs(5)))?;
         socket.set_read_timeout(Some(Duration::from_secs(10)))?;
         let Some(config) = self.tls.clone() else {
@@ -103,7 +106,7 @@ impl HostileTarget {
 }
 
 impl TargetConnection {
-    /// Waits for the answer, and throws it away.
+    /// Sends a request, waits for the response, and discards it.
     pub(super) fn ask(&mut self, request: &[u8]) -> io::Result<()> {
         self.stream.write_all(request)?;
         let mut size = [0; 4];
@@ -120,7 +123,7 @@ fn authenticate(message: &[u8]) -> Vec<u8> {
     sized(&frame(Api::SaslAuthenticate, 1, &sized(message)))
 }
 
-/// Well formed, and wrong.
+/// SASL exchanges that are well-formed but have invalid credentials.
 const LOGINS: [(&str, &[&str]); 3] = [
     ("PLAIN", &["\0ann\0pen"]),
     (

@@ -1,4 +1,4 @@
-//! Builds the sources with all faults in them once, and lets tests and simulator show that they notice each.
+//! Builds the source once with all mutants, and checks that the tests or the simulator catch each one.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ffi::OsStr;
@@ -11,25 +11,23 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{PlantedFault, SWITCH, plant, read};
 
-/// So many faults are tried at once: a test waits for most of its time.
+/// The number of mutants run in parallel. Tests spend most of their time waiting.
 const AT_ONCE: usize = 2;
 
-/// Which faults are tried.
+/// The mutants to run.
 #[derive(Debug, Clone, Copy)]
 pub enum Choice<'n> {
-    /// Every one.
     All,
-    /// Those with these names.
     Named(&'n [String]),
-    /// Those marked as `essential`, which every change is tested against.
+    /// The mutants marked `essential`, which are run for every change.
     Essential,
 }
 
-/// Tries faults, each by itself, and prints by what each was noticed. `root` is a checkout; what git ignores of it does not
-/// count. The copy stays in its `target/planted`, so that the next time builds only what has changed.
+/// Runs each selected mutant, and prints the test or seed that caught it. `root` is a checkout, whose git-ignored files
+/// are not copied. The copy stays in `target/planted`, so that the next build is incremental.
 ///
 /// # Errors
-/// A fault was not noticed, or could not be tried.
+/// Fails if a mutant survives or cannot be run.
 pub fn run(root: &Path, choice: Choice<'_>) -> Result<()> {
     let faults = read(root)?;
     let chosen = choose(&faults, choice)?;
@@ -43,18 +41,20 @@ pub fn run(root: &Path, choice: Choice<'_>) -> Result<()> {
                 None => copy.simulate(fault)?,
             };
             unnoticed.fetch_add(usize::from(found.is_none()), Ordering::Relaxed);
-            println!("| {} | {} |", fault.name, found.as_deref().unwrap_or("NOT NOTICED"));
+            println!("| {} | {} |", fault.name, found.as_deref().unwrap_or("SURVIVED"));
         }
         Ok(())
     };
     std::thread::scope(|scope| {
         let judges = (0..AT_ONCE).map(|_| std::thread::Builder::new().spawn_scoped(scope, judge));
         let judges = judges.collect::<std::io::Result<Vec<_>>>()?;
-        judges.into_iter().try_for_each(|judge| judge.join().unwrap_or_else(|_| bail!("a judge panicked")))
+        judges
+            .into_iter()
+            .try_for_each(|judge| judge.join().unwrap_or_else(|_| bail!("a worker thread panicked")))
     })?;
     let unnoticed = unnoticed.into_inner();
-    ensure!(unnoticed == 0, "{unnoticed} of {} faults were not noticed", chosen.len());
-    println!("all {} faults were noticed", chosen.len());
+    ensure!(unnoticed == 0, "{unnoticed} of {} mutants survived", chosen.len());
+    println!("all {} mutants were caught", chosen.len());
     Ok(())
 }
 
@@ -64,7 +64,7 @@ fn choose<'f>(faults: &'f [PlantedFault], choice: Choice<'_>) -> Result<Vec<&'f 
         Choice::Named(names) => {
             let named = |name: &String| {
                 let fault = faults.iter().find(|fault| fault.name == *name);
-                fault.with_context(|| format!("no fault is named {name}; tests/mutations lists them"))
+                fault.with_context(|| format!("no mutant is named {name}; tests/mutations lists them"))
             };
             names.iter().map(named).collect()
         }
@@ -72,7 +72,7 @@ fn choose<'f>(faults: &'f [PlantedFault], choice: Choice<'_>) -> Result<Vec<&'f 
     }
 }
 
-/// The sources with the faults in them, and what was built of them.
+/// The source tree with all mutants compiled in, and its build directory.
 struct Copy {
     tree: PathBuf,
     target: PathBuf,
@@ -107,12 +107,13 @@ impl Copy {
         kept.insert(copy.tree.join("Cargo.lock"));
         remove_others(&copy.tree, &kept)?;
         if !copy.target.exists() && root.join("target/debug").exists() {
-            // What comes from the registries is the same; a crate of the workspace would pass for the planted one.
+            // Reuse the built dependencies, but not the workspace's crates, which cargo would mistake for mutated
+            // builds.
             fs::create_dir_all(&copy.target)?;
             let debug = copy.target.join("debug");
             said(Command::new("cp").arg("-al").arg(root.join("target/debug")).arg(&debug))?;
             said(Command::new("rm").arg("-rf").arg(debug.join("incremental")))?;
-            // Nor may cargo's locks be shared: a test that waits for another build would pass for one that does not end.
+            // Do not share cargo's locks either: a test that waits for another build would look like a hang.
             for name in ["*raftline*", ".cargo*lock"] {
                 let remove = ["-depth", "-name", name, "-exec", "rm", "-rf", "{}", "+"];
                 said(Command::new("find").arg(&debug).args(remove))?;
@@ -121,7 +122,7 @@ impl Copy {
         Ok(copy)
     }
 
-    /// Leaves a file alone that is the same already: cargo goes by its time.
+    /// Writes a file only if its content differs, because cargo rebuilds based on modification times.
     fn write(&self, file: &Path, bytes: &[u8]) -> Result<()> {
         let path = self.tree.join(file);
         if fs::read(&path).is_ok_and(|there| there == bytes) {
@@ -134,12 +135,12 @@ impl Copy {
     fn cargo(&self, command: &str) -> Command {
         let mut cargo = Command::new("cargo");
         cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target);
-        // The whole workspace's features, so that what is there already fits.
+        // Use the whole workspace's features, so that the existing artifacts can be reused.
         cargo.args([command, "--workspace"]);
         cargo
     }
 
-    /// Builds what the chosen ones are tried with, and sees the tests pass while no fault is switched on.
+    /// Builds the targets that `chosen` needs, and checks that their tests pass with no mutant enabled.
     fn build(&self, chosen: &[&PlantedFault]) -> Result<()> {
         if chosen.iter().any(|fault| fault.test.is_none()) {
             said(self.cargo("build").args(["-q", "--bin", "raftline-sim"]))?;
@@ -155,7 +156,7 @@ impl Copy {
         Ok(())
     }
 
-    /// The first test that fails.
+    /// Runs the mutant's tests. Returns the first failure, or `None` if the mutant survived.
     fn test(&self, fault: &PlantedFault, test: &str) -> Result<Option<String>> {
         let mut cargo = self.cargo("test");
         cargo.args(test.split(' ')).env(SWITCH, &fault.name);
@@ -169,15 +170,15 @@ impl Copy {
         let failed = text.lines().find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
         match failed {
             Some(failed) => Ok(Some(format!("`{failed}`"))),
-            None if done.status.code() == Some(TIMED_OUT) => Ok(Some(format!("`{test}` does not end"))),
+            None if done.status.code() == Some(TIMED_OUT) => Ok(Some(format!("`{test}` timed out"))),
             None if text.contains("process didn't exit successfully") => {
-                Ok(Some(format!("`{test}` is aborted")))
+                Ok(Some(format!("`{test}` aborted")))
             }
             None => bail!("{}: {text}", fault.name),
         }
     }
 
-    /// The first bad seed, and the property that did not hold.
+    /// Runs the simulator. Returns the first failing seed and its violation, or `None` if the mutant survived.
     fn simulate(&self, fault: &PlantedFault) -> Result<Option<String>> {
         let mut sim = Command::new(self.target.join("debug/raftline-sim"));
         sim.args(["--seeds", &fault.seeds.to_string()]).env(SWITCH, &fault.name).env("RUST_BACKTRACE", "0");
@@ -187,13 +188,13 @@ impl Copy {
         match verdict {
             Some(verdict) => Ok(Some(verdict.to_owned())),
             None if done.status.success() => Ok(None),
-            None if done.status.code() == Some(TIMED_OUT) => Ok(Some("a seed does not end".into())),
+            None if done.status.code() == Some(TIMED_OUT) => Ok(Some("a seed timed out".into())),
             None => bail!("{}: {text}", fault.name),
         }
     }
 }
 
-/// Removes what earlier sources have left.
+/// Deletes the files that are not in `kept`, which are left over from earlier runs.
 fn remove_others(folder: &Path, kept: &HashSet<PathBuf>) -> Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -206,16 +207,16 @@ fn remove_others(folder: &Path, kept: &HashSet<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// What `timeout` ends with when it had to end something.
+/// The exit code of `timeout` when the time limit is exceeded.
 const TIMED_OUT: i32 = 124;
 
-/// The longest that tests may take: some faults have them wait for ever. The slowest take 20 s.
+/// The time limit for a mutant's tests, which some mutants cause to hang. The slowest take 20 s.
 const TEST_SECONDS: u32 = 90;
 
-/// The same of a campaign: a thousand seeds take three minutes on two cores.
+/// The time limit for a simulator campaign. A thousand seeds take three minutes on two cores.
 const CAMPAIGN_SECONDS: u32 = 1800;
 
-/// The same command, ended with all that it has started if it takes longer.
+/// Wraps `command` in `timeout`, which ends it and its children after `seconds`.
 fn within(seconds: u32, command: &Command) -> Command {
     let mut limited = Command::new("timeout");
     limited.arg(seconds.to_string()).arg(command.get_program()).args(command.get_args());
@@ -230,7 +231,7 @@ fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// What a command printed that must succeed.
+/// Runs a command that must succeed, and returns its stdout.
 fn said(command: &mut Command) -> Result<String> {
     let output =
         command.output().with_context(|| format!("cannot run {}", command.get_program().display()))?;

@@ -1,4 +1,4 @@
-//! Writes a copy of the sources that has every fault in it, each switched off.
+//! Generates a version of the source that contains every mutant, each behind a run-time switch.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,13 +10,13 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{Edit, PlantedFault, SWITCH};
 
-/// The crate that every planted place asks.
+/// The generated crate that reports which mutant is enabled.
 const CRATE: &str = "raftline-planted";
 
-/// The files that differ from those in `root`, and one crate more, by their path from there.
+/// Returns the contents of the changed files and of the generated crate, keyed by their path relative to `root`.
 ///
 /// # Errors
-/// What a fault replaces is not in the sources any more, or is there more than once.
+/// Fails if the text that a mutant replaces is missing from the source or is not unique.
 pub fn plant(root: &Path, faults: &[PlantedFault]) -> Result<BTreeMap<PathBuf, String>> {
     let mut files: BTreeMap<&Path, Vec<EditPlace<'_>>> = BTreeMap::new();
     for fault in faults {
@@ -29,7 +29,7 @@ pub fn plant(root: &Path, faults: &[PlantedFault]) -> Result<BTreeMap<PathBuf, S
         let text = std::fs::read_to_string(root.join(file)).with_context(|| file.display().to_string())?;
         for place in &mut places {
             place.range = find(&text, place.edit)
-                .with_context(|| format!("fault {}: in {}", place.fault.name, file.display()))?;
+                .with_context(|| format!("mutant {}: in {}", place.fault.name, file.display()))?;
         }
         places.sort_by_key(|place| (place.range.start, Reverse(place.range.end)));
         planted.insert(file.to_path_buf(), with_choices(&text, 0..text.len(), &places)?);
@@ -64,32 +64,33 @@ pub fn plant(root: &Path, faults: &[PlantedFault]) -> Result<BTreeMap<PathBuf, S
     Ok(planted)
 }
 
-/// Where one fault changes a file.
+/// The byte range of a file that one edit of a mutant replaces.
 struct EditPlace<'f> {
     range: Range<usize>,
     fault: &'f PlantedFault,
     edit: &'f Edit,
 }
 
-/// Where in `text` is what `edit` replaces?
+/// Returns the byte range of `text` that `edit` replaces.
 fn find(text: &str, edit: &Edit) -> Result<Range<usize>> {
     let once = |what: &str| match text.matches(what).count() {
         1 => Ok(text.find(what).unwrap_or_default()),
-        0 => bail!("there is no {what:?} any more"),
-        more => bail!("{what:?} is there {more} times: say after what"),
+        0 => bail!("{what:?} was not found"),
+        more => bail!("{what:?} occurs {more} times; set a unique `after`"),
     };
     let start = match &edit.after {
         None => once(&edit.old)?,
         Some(after) => {
             let from = once(after)? + after.len();
             let behind = text[from..].find(&edit.old);
-            from + behind.with_context(|| format!("there is no {:?} after {after:?} any more", edit.old))?
+            from + behind.with_context(|| format!("{:?} was not found after {after:?}", edit.old))?
         }
     };
     Ok(start..start + edit.old.len())
 }
 
-/// The text in `range`, with a choice at each of these places, which are in order, outer ones before those inside.
+/// Returns `range` of `text` with a switch at each of `places`. They must be sorted, with outer ranges before inner
+/// ones.
 fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -> Result<String> {
     let mut planted = String::new();
     let mut at = range.start;
@@ -99,7 +100,7 @@ fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -
         let (alternatives, rest) = places.split_at(same);
         let (inside, rest) = rest.split_at(inside);
         for place in inside {
-            ensure!(place.range.end <= here.end, "faults {} and {} overlap", fault.name, place.fault.name);
+            ensure!(place.range.end <= here.end, "mutants {} and {} overlap", fault.name, place.fault.name);
         }
         let old = with_choices(text, here.clone(), inside)?;
         planted.push_str(&text[at..here.start]);
@@ -111,14 +112,14 @@ fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -
     Ok(planted)
 }
 
-/// What the chosen fault says, else what was there.
+/// Generates an `if` chain that runs the enabled mutant's code, or else `old`.
 fn choice(alternatives: &[EditPlace<'_>], old: &str) -> String {
     let mut choice = String::new();
     for EditPlace { fault, edit, .. } in alternatives {
         choice.push_str(&format!("if raftline_planted::is({:?}) {{ {} }} else ", fault.name, edit.new));
     }
     choice.push_str(&format!("{{ {old} }}"));
-    // Statements stay some; an expression may be an operand.
+    // Statements stay statements. An expression needs parentheses, since it may be an operand.
     if old.ends_with([';', '}']) { choice } else { format!("({choice})") }
 }
 
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn each_place_asks_for_its_fault_and_places_may_hold_others() {
+    fn each_edit_gets_a_switch_and_edits_can_nest() {
         let faults =
             [fault("a", &[("x < y", "true")]), fault("b", &[("x", "0")]), fault("c", &[("x < y", "false")])];
         let text = planted("while x < y { go(); }", &faults).unwrap();
@@ -166,22 +167,22 @@ mod tests {
     }
 
     #[test]
-    fn statements_stay_statements() {
+    fn replaced_statements_are_not_parenthesised() {
         let text = planted("f(); g();", &[fault("quiet", &[("f();", "")])]).unwrap();
         assert_eq!(text, r#"if raftline_planted::is("quiet") {  } else { f(); } g();"#);
     }
 
     #[test]
-    fn what_is_gone_not_unique_or_overlaps_is_an_error() {
+    fn missing_ambiguous_or_overlapping_edits_are_errors() {
         let said = |faults: &[PlantedFault]| format!("{:#}", planted("a + b + b", faults).unwrap_err());
-        assert_eq!(said(&[fault("f", &[("c", "d")])]), r#"fault f: in lib.rs: there is no "c" any more"#);
+        assert_eq!(said(&[fault("f", &[("c", "d")])]), r#"mutant f: in lib.rs: "c" was not found"#);
         assert_eq!(
             said(&[fault("f", &[("b", "d")])]),
-            r#"fault f: in lib.rs: "b" is there 2 times: say after what"#
+            r#"mutant f: in lib.rs: "b" occurs 2 times; set a unique `after`"#
         );
         assert_eq!(
             said(&[fault("f", &[("a + b", "d")]), fault("g", &[("+ b +", "-")])]),
-            "faults f and g overlap"
+            "mutants f and g overlap"
         );
     }
 }

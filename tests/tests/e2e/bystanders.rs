@@ -1,4 +1,5 @@
-//! Those who do not belong are refused by name: brokers of another cluster, swapped and emptied directories.
+//! Brokers that do not belong to the cluster are rejected with an error that names the cause: a different cluster,
+//! swapped data directories, or an emptied one.
 
 use raftline_client::NewTopic;
 use raftline_proto::ids::NodeId;
@@ -9,14 +10,14 @@ use crate::PROGRAM;
 const THIRD: NodeId = NodeId(3);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_of_another_cluster_is_refused_by_name() {
+async fn a_broker_of_another_cluster_is_rejected_with_both_cluster_names() {
     let mut cluster = Cluster::start(PROGRAM, "ours", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     cluster.kill(THIRD);
     let earlier = cluster.log(THIRD).len();
 
-    // The same directory, started under another cluster's name: it says no before it touches anything.
+    // On its existing directory but with another cluster name, the broker exits before changing anything.
     cluster.start_as(THIRD, "theirs");
     let status = wait_for("an end", async || cluster.exit_status(THIRD)).await;
     assert!(!status.success());
@@ -24,7 +25,7 @@ async fn a_broker_of_another_cluster_is_refused_by_name() {
     assert!(log.contains("ours") && log.contains("theirs"), "both clusters are named:\n{log}");
     cluster.kill(THIRD);
 
-    // A directory of its own under that name: formatted, and then refused by the others.
+    // On a new directory, it formats the directory and is then rejected by its peers.
     let kept = cluster.data_dir(THIRD).with_extension("kept");
     std::fs::rename(cluster.data_dir(THIRD), &kept).expect("a directory is put away");
     let earlier = cluster.log(THIRD).len();
@@ -36,7 +37,7 @@ async fn a_broker_of_another_cluster_is_refused_by_name() {
     .await;
     cluster.kill(THIRD);
 
-    // Nothing has changed for the cluster: its own broker is taken back.
+    // The cluster is unaffected, and accepts its original broker again.
     std::fs::remove_dir_all(cluster.data_dir(THIRD)).expect("the stranger's directory goes");
     std::fs::rename(&kept, cluster.data_dir(THIRD)).expect("the directory comes back");
     cluster.start_broker(THIRD);
@@ -46,7 +47,7 @@ async fn a_broker_of_another_cluster_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_emptied_directory_does_not_come_back_under_its_old_name() {
+async fn a_broker_with_an_emptied_directory_is_rejected() {
     let mut cluster = Cluster::start(PROGRAM, "emptied", 3);
     let client = cluster.client().await;
     let metadata = cluster.wait_until_ready(&client, &[]).await;
@@ -63,7 +64,7 @@ async fn an_emptied_directory_does_not_come_back_under_its_old_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn swapped_directories_are_noticed_at_the_start() {
+async fn brokers_with_swapped_directories_refuse_to_start() {
     let mut cluster = Cluster::start(PROGRAM, "swapped", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;

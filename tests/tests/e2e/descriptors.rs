@@ -1,4 +1,5 @@
-//! Brokers with few descriptors: what they cannot hold is refused with the number, and what they can works.
+//! Brokers with a low file descriptor limit reject topics that exceed it, state the limit, and serve the topics that
+//! fit.
 
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +12,7 @@ use tempfile::TempDir;
 use crate::PROGRAM;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_brokers_cannot_hold_is_refused_and_a_smaller_one_works() {
+async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     let dir = TempDir::with_prefix("raftline-descriptors-").expect("a temporary directory");
     let program = dir.path().join("with-few-descriptors");
     std::fs::write(&program, format!("#!/bin/sh\nulimit -n 256\nexec '{PROGRAM}' \"$@\"\n"))
@@ -36,7 +37,7 @@ async fn a_topic_that_brokers_cannot_hold_is_refused_and_a_smaller_one_works() {
     let mut idle = Vec::new();
     for round in 0..4 {
         if round == 1 {
-            // More clients than there are descriptors: those too many are closed, and nobody else notices.
+            // Open more connections than there are descriptors. The excess is closed, and other clients are unaffected.
             let address = std::fs::read_to_string(cluster.data_dir(NodeId(1)).join("kafka.addr"));
             let address = address.expect("the broker serves Kafka clients");
             idle.extend((0..400).filter_map(|_| TcpStream::connect(address.trim()).ok()));
@@ -51,7 +52,7 @@ async fn a_topic_that_brokers_cannot_hold_is_refused_and_a_smaller_one_works() {
             ticket.await.expect("it is on a majority's disks");
         }
     }
-    // The brokers are full, and a group begins all the same.
+    // A consumer group can start even though the brokers are at their replica limit.
     let mut member = client.group_consumer("late", ["some"], GroupConsumerConfig::default());
     let first = tokio::time::timeout(PATIENCE, member.next()).await.expect("it is let in").expect("a record");
     assert_eq!(first.value.as_deref(), Some(&b"x"[..]));

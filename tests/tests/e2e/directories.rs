@@ -1,4 +1,5 @@
-//! A directory that lost a part, and an old copy of a directory, are refused by name: they would vote as their former self.
+//! A broker refuses to start on an incomplete or outdated data directory, because it could contradict its earlier
+//! votes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -31,7 +32,7 @@ async fn produce(client: &Client, count: usize) {
     producer.close().await.expect("nothing is left");
 }
 
-/// The broker does not start, and says this.
+/// Asserts that the broker exits with an error at startup, and that its log contains all of `words`.
 async fn refused(cluster: &mut Cluster, node: NodeId, words: &[&str]) {
     let said_before = cluster.log(node).len();
     cluster.start_broker(node);
@@ -41,14 +42,14 @@ async fn refused(cluster: &mut Cluster, node: NodeId, words: &[&str]) {
     assert!(words.iter().all(|word| log.contains(word)), "{words:?} in\n{log}");
 }
 
-/// As `cp -a` does.
+/// Copies with `cp -a`, as an operator would.
 fn copy(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp runs");
     assert!(status.success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_lost_its_groups_and_votes_is_refused() {
+async fn a_directory_without_its_logs_and_votes_is_rejected() {
     let (mut cluster, client) = begin("half-emptied").await;
     let node = NodeId(3);
     cluster.kill(node);
@@ -59,9 +60,9 @@ async fn a_directory_that_lost_its_groups_and_votes_is_refused() {
     produce(&client, 50).await;
 }
 
-/// Without the floors nobody could tell that the logs are gone: the newest of what they say is there alone.
+/// Only the floors file has the latest durable floors, so without it the missing logs could go unnoticed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_lost_its_groups_and_floors_is_refused() {
+async fn a_directory_without_its_logs_and_floors_is_rejected() {
     let (mut cluster, _client) = begin("without-floors").await;
     let node = NodeId(3);
     cluster.kill(node);
@@ -72,7 +73,7 @@ async fn a_directory_that_lost_its_groups_and_floors_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_part_of_a_directory_is_refused() {
+async fn a_partly_restored_directory_is_rejected() {
     let (mut cluster, client) = begin("older-part").await;
     let node = NodeId(3);
     let dir = cluster.data_dir(node).to_path_buf();
@@ -90,16 +91,16 @@ async fn an_older_part_of_a_directory_is_refused() {
     refused(&mut cluster, node, &["shard-0/floors is a copy", "--adopt-copy"]).await;
 }
 
-/// `cp` onto files that are there leaves them the same files, with the same birth.
+/// Copying over existing files keeps their inodes and creation times, so they do not look like copies.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_part_that_was_copied_over_the_right_one_is_refused() {
+async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let (mut cluster, client) = begin("older-in-place").await;
     let node = NodeId(3);
     let dir = cluster.data_dir(node).to_path_buf();
     let backup = PathBuf::from(format!("{}.backup", dir.display()));
     copy(&dir, &backup);
     let recorded = || std::fs::read(dir.join("recorded")).ok();
-    // The first note may tell of what is in the copy.
+    // Wait for two updates of `recorded`, since the first may describe state that the backup already has.
     for _ in 0..2 {
         let before = recorded();
         produce(&client, 100).await;
@@ -116,7 +117,7 @@ async fn an_older_part_that_was_copied_over_the_right_one_is_refused() {
     std::fs::remove_file(&note).expect("it is there");
     refused(&mut cluster, node, &["`recorded` is missing"]).await;
     std::fs::rename(&right_note, &note).expect("it is there");
-    // That it was refused leaves no trace that would let it pass.
+    // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
         let words = ["a part of the data directory", "is an old copy", "state changes"];
         refused(&mut cluster, node, &words).await;
@@ -124,7 +125,7 @@ async fn an_older_part_that_was_copied_over_the_right_one_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_copy_of_a_directory_is_refused() {
+async fn an_old_copy_of_a_directory_is_rejected() {
     let (mut cluster, client) = begin("old-copy").await;
     let node = NodeId(3);
     cluster.kill(node);
@@ -135,11 +136,11 @@ async fn an_old_copy_of_a_directory_is_refused() {
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     produce(&client, 100).await;
     cluster.kill(node);
-    // What was there goes, what was there before takes its place.
+    // Replace the directory with the backup.
     std::fs::remove_dir_all(&dir).expect("it is there");
     copy(&backup, &dir);
     refused(&mut cluster, node, &["is a copy", "--adopt-copy"]).await;
-    // Told to take it all the same, the node is refused by those who have met it since.
+    // With `--adopt-copy` the broker starts, but peers that have seen its later state reject it.
     cluster.start_with(node, &["--adopt-copy"]);
     let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
     let log = cluster.log(node);
@@ -148,14 +149,14 @@ async fn an_old_copy_of_a_directory_is_refused() {
     produce(&client, 50).await;
 }
 
-/// What a broker's disk held at some moment while it ran: as a snapshot of a block device, inodes with it.
+/// A point-in-time copy of a running broker's disk. Like a block device snapshot, it preserves the inodes that matter.
 struct Snapshot {
     files: PathBuf,
-    /// These files themselves: they are never written in place.
+    /// Hard links to the files in `WHOLE`, which are never modified in place.
     whole: PathBuf,
 }
 
-/// Each names the very file that it is in.
+/// The files that record their own identity, and so would be recognised as copies.
 const WHOLE: [&str; 2] = ["identity", "recorded"];
 
 impl Snapshot {
@@ -178,7 +179,7 @@ impl Snapshot {
     }
 
     fn put_back(self, dir: &Path) {
-        // This one is written in place: the same file, as it was.
+        // This file is modified in place, so write the old contents into the same inode.
         let (floors, kept) = ("shard-0/floors", self.files.join("floors"));
         std::fs::rename(dir.join(floors), &kept).expect("it is there");
         std::fs::write(&kept, std::fs::read(self.files.join(floors)).expect("it is there"))
@@ -197,16 +198,16 @@ fn state(dir: &Path) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_was_set_back_to_a_snapshot_is_refused_and_nothing_is_lost() {
+async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     let (mut cluster, client) = begin("set-back").await;
     let (absent, node) = (NodeId(2), NodeId(3));
-    // Node 1 alone lives to know better.
+    // Only node 1 will observe the state after the snapshot.
     cluster.kill(absent);
     let snapshot = Snapshot::take(&cluster, node);
     let dir = cluster.data_dir(node).to_path_buf();
     let mut before = snapshot.state();
     let mut acknowledged = 100;
-    // What is written in a second flush was preceded by signs of life that told of the first.
+    // By the second flush of the state file, heartbeats have reported the first.
     for _ in 0..2 {
         produce(&client, 100).await;
         acknowledged += 100;

@@ -1,4 +1,4 @@
-//! Brokers without a replica know who leads all the same: clients may ask any of them.
+//! Every broker knows every partition's leader, even without a replica, so clients can ask any of them.
 
 use raftline_client::{Client, ClientConfig, NewTopic};
 use raftline_proto::ids::NodeId;
@@ -8,7 +8,7 @@ use crate::PROGRAM;
 
 const TOPIC: &str = "elsewhere";
 
-/// Each partition's leader, as this broker tells it; `None` until it knows all.
+/// Returns each partition's leader according to broker `asked`, or `None` unless it knows them all.
 async fn leaders(cluster: &Cluster, asked: NodeId) -> Option<Vec<u32>> {
     let client = Client::connect([cluster.address(asked)], ClientConfig::default()).await.ok()?;
     let metadata = client.admin().cluster(vec![TOPIC.to_owned()]).await.ok()?;
@@ -30,7 +30,7 @@ async fn every_broker_knows_every_leader() {
     for node in cluster.nodes() {
         wait_for("all leaders", async || leaders(&cluster, node).await).await;
     }
-    // Another leader is heard of, by a broker that was away as well.
+    // New leaders must become known too, even to a broker that was down during the election.
     let (away, victim) = (NodeId(4), NodeId(1));
     cluster.kill(away);
     cluster.kill(victim);

@@ -1,4 +1,4 @@
-//! The client's examples run as they stand.
+//! Runs the client's examples unmodified against a real broker.
 
 use raftline_tests::cluster::Cluster;
 
@@ -8,7 +8,7 @@ use crate::PROGRAM;
 mod hello;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_example_says_hello() {
+async fn the_hello_example_runs() {
     let cluster = Cluster::start(PROGRAM, "examples", 1);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;

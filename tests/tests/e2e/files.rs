@@ -1,4 +1,4 @@
-//! Files go in line by line, all brokers are killed half-way, and every byte comes back.
+//! Produces log files line by line, kills all brokers halfway through, and checks that every byte can be read back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::PROGRAM;
 const PARTITIONS: u32 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_files_come_back_byte_for_byte() {
+async fn loghub_files_survive_a_cluster_crash_byte_for_byte() {
     let Some(inputs) = inputs::loghub() else {
         skipped(&format!("no *.log files; name their folder in {FOLDER_VARIABLE}"));
         return;
@@ -24,7 +24,7 @@ async fn the_log_files_come_back_byte_for_byte() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_of_the_same_shape_come_back_byte_for_byte() {
+async fn generated_files_survive_a_cluster_crash_byte_for_byte() {
     let seed = 20_240_101;
     println!("seed {seed}");
     round_trip("generated", inputs::generated(seed)).await;
@@ -41,7 +41,7 @@ async fn round_trip(name: &str, inputs: Vec<Input>) {
     }
     cluster.wait_until_ready(&client, &topics).await;
 
-    // Compared with what the producer was promised, not with what it meant to send.
+    // Wait for some acknowledgements before the crash, since only those records are guaranteed to survive it.
     let producer = client.producer(ProducerConfig::default());
     let mut tickets = send(&producer, &inputs, Half::First).await;
     let settled = tickets.len() / 2;
@@ -59,7 +59,7 @@ async fn round_trip(name: &str, inputs: Vec<Input>) {
 
     for input in &inputs {
         let found = read_back(&client, input).await;
-        assert!(found == input.content(), "{} came back otherwise than it went in", input.name);
+        assert!(found == input.content(), "{} was read back with different content", input.name);
     }
 }
 
@@ -69,7 +69,7 @@ enum Half {
     Second,
 }
 
-/// Sends one half of every file, the files side by side.
+/// Sends one half of every file, interleaving the files.
 async fn send(producer: &Producer, inputs: &[Input], half: Half) -> Vec<Ticket> {
     let longest = inputs.iter().map(|input| input.lines.len()).max().unwrap_or(0);
     let topics: Vec<Arc<str>> = inputs.iter().map(|input| Arc::from(input.name.as_str())).collect();
@@ -88,7 +88,7 @@ async fn send(producer: &Producer, inputs: &[Input], half: Half) -> Vec<Ticket> 
     tickets
 }
 
-/// Reads a topic from its start and puts the lines back in order.
+/// Consumes a whole topic, and reassembles the lines in their original order.
 async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
     let mut consumer = client.consumer(ConsumerConfig::default());
     let partitions =

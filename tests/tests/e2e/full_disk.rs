@@ -1,4 +1,4 @@
-//! A full disk: writes are refused clearly, reads go on, and writes are taken again once there is room.
+//! On a full disk, writes are rejected with a clear error and reads continue. Writes resume once space is freed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::PROGRAM;
 const TOPIC: &str = "filled";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_refuses_writes_and_nothing_else() {
+async fn a_full_disk_rejects_writes_but_serves_reads() {
     let dir = TempDir::with_prefix("raftline-full-disk-").expect("a temporary directory");
     let Some(disk) = SmallDisk::mount(dir.path(), 96) else {
         skipped("this user may not mount a tmpfs; the simulator fills its disks in any case");
@@ -42,7 +42,7 @@ async fn a_full_disk_refuses_writes_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_start_on_a_disk_without_a_byte_of_room() {
+async fn brokers_start_on_a_completely_full_disk() {
     let dir = TempDir::with_prefix("raftline-no-room-").expect("a temporary directory");
     let Some(disk) = SmallDisk::mount(dir.path(), 96) else {
         skipped("this user may not mount a tmpfs");
@@ -51,15 +51,15 @@ async fn brokers_start_on_a_disk_without_a_byte_of_room() {
     start_without_room(&disk, "no-room", Starts::Together).await;
 }
 
-/// Who fills such a disk as the superuser finds room after the file system has said that there is none.
+/// On such a file system, root can still write after it reports that no space is available.
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_start_on_a_disk_whose_last_part_is_the_superusers() {
+async fn brokers_start_on_a_full_disk_with_blocks_reserved_for_root() {
     let dir = TempDir::with_prefix("raftline-last-part-").expect("a temporary directory");
     let Some(disk) = SmallDisk::mount_with_a_last_part(dir.path(), 160) else {
         skipped("this user may not mount a file system");
         return;
     };
-    // To learn how much of that part is left, a broker takes all of it for a moment. These three have one disk.
+    // A broker briefly allocates all reserved blocks to measure them. These three share a disk, so start them in turn.
     start_without_room(&disk, "last-part", Starts::InTurn).await;
 }
 
@@ -73,11 +73,11 @@ async fn start_without_room(disk: &SmallDisk, name: &str, starts: Starts) {
     let (mut cluster, client) = on(disk, name, "8MiB").await;
     write(&client, "before", PATIENCE).await.expect("there is room");
 
-    // More than once: the room that a start used is kept again for the next.
+    // Repeat, to check that the spare space used by one start is reserved again for the next.
     let filler = disk.path().join("filler");
     for _ in 0..3 {
         brim(&filler);
-        // Brokers may let go of something meanwhile.
+        // Brokers may free some space in the meantime.
         while disk.free_bytes() > 0 {
             brim(&filler);
         }
@@ -99,9 +99,9 @@ async fn start_without_room(disk: &SmallDisk, name: &str, starts: Starts) {
     assert_eq!(read(&client).await.last().map(String::as_str), Some("after"));
 }
 
-/// The log file's disk may be the full one, and a broker has much to say then.
+/// The log file may be on the full disk, just when a broker has the most to log.
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_whose_log_cannot_be_written_go_on() {
+async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
     let dir = TempDir::with_prefix("raftline-unheard-").expect("a temporary directory");
     let mut cluster = Cluster::prepare(PROGRAM, "unheard", 3, dir.path(), &[]);
     for node in cluster.nodes() {
@@ -118,9 +118,9 @@ async fn brokers_whose_log_cannot_be_written_go_on() {
     }
 }
 
-/// One disk has no byte left when another broker starts anew, and the third one dies: two of three are there.
+/// One broker's disk is full when a second restarts and the third dies. The remaining two must form a majority.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_without_a_byte_of_room_lets_its_peers_in() {
+async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     let dir = TempDir::with_prefix("raftline-one-full-").expect("a temporary directory");
     let mut cluster = Cluster::prepare(PROGRAM, "one-full", 3, dir.path(), &["--disk-reserve", "8MiB"]);
     let [first, second, third] = cluster.nodes()[..] else { panic!("three brokers") };
@@ -150,9 +150,9 @@ async fn a_broker_without_a_byte_of_room_lets_its_peers_in() {
     cluster.kill_all();
 }
 
-/// What others write takes the last byte while the brokers run: the operator can still do what makes room.
+/// Another program fills the disk while the brokers run. The operator must still be able to free space.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_without_a_byte_of_room_is_still_run() {
+async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
     let dir = TempDir::with_prefix("raftline-last-byte-").expect("a temporary directory");
     let Some(disk) = SmallDisk::mount(dir.path(), 96) else {
         skipped("this user may not mount a tmpfs");
@@ -164,7 +164,7 @@ async fn a_cluster_without_a_byte_of_room_is_still_run() {
     while disk.free_bytes() > 0 {
         brim(&filler);
     }
-    // More than fits into what the coordinator's log has taken.
+    // Make more changes than fit into the metadata log's preallocated space.
     for change in 0..400 {
         let set = BTreeMap::from([("retention.ms".to_owned(), (1_000_000_000 + change).to_string())]);
         let altered = client.admin().alter_topic(TOPIC, set, Vec::new()).await;
@@ -179,7 +179,7 @@ async fn a_cluster_without_a_byte_of_room_is_still_run() {
     client.admin().delete_topic(TOPIC).await.expect("that makes room");
 }
 
-/// A cluster on that disk, with the topic.
+/// Starts a cluster on `disk`, and creates the topic.
 async fn on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Client) {
     let extra = ["--disk-reserve", reserve, "--default-segment-bytes", "1MiB"];
     let mut cluster = Cluster::prepare(PROGRAM, name, 3, disk.path(), &extra);
@@ -192,7 +192,7 @@ async fn on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// Takes all the room that is left.
+/// Appends to `path` until the disk has no free byte.
 fn brim(path: &Path) {
     use std::io::Write;
     let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path).expect("a file");
@@ -201,9 +201,9 @@ fn brim(path: &Path) {
     }
 }
 
-/// The group's coordinator cannot write: a member reads on, keeps its place, and commits once there is room.
+/// While the group coordinator cannot write, a member keeps consuming and keeps its assignment. It commits later.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_reads_on_over_a_full_disk() {
+async fn a_group_keeps_consuming_on_a_full_disk() {
     let dir = TempDir::with_prefix("raftline-full-disk-").expect("a temporary directory");
     let Some(disk) = SmallDisk::mount(dir.path(), 128) else {
         skipped("this user may not mount a tmpfs; the simulator fills its disks in any case");
@@ -224,7 +224,7 @@ async fn a_group_reads_on_over_a_full_disk() {
 
     let filler = disk.fill();
     refused(&client).await;
-    // Each broker looks for itself, once a second: the coordinator's may be the last to see it.
+    // Each broker checks its free space once a second, and the coordinator's broker may be the last to notice.
     for node in cluster.nodes() {
         wait_for("the broker to see that its disk is full", async || {
             let condition = client.admin().node_status(node).await.ok()?.condition?;
@@ -235,8 +235,8 @@ async fn a_group_reads_on_over_a_full_disk() {
     read_on(&mut consumer, first..2 * first).await;
     consumer.commit().await.expect_err("the coordinator cannot write");
     read_on(&mut consumer, 2 * first..3 * first).await;
-    assert_eq!(committed(&client).await, Some(Offset(first)), "what was committed is told");
-    assert_eq!(members_now(&client).await, before, "nobody joined, went or moved");
+    assert_eq!(committed(&client).await, Some(Offset(first)), "the last successful commit is returned");
+    assert_eq!(members_now(&client).await, before, "the members and assignments are unchanged");
     for node in cluster.nodes() {
         assert!(
             !cluster.log(node).contains("group coordinator is restarting"),
@@ -253,7 +253,7 @@ async fn a_group_reads_on_over_a_full_disk() {
     assert_eq!(members_now(&client).await, before, "it is still the same member");
 }
 
-/// Reads these records and no others.
+/// Asserts that the next records are exactly `numbers`.
 async fn read_on(consumer: &mut GroupConsumer, numbers: std::ops::Range<u64>) {
     for number in numbers {
         let next = tokio::time::timeout(PATIENCE, consumer.next());
@@ -262,12 +262,13 @@ async fn read_on(consumer: &mut GroupConsumer, numbers: std::ops::Range<u64>) {
     }
 }
 
-/// The members with their epochs and parts. Another broker may coordinate them meanwhile: full disks are not full at once.
+/// Returns the members, epochs and assignments. The coordinator may move, as brokers notice a full disk at different
+/// times.
 async fn members_now(client: &Client) -> Vec<ConsumerGroupMember> {
     client.admin().group_members("readers").await.expect("a group").members
 }
 
-/// What the group has committed.
+/// Returns the group's committed offset.
 async fn committed(client: &Client) -> Option<Offset> {
     let partition = TopicPartition::new(TOPIC, PartitionIndex(0));
     let found = client.admin().committed_offsets("readers", &[partition]).await.expect("offsets are told");
@@ -276,11 +277,11 @@ async fn committed(client: &Client) -> Option<Offset> {
 
 const RECORDS: u64 = 40;
 
-/// What a filled disk has left: a quarter of the reserve. Group coordinators write on down to half of it.
+/// The free space on a filled disk: a quarter of the reserve. Group coordinators keep writing down to half of it.
 const LEFT_BYTES: u64 = 4 << 20;
 
-/// Writes until a write is refused for good: the brokers look at the disk about once a second. On a busy machine an
-/// answer may be late, which is no refusal.
+/// Produces until a write is rejected, and returns the error. Brokers check their free space about once a second. A
+/// timeout on a busy machine does not count as a rejection.
 async fn refused(client: &Client) -> String {
     let writing = async {
         loop {
@@ -299,12 +300,12 @@ async fn write(client: &Client, value: &str, patience: Duration) -> Result<(), S
     let record = Record::to(TOPIC).partition(PartitionIndex(0)).value(value.to_owned());
     let ticket = producer.send(record).await.map_err(|error| error.to_string())?;
     let settled = ticket.await.map(drop).map_err(|error| error.to_string());
-    // What did not get through has been reported by its ticket.
+    // The ticket has already reported any failure.
     let _ = producer.close().await;
     settled
 }
 
-/// Everything that can be read now.
+/// Returns the values of all committed records.
 async fn read(client: &Client) -> Vec<String> {
     let end = client.admin().offset(TOPIC, PartitionIndex(0), StartAt::End).await.expect("reads go on");
     let mut consumer = client.consumer(ConsumerConfig::default());
@@ -318,13 +319,13 @@ async fn read(client: &Client) -> Vec<String> {
     values
 }
 
-/// A file system in memory; unmounted with the test, after the brokers have ended.
+/// A small file system that is unmounted on drop, after the brokers have exited.
 struct SmallDisk {
     path: PathBuf,
 }
 
 impl SmallDisk {
-    /// `None` if this user may not mount.
+    /// Mounts a tmpfs, or returns `None` if this user may not mount.
     fn mount(path: &Path, mebibytes: u32) -> Option<Self> {
         let options = format!("size={mebibytes}m");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(path).output();
@@ -332,7 +333,7 @@ impl SmallDisk {
         mounted.then(|| Self { path: path.to_owned() })
     }
 
-    /// The same in a file, a tenth of it for the superuser.
+    /// Mounts an ext4 image in which a tenth of the blocks is reserved for root.
     fn mount_with_a_last_part(root: &Path, mebibytes: u64) -> Option<Self> {
         let (image, path) = (root.join("image"), root.join("disk"));
         std::fs::create_dir(&path).expect("a mount point");
@@ -351,7 +352,7 @@ impl SmallDisk {
         &self.path
     }
 
-    /// Somebody else fills the disk to below the reserve.
+    /// Fills the disk to below the brokers' reserve, and returns the path of the filler file.
     fn fill(&self) -> PathBuf {
         let filler = self.path.join("filler");
         let room = self.free_bytes().saturating_sub(LEFT_BYTES);

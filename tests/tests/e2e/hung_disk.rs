@@ -1,4 +1,4 @@
-//! One broker's disk hangs, with several shards on it: what it leads has other leaders while the disk hangs still.
+//! When the disk of a broker with several shards hangs, its partitions get new leaders while it is still hung.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,7 +17,7 @@ const PARTITIONS: u32 = 8;
 const VICTIM: NodeId = NodeId(1);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hung_disk_takes_no_partition_with_it() {
+async fn all_partitions_stay_writable_while_one_disk_hangs() {
     let root = TempDir::with_prefix("raftline-hung-disk-").expect("a temporary directory");
     let Some(disk) = OwnDisk::mount(root.path(), "node-1") else {
         skipped("this user may not mount a file system; the simulator hangs its disks in any case");
@@ -35,7 +35,7 @@ async fn a_hung_disk_takes_no_partition_with_it() {
     assert!(led >= 2, "the victim leads {led} partitions");
     write_everywhere(&client).await;
 
-    // The reads of the test itself must not touch the frozen file system.
+    // The test itself must not access the frozen file system.
     let frozen = disk.freeze();
     let began = wall_clock();
     write_everywhere(&client).await;
@@ -45,7 +45,7 @@ async fn a_hung_disk_takes_no_partition_with_it() {
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     write_everywhere(&client).await;
 
-    // A stop waits for the disk, and ends well.
+    // A graceful shutdown waits for the disk, and then succeeds.
     let frozen = disk.freeze();
     write_everywhere(&client).await;
     cluster.ask_to_stop(VICTIM);
@@ -55,11 +55,11 @@ async fn a_hung_disk_takes_no_partition_with_it() {
     assert!(wait_for("its end", async || cluster.exit_status(VICTIM)).await.success());
     cluster.start_broker(VICTIM);
     cluster.wait_until_ready(&client, &[TOPIC]).await;
-    // Ends before its disk is unmounted.
+    // Kill the brokers before the disk is unmounted.
     drop(cluster);
 }
 
-/// One record into each partition, all acknowledged.
+/// Produces one record to each partition, and waits for all acknowledgements.
 async fn write_everywhere(client: &Client) {
     let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
     let mut tickets = Vec::new();
@@ -73,16 +73,16 @@ async fn write_everywhere(client: &Client) {
     producer.close().await.expect("nothing is left");
 }
 
-/// A file system of its own in a file; unmounted with the test.
+/// A loop-mounted ext4 image that is unmounted on drop.
 struct OwnDisk {
     path: PathBuf,
 }
 
-/// As long as it lives, whatever writes to the disk hangs.
+/// A guard that blocks all writes to the disk until it is dropped.
 struct Frozen<'a>(&'a OwnDisk);
 
 impl OwnDisk {
-    /// `None` if this user may not mount.
+    /// Creates and mounts the image, or returns `None` if this user may not mount.
     fn mount(root: &Path, name: &str) -> Option<Self> {
         let (image, path) = (root.join("image"), root.join(name));
         std::fs::create_dir(&path).expect("a mount point");
@@ -115,7 +115,7 @@ impl Drop for Frozen<'_> {
 
 impl Drop for OwnDisk {
     fn drop(&mut self) {
-        // What was killed on a frozen disk ends a moment after it thaws.
+        // A process that was killed on a frozen disk exits only shortly after the thaw.
         let unmounted = |path: &Path| {
             Command::new("umount").arg(path).output().is_ok_and(|output| output.status.success())
         };

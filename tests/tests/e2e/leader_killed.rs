@@ -1,4 +1,4 @@
-//! Leaders are killed under load: nothing acknowledged is lost or doubled.
+//! Kills leaders under load, and checks that no acknowledged record is lost or duplicated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const TOPIC: &str = "load";
 const PARTITIONS: u32 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_acknowledged_is_lost_or_doubled_when_leaders_die() {
+async fn no_acknowledged_record_is_lost_or_duplicated_when_leaders_die() {
     let mut cluster = Cluster::start(PROGRAM, "leader-killed", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
@@ -58,7 +58,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_when_leaders_die() {
     println!("{} records acknowledged over {PARTITIONS} killed leaders", acknowledged.len());
 }
 
-/// Sends numbered records until told to stop; returns what was acknowledged and where.
+/// Produces numbered records until `stop` is set. Returns each number with its acknowledgement.
 async fn produce(client: Client, stop: Arc<AtomicBool>) -> Vec<(u64, Delivery)> {
     let producer = client.producer(ProducerConfig::default());
     let mut tickets = Vec::new();
@@ -68,7 +68,7 @@ async fn produce(client: Client, stop: Arc<AtomicBool>) -> Vec<(u64, Delivery)> 
         let record = Record::to(TOPIC).partition(partition).value(number.to_string());
         tickets.push((number, producer.send(record).await.expect("the record is taken")));
         number += 1;
-        // A steady stream rather than as fast as possible: the machine is shared by three brokers.
+        // Limit the rate, because three brokers share this machine.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let mut acknowledged = Vec::new();
@@ -91,7 +91,7 @@ async fn wait_until_past(client: &Client, partition: u32, offset: Offset) {
     .await;
 }
 
-/// Every record there is, by its place.
+/// Returns every record's number, by partition and offset.
 async fn read_all(client: &Client) -> BTreeMap<(PartitionIndex, Offset), u64> {
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");

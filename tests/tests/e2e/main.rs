@@ -1,4 +1,4 @@
-//! End to end: broker processes, real sockets, real disks, and the real client.
+//! End-to-end tests with broker processes, real sockets, real disks and the Rust client.
 
 mod bystanders;
 mod descriptors;
@@ -13,5 +13,5 @@ mod moving;
 mod rotten;
 mod slow_follower;
 
-/// The program that runs a broker: this package's own, so that `cargo test` builds all it needs.
+/// The broker executable. It is this package's own binary, so that `cargo test` builds it.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_raftline-tests");

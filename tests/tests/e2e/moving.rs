@@ -1,4 +1,4 @@
-//! A partition that is written to moves from broker to broker, and one of them dies on the way.
+//! Reassigns a partition repeatedly under load, and kills a broker during one of the reassignments.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ async fn partition(client: &Client) -> PartitionInfo {
     metadata.topics[0].partitions[0].clone()
 }
 
-/// Once the replicas are there, none is on its way, and all are caught up.
+/// Waits until the reassignment to `replicas` has finished and all of them are in sync.
 async fn settled(client: &Client, replicas: &[u32]) {
     wait_for("the replicas where they are wanted", async || {
         let partition = partition(client).await;
@@ -28,7 +28,7 @@ async fn settled(client: &Client, replicas: &[u32]) {
     .await;
 }
 
-/// Writes numbers, in order, until it is told to stop. How many were acknowledged.
+/// Produces consecutive numbers until `stop` is set, and returns how many were acknowledged.
 async fn write(client: Client, stop: Arc<AtomicBool>) -> u64 {
     let producer = client.producer(ProducerConfig::default());
     let mut number = 0;
@@ -48,7 +48,7 @@ async fn write(client: Client, stop: Arc<AtomicBool>) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_moves_under_load_and_loses_nothing() {
+async fn a_partition_is_reassigned_under_load_without_losing_records() {
     let mut cluster = Cluster::start(PROGRAM, "moving", 4);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
@@ -61,12 +61,12 @@ async fn a_partition_moves_under_load_and_loses_nothing() {
         let nodes: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         client.admin().move_partition(TOPIC, PartitionIndex(0), &nodes).await.expect("it is taken");
     };
-    // Over all brokers, and back to those that had it before.
+    // Visit all brokers, including ones that held the partition before.
     for replicas in [[4, 1, 2], [2, 3, 4], [1, 2, 3]] {
         go(&replicas).await;
         settled(&client, &replicas).await;
     }
-    // Who leads dies while its replica is to go.
+    // Kill the leader while its replica is being removed.
     let leader = partition(&client).await.leader_node.expect("it is written to");
     let mut others = vec![4];
     others.extend([1, 2, 3].into_iter().filter(|node| *node != leader));
@@ -84,7 +84,7 @@ async fn a_partition_moves_under_load_and_loses_nothing() {
         let record = consumer.next().await.expect("it is there");
         assert_eq!(record.value.as_deref(), Some(number.to_string().as_bytes()), "in order, once");
     }
-    // Nothing is left on the broker that had to let it go while it was away.
+    // The broker that was down during its removal must delete its files after restarting.
     let group = partition(&client).await.group;
     let dir = cluster.data_dir(NodeId(leader)).join("groups").join(group.to_string());
     wait_for("the old replica's end", async || (!dir.exists()).then_some(())).await;

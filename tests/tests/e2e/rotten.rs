@@ -1,4 +1,5 @@
-//! Bytes go bad under running brokers: nobody is given them, one replica is closed and rebuilt, and no other partition notices.
+//! Corrupts the files of real brokers. The corrupt bytes are never served, only the affected replica is closed and
+//! rebuilt, and other partitions are unaffected.
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ struct Story {
 }
 
 impl Story {
-    /// Three brokers and a partition of [`RECORDS`], whose leader is known.
+    /// Starts three brokers, produces [`RECORDS`] records to one partition, and finds its leader.
     async fn begin(name: &str) -> Self {
         let cluster = Cluster::start(PROGRAM, name, 3);
         let client = cluster.client().await;
@@ -55,7 +56,7 @@ impl Story {
         producer.close().await.expect("nothing is left");
     }
 
-    /// All records come back as they went in.
+    /// Asserts that all records are read back unchanged.
     async fn read_back(&self) {
         let mut consumer = self.client.consumer(ConsumerConfig::default());
         consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
@@ -75,7 +76,8 @@ impl Story {
         dir.join("0000000000000001.segment")
     }
 
-    /// The replica is closed by name and rebuilt, and then makes a majority with one other. The rest of its broker goes on.
+    /// Asserts that the corrupt replica is closed with a logged path, is rebuilt, and can form a majority with one
+    /// other. Its broker must keep running.
     async fn ends_well(mut self) {
         let damaged = self.leader;
         let heals =
@@ -97,10 +99,10 @@ impl Story {
         self.read_back().await;
         let log = self.cluster.log(damaged);
         assert!(log.contains("replica closed") && log.contains(&format!("groups/{}", self.group)), "{log}");
-        assert!(self.cluster.process_id(damaged).is_some(), "it runs on:\n{log}");
+        assert!(self.cluster.process_id(damaged).is_some(), "the broker keeps running:\n{log}");
     }
 
-    /// The same after damage that is done to a segment while its broker is down.
+    /// Applies `damage` to a segment while its broker is down, then asserts the same recovery.
     async fn ends_well_after(mut self, damage: impl FnOnce(PathBuf) -> std::io::Result<()>) {
         self.cluster.kill(self.leader);
         damage(self.segment()).expect("it is there");
@@ -110,19 +112,19 @@ impl Story {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_with_a_damaged_segment_header_is_rebuilt() {
+async fn a_replica_with_a_corrupt_segment_header_is_rebuilt() {
     let damage = |segment| std::fs::OpenOptions::new().write(true).open(segment)?.write_all_at(b"bad", 20);
     Story::begin("header").await.ends_well_after(damage).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_whose_folder_is_gone_is_rebuilt() {
+async fn a_replica_with_a_missing_directory_is_rebuilt() {
     let damage = |segment: PathBuf| std::fs::remove_dir_all(segment.with_file_name(""));
     Story::begin("folder").await.ends_well_after(damage).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_of_a_running_leader_reaches_nobody() {
+async fn a_flipped_bit_on_a_running_leader_is_never_served() {
     let story = Story::begin("flipped").await;
     let file = std::fs::OpenOptions::new().read(true).write(true).open(story.segment()).expect("it is there");
     let mut byte = [0];
@@ -133,11 +135,11 @@ async fn a_flipped_bit_of_a_running_leader_reaches_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shortened_file_of_a_running_leader_ends_no_broker() {
+async fn a_truncated_segment_does_not_crash_a_running_leader() {
     let story = Story::begin("shortened").await;
     let file = std::fs::OpenOptions::new().write(true).open(story.segment()).expect("it is there");
     file.set_len(4096).expect("it can be shortened");
-    // Two sound replicas know it.
+    // The two intact replicas can still answer this lookup.
     let first = StartAt::Timestamp(Timestamp(1));
     let found = story.client.admin().offset(TOPIC, PartitionIndex(0), first).await;
     assert_eq!(found, Ok(Offset(0)), "{}", story.cluster.log(story.leader));
@@ -145,10 +147,10 @@ async fn a_shortened_file_of_a_running_leader_ends_no_broker() {
     story.ends_well().await;
 }
 
-/// The entry that a follower acknowledged last goes bad, and the power cut that comes right after takes with it what knew that
-/// it was durable: it looks like a write that was never done.
+/// A follower's last acknowledged entry is corrupted, and a power cut loses the floor that marked it as durable. The
+/// entry then looks like a torn write.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_entry_before_a_power_cut_is_sent_again() {
+async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
     let mut story = Story::begin("torn").await;
     let leader = story.leader;
     let follower = story.cluster.nodes().into_iter().find(|node| *node != leader).expect("there are three");
@@ -157,7 +159,7 @@ async fn the_last_entry_before_a_power_cut_is_sent_again() {
     let read = |name: &str| -> Vec<Vec<u8>> {
         shards().map(|dir| std::fs::read(dir.join(name)).expect("it is there")).collect()
     };
-    // What is noted about once a second must not have been noted between the record and the kill.
+    // The state file is flushed about once a second. Retry until no flush falls between the record and the kill.
     let (floors, segment) = loop {
         let before = read("state");
         story.produce(TOPIC, 1).await;
@@ -165,7 +167,7 @@ async fn the_last_entry_before_a_power_cut_is_sent_again() {
         let (state, floors) = (read("state"), read("floors"));
         story.produce(TOPIC, 1).await;
         wait_for("the follower's disk to have it", async || (read("floors") != floors).then_some(())).await;
-        // Else its acknowledgement may die with it, and nothing that it vouched for is gone.
+        // Otherwise the acknowledgement could be lost with the follower, and no acknowledged entry would be missing.
         wait_for("the leader to have heard so", async || {
             let status = story.client.admin().node_status(leader).await.ok()?;
             let replica = status.replicas.into_iter().find(|replica| replica.group == story.group.0)?;
@@ -205,9 +207,9 @@ async fn the_last_entry_before_a_power_cut_is_sent_again() {
     assert!(log.contains("is being sent again"), "{log}");
 }
 
-/// A follower that was away wants what has gone bad of the coordinator's log.
+/// A restarted follower needs the corrupt part of the metadata log, which makes the controller close its replica.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_whose_copy_of_the_metadata_is_closed_knows_new_topics() {
+async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     let mut cluster = Cluster::start(PROGRAM, "metadata", 3);
     let client = cluster.client().await;
     let metadata = cluster.wait_until_ready(&client, &[]).await;
@@ -227,9 +229,9 @@ async fn a_broker_whose_copy_of_the_metadata_is_closed_knows_new_topics() {
     knows_new_topics(&cluster, &client, coordinator).await;
 }
 
-/// No range helps, and it asks for a whole new copy only after an election's time, which is two minutes here.
+/// No range repair is possible, and the broker requests a full copy only after an election timeout, here two minutes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_whose_copy_of_the_metadata_stays_closed_knows_new_topics() {
+async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     let mut cluster = Cluster::start(PROGRAM, "closed", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
@@ -241,16 +243,16 @@ async fn a_broker_whose_copy_of_the_metadata_stays_closed_knows_new_topics() {
     cluster.start_with(closed, &["--election-timeout-max-ms=120000"]);
     wait_for("the closed copy", async || cluster.log(closed).contains("replica closed").then_some(())).await;
     knows_new_topics(&cluster, &client, closed).await;
-    assert!(!cluster.log(closed).contains("replica repaired"), "it was to stay closed");
+    assert!(!cluster.log(closed).contains("replica repaired"), "the replica must stay closed");
 }
 
 fn topic(name: &str) -> NewTopic {
     NewTopic::new(name).partitions(2).replication(1)
 }
 
-/// The broker with the `closed` copy of the metadata tells its clients of topics as they are.
+/// Asserts that the broker `closed`, whose metadata replica is closed, still reports current topics to its clients.
 async fn knows_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
-    // A broker that opens no new partition is given none, as soon as that is known of it. A repair may be faster than that news.
+    // The controller avoids a broker that cannot open partitions once it learns of that. A repair may finish sooner.
     let mut made = 0;
     let later = wait_for("a topic that is placed elsewhere", async || {
         let name = format!("later-{made}");
@@ -273,12 +275,12 @@ async fn knows_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
     };
     wait_for("the topic at the broker without a copy", async || (there(&later).await? == 6).then_some(()))
         .await;
-    // What an administrator was answered is true there, too.
+    // Every acknowledged change must be visible on that broker immediately.
     for round in 0..5 {
         client.admin().create_topic(&topic("now")).await.expect("a majority agrees");
         assert_eq!(there("now").await, Some(2), "round {round}");
         client.admin().delete_topic("now").await.expect("it is there");
         assert_eq!(there("now").await, Some(0), "round {round}");
     }
-    assert!(cluster.process_id(closed).is_some(), "it runs on");
+    assert!(cluster.process_id(closed).is_some(), "the broker keeps running");
 }

@@ -1,4 +1,4 @@
-//! A follower hangs for a while, comes back, catches up, and ends with the very same log.
+//! A paused follower catches up after resuming, and ends with a byte-identical log.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::PROGRAM;
 const TOPIC: &str = "followed";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_hung_catches_up_and_has_the_same_log() {
+async fn a_paused_follower_catches_up_to_an_identical_log() {
     let mut cluster = Cluster::start(PROGRAM, "slow-follower", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
@@ -53,7 +53,8 @@ async fn a_follower_that_hung_catches_up_and_has_the_same_log() {
     for node in cluster.nodes() {
         assert!(cluster.stop(node).success(), "node {node} stops cleanly:\n{}", cluster.log(node));
     }
-    // Leaders that stop hand over, and their successors begin with an entry that those who have stopped do not get.
+    // Compare only through `last`: a stopping leader transfers leadership, and stopped nodes miss its successor's
+    // entry.
     let logs: Vec<Vec<u8>> =
         cluster.nodes().iter().map(|node| log_bytes(&cluster, *node, group, last)).collect();
     assert!(logs[0].len() > 100_000, "the logs hold what was written: {} bytes", logs[0].len());
@@ -73,7 +74,7 @@ async fn produce(client: &Client, count: usize) {
     producer.close().await.expect("nothing is left");
 }
 
-/// All entries of a replica through `last`, as they stand on its disk.
+/// Returns a replica's entries through `last`, as stored on its disk.
 fn log_bytes(cluster: &Cluster, node: NodeId, group: GroupId, last: Index) -> Vec<u8> {
     let dir = cluster.data_dir(node).join("groups").join(group.to_string());
     let log = open(&dir, group);

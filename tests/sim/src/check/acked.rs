@@ -1,6 +1,6 @@
-//! ACK and ACKED: what was acknowledged with quorum durability is committed at that moment, at that offset, with
-//! those bytes; and at the end, after every crash and power cut, every replica still has it there. What compaction may
-//! have taken of it is judged by `compaction`.
+//! Checks that acknowledged records are never lost. When a batch is acknowledged with quorum durability, it must be
+//! committed at that offset with those bytes. At the end, after all crashes and power cuts, every replica must still
+//! hold it. Records that compaction may have removed are checked by `compaction`.
 
 use std::collections::BTreeMap;
 
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_before_the_commit_trips() {
+    fn rejects_an_ack_before_the_commit() {
         let (log, next) = ([data(1, 1, 0, 2)], data(1, 2, 2, 1));
         must_trip(
             AckedKept::default(),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_for_somebody_elses_batch_trips() {
+    fn rejects_an_ack_for_a_different_batch() {
         let log = [data(1, 1, 0, 2)];
         let other = Digest { content: 8, ..log[0] };
         must_trip(
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_ack_trips_at_the_end() {
+    fn rejects_a_final_log_without_an_acknowledged_batch() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 1)];
         let history = |log_end| [first_committed(1, &log), acked(&log[1], Durability::Quorum), last(log_end)];
         must_trip(
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn weaker_acks_promise_less() {
+    fn ignores_acks_without_quorum_durability() {
         must_pass(AckedKept::default(), &[acked(&data(1, 1, 0, 2), Durability::Leader), last(&[])]);
     }
 }

@@ -1,5 +1,5 @@
-//! PERSIST: when a follower says "durable through n in term T", its disk holds an entry n and a term of at least T.
-//! And what was said to be durable is found again after any crash, unless a leader has replaced it since.
+//! Checks that acknowledged appends are on disk. When a follower reports index n as durable in term T, its disk must
+//! hold an entry n and a term of at least T. Both must survive any crash, unless a leader has since replaced the entry.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(super) struct AppendDurable {
     claims: BTreeMap<(NodeId, GroupId), Claim>,
 }
 
-/// What a node has said of its disk.
+/// The highest term and index that a replica has reported as durable.
 #[derive(Clone, Copy, Debug, Default)]
 struct Claim {
     term: Term,
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_ahead_of_the_disk_trips() {
+    fn rejects_an_ack_ahead_of_the_disk() {
         must_trip(
             AppendDurable::default(),
             &[spoke(&reply(2, 5), &disk(2, id(2, 4)))],
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_that_loses_what_was_acknowledged_trips() {
+    fn rejects_a_crash_that_loses_an_acknowledged_entry_or_term() {
         let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
         let history = |after| [spoke(&ack, &good), after];
         must_trip(AppendDurable::default(), &history(reopened(2, id(2, 4))), "having acknowledged 5");
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_leader_replaced_is_not_missed() {
+    fn accepts_the_loss_of_entries_that_a_leader_truncated() {
         let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
         let cut = Fact::Truncated { life: life(1), group: GROUP, from: Index(3), commit: Index(2) };
         must_pass(AppendDurable::default(), &[spoke(&ack, &good), cut, reopened(2, id(1, 2))]);

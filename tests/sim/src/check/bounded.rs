@@ -1,4 +1,4 @@
-//! BOUND: every queue stays within its bound.
+//! Checks that every queue stays within its bound.
 
 use super::{Check, Ledger};
 use crate::facts::Fact;
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn past_the_bound_trips() {
+    fn rejects_a_level_above_the_bound() {
         let filled = |level| Fact::Filled { life: life(1), what: "inbox", level, bound: 8 };
         must_trip(Bounded, &[filled(8), filled(9)], "inbox of node 1 (start 0) holds 9");
     }

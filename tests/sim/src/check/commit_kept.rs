@@ -1,5 +1,5 @@
-//! COMMIT-MONO and COMMIT-TRUNC: what a replica knows as committed only grows, follows on what it knew, and is never
-//! cut; and what one replica commits is what the first one committed (SM-SAFETY).
+//! Checks that committed entries stay committed. A replica's commit index only grows, without gaps, and its log is
+//! never truncated at or below that index. Every replica commits the same entries (Raft's State Machine Safety).
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Check for CommitKept {
                 *known = start.index;
                 Ok(())
             }
-            // A replica that is opened again knows no more of what is committed than after a restart.
+            // A reopened replica forgets its commit index, as after a restart.
             Fact::Left { node, group } | Fact::Reopened { life: Life { node, .. }, group, .. } => {
                 self.commits.retain(|(life, known), _| (life.node, *known) != (*node, *group));
                 Ok(())
@@ -101,13 +101,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cutting_a_committed_entry_trips() {
+    fn rejects_truncating_a_committed_entry() {
         let cut = |from| Fact::Truncated { life: life(1), group: GROUP, from: Index(from), commit: Index(4) };
         must_trip(CommitKept::default(), &[cut(5), cut(4)], "at or below its commit index 4");
     }
 
     #[test]
-    fn committing_something_else_or_too_early_trips() {
+    fn rejects_committing_a_different_or_uncommitted_entry() {
         let (one, other) = ([no_op(1, 1, 0)], [no_op(2, 1, 0)]);
         must_trip(
             CommitKept::default(),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_index_that_falls_or_skips_trips() {
+    fn rejects_a_commit_index_that_falls_or_skips() {
         let log = [no_op(1, 1, 0), no_op(1, 2, 0), no_op(1, 3, 0)];
         let history = |next| [first_committed(1, &log), committed(2, 1, &log[..2]), committed(2, 1, next)];
         must_trip(CommitKept::default(), &history(&log[1..2]), "right after 2");
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_beginning_is_at_a_committed_entry() {
+    fn a_reset_must_start_at_a_committed_entry() {
         let log = [no_op(1, 1, 0), no_op(1, 2, 0), no_op(1, 3, 0)];
         let reset = |start| Fact::Reset { life: life(2), group: GROUP, start };
         let before = first_committed(1, &log);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn first_commits_without_a_gap() {
+    fn rejects_a_gap_between_first_commits() {
         let log = [no_op(1, 1, 0), no_op(1, 2, 0)];
         must_trip(CommitKept::default(), &[first_committed(1, &log[1..])], "was to come next");
     }

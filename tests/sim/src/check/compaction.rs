@@ -1,14 +1,16 @@
-//! COMPACTED: compaction takes away what the group agreed on, and nothing else. Judged record by record, against what was
-//! committed:
+//! Checks that compaction removes exactly the records that the group agreed on. Each replica is compared with the
+//! committed log, record by record:
 //!
-//! - a replica is compacted by no more than a committed command says;
-//! - what its log lacks is superseded by a later record of its key at or below the last command's point, or a tombstone
-//!   that the command lets go;
-//! - of what the replica says that it has compacted, nothing is left that its rule lets go. So replicas that are
-//!   compacted by the last rule are equal record by record. One that is behind may have been sent what others had
-//!   compacted by a later rule. If a record is missing there that took the place of an older one, the older one is the
-//!   last of its key here and stays until the later rule is obeyed. Never so if the missing one is the last of its key by the
-//!   later rule, too: then that rule lets a tombstone go, which every replica held before the rule was agreed on.
+//! - A replica never compacts further than a committed command allows.
+//! - A missing record must be superseded by a later record of its key at or below the last command's compaction point,
+//!   or be a tombstone that the command expires.
+//! - In the range that a replica reports as compacted, no record remains that its rule removes. Replicas that have
+//!   applied the last rule are therefore equal record by record.
+//!
+//! The third check has one exception. A lagging replica may have received entries that others had compacted by a later
+//! rule. If a superseding record is missing there, the older record is locally the last of its key, and stays until the
+//! later rule is applied. The exception does not hold if the missing record is also the key's last under the later
+//! rule. Then that rule expires a tombstone, which every replica held before the rule was committed.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +82,7 @@ impl Check for KeyedKept {
     }
 }
 
-/// All records that were committed, with their entries' indexes.
+/// Returns all committed records, each with its entry's index and its offset.
 fn truth<'a>(
     entries: &'a [LedgerEntry],
     ledger: &'a Ledger,
@@ -92,10 +94,10 @@ fn truth<'a>(
     })
 }
 
-/// What a rule keeps.
+/// The set of records that a compaction rule keeps.
 struct Survivors {
     rule: Rule,
-    /// By key, the offset of the last record at or below the point.
+    /// For each key, the offset of its last record at or below the compaction point.
     last: BTreeMap<u64, Offset>,
 }
 
@@ -131,7 +133,7 @@ mod tests {
         Digest { rule: Some(rule), ..no_op(1, index, offset) }
     }
 
-    /// Shows `sent`, one record a batch, and a command; then what a replica holds.
+    /// Commits `sent` as one record per batch, followed by `command`. Then checks a replica that holds `held`.
     fn judge(
         sent: &[RecordFact],
         command: (u64, u64),
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_record_of_each_key_and_all_above_the_point_stay() {
+    fn requires_each_keys_last_record_and_all_records_above_the_compaction_point() {
         let sent = [A1, B1, A2, A1];
         let (raw, compacted) = (vec![(0, A1), (1, B1), (2, A2), (3, A1)], vec![(1, B1), (2, A2), (3, A1)]);
         judge(&sent, (3, 0), (0, 0), &raw).expect("not compacted yet");
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_stands_in_for_a_missing_one_until_the_later_rule_is_obeyed() {
+    fn accepts_an_older_record_in_place_of_a_missing_one_until_the_later_rule_is_applied() {
         let sent = [A1, A1, A2, A1, B1];
         let sent_the_rest = [(1, A1), (3, A1), (4, B1)];
         judge(&sent, (4, 0), (3, 0), &sent_the_rest)
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn tombstones_stay_until_they_may_go() {
+    fn requires_tombstones_until_they_expire_and_forbids_them_afterwards() {
         let sent = [A1, A_GONE, B1];
         let (kept, gone) = (vec![(1, A_GONE), (2, B1)], vec![(2, B1)]);
         judge(&sent, (3, 0), (3, 0), &kept).expect("it stays");

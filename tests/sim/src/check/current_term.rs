@@ -1,7 +1,8 @@
-//! COMMIT-TERM: a leader counts replicas for entries of its own term only; older ones are committed with those. So what is newly committed always ends with an entry of its leader's term.
+//! Checks that a leader counts replicas only for entries of its own term. Older entries are committed indirectly, so a
+//! newly committed range always ends with an entry of the leader's term.
 //!
-//! The consequence, that a committed entry is replaced, takes three elections in the right order to show
-//! (`leader_complete`); the rule shows at once.
+//! Breaking this rule loses a committed entry only after three elections in the right order, which `leader_complete`
+//! would detect. This checker detects it immediately.
 
 use super::{Check, Ledger};
 use crate::facts::Fact;
@@ -33,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_entry_is_committed_with_a_newer_one_and_not_alone() {
+    fn an_older_terms_entry_commits_only_together_with_a_current_one() {
         must_pass(CurrentTerm, &[first_committed(4, &[no_op(2, 1, 0), no_op(2, 2, 0), no_op(4, 3, 0)])]);
         must_trip(
             CurrentTerm,

@@ -1,4 +1,5 @@
-//! DELETED: what was deleted by request stays deleted. At the end every replica begins at or after what was acknowledged.
+//! Checks that deleted records stay deleted: every replica ends with a start offset at or after any acknowledged
+//! deletion.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_back_trips() {
+    fn rejects_deleted_records_that_reappear() {
         let log = [data(1, 1, 0, 9)];
         let committed = first_committed(1, &log);
         let history = [committed.clone(), deleted(3), deleted(2), last(2)];
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_of_what_is_not_there_trips() {
+    fn rejects_a_deletion_past_the_committed_end() {
         must_trip(DeletedGone::default(), &[deleted(1)], "committed is only up to 0");
     }
 }

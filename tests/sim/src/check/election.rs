@@ -1,5 +1,5 @@
-//! ELECT: at most one leader per group and term (Raft's Election Safety). A restarted node is not the
-//! leader it was: to lead again it needs a new term.
+//! Checks Raft's Election Safety: at most one leader per group and term. A restarted node counts as a different leader,
+//! so it needs a new term to lead again.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_leaders_in_one_term_trip() {
+    fn rejects_two_leaders_in_one_term() {
         must_trip(
             ElectionSafety::default(),
             &[elected(1, 3, &[]), elected(2, 3, &[])],
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_node_that_leads_on_trips() {
+    fn rejects_a_restarted_node_that_leads_in_the_same_term() {
         let again = Fact::Elected {
             life: Life { start: 1, ..life(1) },
             group: GROUP,
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn one_leader_a_term_passes() {
+    fn accepts_one_leader_per_term() {
         must_pass(ElectionSafety::default(), &[elected(1, 3, &[]), elected(2, 4, &[]), elected(1, 5, &[])]);
     }
 }

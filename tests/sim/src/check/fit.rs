@@ -1,5 +1,4 @@
-//! The nodes themselves report nothing impossible: no alarm, no log that cannot be opened or written without a
-//! fault that explains it.
+//! Checks that no node raises an alarm, and that no log fails to open or write unless an injected fault explains it.
 
 use super::{Check, Ledger};
 use crate::facts::Fact;
@@ -31,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alarms_and_failures_trip() {
+    fn rejects_alarms_and_log_failures() {
         let alarm = Fact::Alarmed { life: life(1), group: GROUP, alarm: "TwoLeaders" };
         must_trip(Fit, &[alarm], "TwoLeaders");
         let failed = Fact::Failed { life: life(1), group: GROUP, reason: "bad checksum" };

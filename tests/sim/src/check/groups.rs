@@ -1,6 +1,6 @@
-//! Consumer groups: a committed offset is never lost and never moves back, no partition is with two members, epochs only grow,
-//! and a classic group has one live generation: a member of an older one commits nothing. Judged by what the coordinator of
-//! the latest term takes for committed.
+//! Checks consumer groups against the committed state of the coordinator with the latest term. A committed offset is
+//! never lost and never decreases. No partition has two owners, and epochs only grow. A member of an older generation
+//! of a classic group cannot commit.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use crate::facts::{Fact, Life};
 
 #[derive(Debug, Default)]
 pub(super) struct GroupsKept {
-    /// The latest term in which each partition's coordinator has led.
+    /// For each partition of the internal topic, the latest term in which a coordinator led it.
     terms: BTreeMap<GroupId, Term>,
-    /// By group and partition: the furthest that a coordinator has shown, or acknowledged.
+    /// For each group and partition, the highest offset that a coordinator has held or acknowledged.
     offsets: BTreeMap<(String, i32), i64>,
-    /// Of each question for offsets: by partition, what was committed when it came.
+    /// For each pending offset fetch, the offsets that were committed when it arrived.
     fetches: BTreeMap<RequestId, BTreeMap<i32, i64>>,
-    /// Generations and epochs.
+    /// The latest generation or epoch of each group.
     epochs: BTreeMap<String, i32>,
-    /// Of the classic groups: their generation.
+    /// The current generation of each classic group.
     generations: BTreeMap<String, i32>,
-    /// Commits that were asked for by members of a generation (the first number) when a later one was known.
+    /// Pending commits from outdated members: the member's generation, and the group's when the request arrived.
     outdated: BTreeMap<RequestId, (i32, i32)>,
 }
 
@@ -73,7 +73,7 @@ impl Check for GroupsKept {
             }
             Fact::Groups { life, of, term, records } => {
                 let latest = self.terms.entry(*of).or_default();
-                // One that was deposed and does not know it: what it plans is never committed.
+                // This coordinator was deposed without noticing, so its changes will never be committed.
                 if *term < *latest {
                     return Ok(());
                 }
@@ -140,7 +140,7 @@ fn one_owner_each(life: Life, records: &[GroupRecord]) -> Result<(), String> {
         match record {
             GroupRecord::Classic { group, value: Some(value) } => {
                 for member in &value.members {
-                    // As the simulated leaders write it: a byte for each partition.
+                    // The simulated group leaders encode an assignment as one byte per partition.
                     for partition in &member.assignment {
                         own(group, partition.to_string(), &member.member_id)?;
                     }
@@ -198,7 +198,7 @@ mod tests {
         Fact::GroupCommitAsked { request: RequestId(1), group: "g", generation }
     }
 
-    /// A classic group, and the partitions of its members.
+    /// Builds the record of a classic group whose two members have `assignments`.
     fn classic(generation: i32, assignments: [&[u8]; 2]) -> GroupRecord {
         let member = |(nth, assignment): (usize, &&[u8])| ClassicMemberValue {
             member_id: format!("m{nth}"),
@@ -224,7 +224,7 @@ mod tests {
     const LIFE: Life = Life { node: raftline_proto::ids::NodeId(1), start: 0 };
 
     #[test]
-    fn an_offset_that_goes_back_or_is_gone_trips() {
+    fn rejects_a_committed_offset_that_decreases_or_disappears() {
         let (five, seven) = ([offset(5)], [offset(7)]);
         let check = GroupsKept::default;
         must_trip(check(), &[committed(7), committed(5)], "acknowledged offset 5");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_that_was_out_of_date_when_it_was_asked_for_trips() {
+    fn rejects_a_fetched_offset_that_was_stale_when_requested() {
         let asked = || Fact::GroupFetchAsked { request: RequestId(2), group: "g" };
         let told = || Fact::GroupFetched { life: LIFE, request: RequestId(2), offsets: &[(0, 10)] };
         must_trip(GroupsKept::default(), &[committed(40), asked(), told()], "tells offset 10");
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn two_owners_and_older_epochs_trip() {
+    fn rejects_two_owners_and_a_decreasing_epoch() {
         let two = [owner("a", 1), owner("b", 1)];
         must_trip(GroupsKept::default(), &[groups(1, 1, &two)], "t/1 of group g with a and b");
         let two = [classic(1, [&[1, 2], &[3, 2]])];
@@ -253,11 +253,11 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_of_an_older_generation_trips() {
+    fn rejects_a_commit_from_an_older_generation() {
         let (four, five) = ([classic(4, [&[1], &[]])], [classic(5, [&[], &[1]]), offset(7)]);
         let (first, second) = (groups(1, 1, &four), groups(1, 1, &five));
         must_trip(GroupsKept::default(), &[second, asked(4), committed(7)], "generation 4 commit");
-        // Asked for in time, answered later.
+        // The commit is requested while its generation is still current.
         let second = groups(1, 1, &five);
         must_pass(GroupsKept::default(), &[first, asked(4), committed(7), second, asked(5)]);
     }

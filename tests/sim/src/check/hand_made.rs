@@ -1,4 +1,4 @@
-//! Small words for writing histories by hand.
+//! Builders and assertions for the histories in the checkers' unit tests.
 
 use std::sync::LazyLock;
 
@@ -10,7 +10,7 @@ use crate::facts::{Digest, Life};
 
 pub(super) const GROUP: GroupId = GroupId(7);
 
-/// Who votes in all histories.
+/// The three voters that all test histories use.
 pub(super) static THREE: LazyLock<[Membership; 1]> =
     LazyLock::new(|| [Membership::of_voters([1, 2, 3].map(NodeId).to_vec())]);
 
@@ -22,17 +22,17 @@ pub(super) fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
 }
 
-/// A no-op: takes no offset.
+/// Builds a no-op entry, which uses no offset.
 pub(super) fn no_op(term: u64, index: u64, offset: u64) -> Digest {
     digest(term, index, offset, EntryKind::NoOp, 0)
 }
 
-/// A batch of so many records.
+/// Builds a data entry with `records` records.
 pub(super) fn data(term: u64, index: u64, offset: u64, records: u32) -> Digest {
     digest(term, index, offset, EntryKind::Data, records)
 }
 
-/// The same with an idempotent producer's stamp.
+/// Builds a data entry from an idempotent producer.
 pub(super) fn stamped(term: u64, index: u64, offset: u64, records: u32, base_sequence: u32) -> Digest {
     let producer = ProducerBatch { id: ProducerId(1), epoch: 0, base_sequence };
     Digest { producer: Some(producer), ..data(term, index, offset, records) }
@@ -52,7 +52,7 @@ fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32
     Digest { header, bytes, content, producer: None, records: record_count, rule: None, told: None }
 }
 
-/// Entries that become committed for the first time, held by a majority of three.
+/// Builds the fact that `entries` are committed for the first time, in a group of three voters.
 pub(super) fn first_committed(term: u64, entries: &[Digest]) -> Fact<'_> {
     let (term, is_commit_index) = (Term(term), true);
     Fact::FirstCommitted { group: GROUP, term, is_commit_index, entries, memberships: &*THREE, holders: &[] }
@@ -77,7 +77,7 @@ pub(super) fn elected(node: u32, term: u64, log: &[Digest]) -> Fact<'_> {
     }
 }
 
-/// The checker must accept all but the last fact, and refuse that one with these words.
+/// Asserts that the checker accepts all facts but the last, and rejects that one with a message containing `words`.
 #[track_caller]
 pub(super) fn must_trip(mut check: impl Check, history: &[Fact<'_>], words: &str) {
     let mut ledger = Ledger::default();
@@ -90,7 +90,7 @@ pub(super) fn must_trip(mut check: impl Check, history: &[Fact<'_>], words: &str
     assert!(text.contains(words), "tripped with other words: {text}");
 }
 
-/// The checker must accept all of it.
+/// Asserts that the checker accepts the whole history.
 #[track_caller]
 pub(super) fn must_pass(mut check: impl Check, history: &[Fact<'_>]) {
     let mut ledger = Ledger::default();

@@ -1,7 +1,8 @@
-//! ORDER and IDEMP: in the committed log an idempotent producer's batches follow each other in sequence, none twice
-//! and none left out; and no batch of any producer is there twice. No leader forgets where a producer was: unless a
-//! newer one has replaced it, it never expects less than what is committed. That is looked at when it is elected, and
-//! when it refuses a batch. At the end of a run every replica knows it: the next leader may be any of them.
+//! Checks idempotent producing. In the committed log, an idempotent producer's batches are in sequence without gaps,
+//! and no batch of any producer appears twice.
+//!
+//! A leader that has not been replaced never expects a lower sequence than the committed one. This is checked when it
+//! is elected and when it rejects a batch. At the end it is checked for every replica, since any of them may lead next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use crate::facts::{Digest, Fact, Life, first_sequence};
 pub(super) struct OncePerProducer {
     next: BTreeMap<(GroupId, ProducerId), (u16, u32)>,
     contents: BTreeSet<(GroupId, u64)>,
-    /// The newest leader of each group.
+    /// The term of each group's latest leader.
     newest: BTreeMap<GroupId, Term>,
 }
 
@@ -61,7 +62,7 @@ impl Check for OncePerProducer {
 }
 
 impl OncePerProducer {
-    /// Whether a leader of this term may not know all that is committed.
+    /// Returns whether a later leader exists, in which case the leader of `term` may not know all committed entries.
     fn is_replaced(&self, group: GroupId, term: Term) -> bool {
         self.newest.get(&group).is_some_and(|newest| *newest > term)
     }
@@ -115,7 +116,7 @@ impl OncePerProducer {
     }
 }
 
-/// Whether a sequence comes before another one, which is not half of all sequences away; or is none.
+/// Returns whether `sequence` is invalid or precedes `next`, allowing for wraparound within half the range.
 fn is_behind(sequence: u32, next: u32) -> bool {
     sequence > SEQUENCE_MAX || (sequence.wrapping_sub(next) & SEQUENCE_MAX) > SEQUENCE_MAX / 2
 }
@@ -126,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_twice_trips() {
+    fn rejects_a_duplicate_batch() {
         let log = [data(1, 1, 0, 1), Digest { content: data(1, 1, 0, 1).content, ..data(1, 2, 1, 1) }];
         must_trip(OncePerProducer::default(), &[first_committed(1, &log)], "repeats a batch");
         let log = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 2, 0)];
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_a_swap_and_a_late_start_trip() {
+    fn rejects_a_sequence_gap_and_a_wrong_first_sequence() {
         let gap = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 1, 3)];
         must_trip(OncePerProducer::default(), &[first_committed(1, &gap)], "where 2 (epoch 0) comes next");
         let late = [stamped(1, 1, 0, 2, 5)];
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_forgot_a_producer_trips() {
+    fn rejects_a_current_leader_that_expects_an_old_sequence() {
         let log = [stamped(1, 1, 0, 4, 0)];
         let refused = |expected| Fact::SequenceRefused {
             life: life(1),
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_forgot_a_producer_trips() {
+    fn rejects_a_replica_that_forgot_a_producer() {
         let log = [stamped(1, 1, 0, 4, 0)];
         let [leads, commits] = [elected(1, 1, &[]), first_committed(1, &log)];
         let stamp = |epoch, base_sequence| [ProducerBatch { id: ProducerId(1), epoch, base_sequence }];
@@ -190,13 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn before_and_behind_go_round() {
+    fn is_behind_allows_for_wraparound() {
         assert!(is_behind(SEQUENCE_MAX, 0) && is_behind(3, 4) && is_behind(SEQUENCE_MAX - 1, 5));
         assert!(!is_behind(0, SEQUENCE_MAX) && !is_behind(4, 4) && !is_behind(5, SEQUENCE_MAX - 1));
     }
 
     #[test]
-    fn every_other_producer_begins_shortly_before_the_wrap() {
+    fn producers_with_even_ids_start_just_before_the_wraparound() {
         let of = |base_sequence| {
             let producer = ProducerBatch { id: ProducerId(2), epoch: 0, base_sequence };
             [Digest { producer: Some(producer), ..data(1, 1, 0, 2) }]
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_wrap() {
+    fn accepts_a_new_epoch_and_a_wrapping_sequence() {
         let mut log = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 2, 2)];
         must_pass(OncePerProducer::default(), &[first_committed(1, &log)]);
         log[1].producer =

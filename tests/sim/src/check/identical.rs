@@ -1,6 +1,5 @@
-//! Replicas are byte-identical over what is committed: every replica's committed entry has the very bytes that were
-//! committed first, at once and in the logs at the end. Of an entry that compaction took something of, name and offsets
-//! are the same; what it says is judged by `compaction`.
+//! Checks that replicas are byte-identical for committed entries, both when they commit them and at the end. For a
+//! compacted entry only the id and the offsets must match; `compaction` checks its records.
 
 use raftline_proto::ids::{GroupId, Index};
 
@@ -71,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_under_the_same_name_trip() {
+    fn rejects_different_bytes_under_the_same_entry_id() {
         let good = [data(1, 1, 0, 1)];
         let bad = [Digest { bytes: 5, ..good[0] }];
         must_trip(Identical, &[first_committed(1, &good), committed(2, 1, &bad)], "other bytes");
@@ -79,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_did_not_converge_trips() {
+    fn rejects_a_replica_that_did_not_converge() {
         let log = [data(1, 1, 0, 1), data(1, 2, 1, 1)];
         must_trip(Identical, &[first_committed(1, &log), last(&log[..1], 1)], "last entry 1 and commit 1");
         must_trip(Identical, &[first_committed(1, &log), last(&log, 1)], "last entry 2 and commit 1");

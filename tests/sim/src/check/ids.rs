@@ -1,5 +1,5 @@
-//! ONCE-GIVEN: no producer id is given twice. Two producers with one id would take each other's batches for their own. Who
-//! is given one gives that and those after it away, as many as a block has.
+//! Checks that no producer id is allocated twice, since two producers with one id would have their batches mistaken for
+//! each other's. Each allocation covers a whole block of ids, so the blocks must not overlap.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_that_is_given_twice_trips() {
+    fn rejects_overlapping_blocks_of_ids() {
         let given = |node, id| Fact::IdGiven { life: life(node), id: ProducerId(id) };
         let next = 7 + PRODUCER_IDS_BLOCK;
         must_pass(GivenOnce::default(), &[given(1, next), given(2, 7)]);

@@ -1,6 +1,5 @@
-//! LEADER-COMP: a leader of term T has every entry that was committed in terms before T (Raft's Leader
-//! Completeness). Looked at from both sides: when a leader is elected, and when an old leader's commit becomes known
-//! only after a newer leader was elected.
+//! Checks Raft's Leader Completeness: a leader of term T holds every entry committed in an earlier term. It is checked
+//! when a leader is elected, and when an old leader's commit is observed only after a newer leader's election.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +13,8 @@ pub(super) struct LeaderComplete {
     elected: BTreeMap<GroupId, BTreeMap<Term, Election>>,
 }
 
-/// A leader's log at its election, as a run-length list of terms: by Log Matching that names every entry.
+/// A leader's log at its election, stored as the first entry of each term. By Log Matching, that identifies every
+/// entry.
 #[derive(Debug)]
 struct Election {
     life: Life,
@@ -35,7 +35,7 @@ impl Election {
         Self { life, start: start.index, term_starts, last }
     }
 
-    /// Whether the log held this entry; what retention has dropped was committed and held once.
+    /// Returns whether the log held this entry. Entries before its start were committed and count as held.
     fn holds(&self, id: EntryId) -> bool {
         if id.index <= self.start {
             return true;
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_a_committed_entry_trips() {
+    fn rejects_a_leader_without_a_committed_entry() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 1)];
         must_trip(
             LeaderComplete::default(),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_another_entry_in_its_place_trips() {
+    fn rejects_a_leader_with_a_conflicting_entry() {
         let log = [no_op(1, 1, 0), no_op(2, 2, 0)];
         let other = [no_op(1, 1, 0), no_op(3, 2, 0)];
         must_trip(
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_leaders_late_commit_trips() {
+    fn rejects_a_late_commit_that_a_newer_leader_lacks() {
         let log = [no_op(1, 1, 0)];
         must_trip(
             LeaderComplete::default(),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn complete_leaders_pass() {
+    fn accepts_leaders_with_all_committed_entries() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 1), no_op(2, 3, 1)];
         must_pass(
             LeaderComplete::default(),

@@ -1,8 +1,8 @@
-//! LOG-MATCH and ID-UNIQUE: an entry's name (term, index) stands for one content and one predecessor, for ever and
-//! on every node. By induction over the predecessors, equal names mean equal prefixes (Raft's Log Matching).
+//! Checks Raft's Log Matching. An entry id (term and index) always has the same content and the same predecessor, on
+//! every node. By induction over the predecessors, equal ids imply equal prefixes.
 //!
-//! A recovery appends its entry before its term is durable, and without an election. If a power cut takes both before another node has the entry,
-//! nothing knows the name any more, and it is free again.
+//! An unsafe recovery appends its entry without an election, and before its term is durable. If a power cut loses both
+//! before another node has the entry, no trace of the id remains and it may be used again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ struct Seen {
     by: Life,
     is_copied: bool,
     previous: EntryId,
-    /// `None` as long as nobody was seen with all of it: compaction may have taken something of it.
+    /// The hash of the entry. It is `None` until some replica is seen with an uncompacted copy.
     bytes: Option<u64>,
 }
 
@@ -79,7 +79,7 @@ mod tests {
     use crate::facts::Digest;
 
     #[test]
-    fn one_name_with_two_contents_trips() {
+    fn rejects_one_id_with_two_contents() {
         let entry = no_op(2, 1, 0);
         let other = Digest { bytes: 99, ..entry };
         must_trip(
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn one_name_after_two_predecessors_trips() {
+    fn rejects_one_id_with_two_predecessors() {
         let entry = no_op(3, 2, 0);
         must_trip(
             LogMatching::default(),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_name_is_free_again_unless_a_leader_gave_it_or_another_node_has_it() {
+    fn a_lost_id_may_be_reused_unless_a_leader_issued_it_or_another_node_has_it() {
         let entry = no_op(3, 2, 0);
         let after = |node, term| appended(node, id(term, 1), &entry);
         let lost =
@@ -112,14 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_and_a_falling_term_trip() {
+    fn rejects_an_index_gap_and_a_decreasing_term() {
         let entry = no_op(3, 3, 0);
         must_trip(LogMatching::default(), &[appended(1, id(1, 1), &entry)], "right after 1.1");
         must_trip(LogMatching::default(), &[appended(1, id(4, 2), &entry)], "right after 4.2");
     }
 
     #[test]
-    fn equal_logs_and_a_rewritten_tail_pass() {
+    fn accepts_equal_logs_and_a_rewritten_tail() {
         let (first, old, new) = (no_op(1, 1, 0), no_op(1, 2, 0), no_op(2, 2, 0));
         must_pass(
             LogMatching::default(),

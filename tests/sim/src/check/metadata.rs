@@ -1,5 +1,5 @@
-//! SM-SAFETY: brokers that have applied the same entry of the coordinator group know the same cluster, whether they read all of its
-//! log or began with a snapshot.
+//! Checks that brokers which have applied the same entry of the metadata group have the same image, whether they
+//! replayed the whole log or started from a snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use crate::facts::{Fact, Life};
 
 #[derive(Debug, Default)]
 pub(super) struct SameMetadata {
-    /// Who published the last images first.
+    /// For each recently applied index, the first image published and its publisher.
     published: BTreeMap<Index, (Life, Arc<MetadataImage>)>,
 }
 
-/// So many images are remembered.
+/// The number of most recent indexes to remember.
 const IMAGES: usize = 500;
 
 impl Check for SameMetadata {
@@ -45,7 +45,7 @@ mod tests {
     use raftline_proto::ids::ProducerId;
 
     #[test]
-    fn two_truths_trip() {
+    fn rejects_different_images_at_the_same_index() {
         let image = |applied, next| {
             Arc::new(MetadataImage {
                 applied: Index(applied),

@@ -1,5 +1,5 @@
-//! OFFSETS: offsets are dense from 0. Every replica's entries follow each other without a gap in what offsets they
-//! take, from the log's start; entries without records take none.
+//! Checks that offsets are dense from 0. In every log, each entry starts at the offset where the previous one ends.
+//! Entries without records use no offset.
 
 use std::collections::BTreeMap;
 
@@ -58,12 +58,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_does_not_start_at_zero_trips() {
+    fn rejects_a_log_that_does_not_start_at_zero() {
         must_trip(OffsetsDense::default(), &[first_committed(1, &[data(1, 1, 1, 1)])], "where 0 comes next");
     }
 
     #[test]
-    fn a_gap_and_an_overlap_trip() {
+    fn rejects_an_offset_gap_and_an_overlap() {
         let first = [no_op(1, 1, 0), data(1, 2, 0, 3)];
         for bad in [data(1, 3, 4, 1), data(1, 3, 2, 1), no_op(2, 3, 2)] {
             let entries = [bad];
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_without_records_take_no_offset() {
+    fn entries_without_records_use_no_offset() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 3), no_op(2, 3, 3), data(2, 4, 3, 1)];
         must_pass(OffsetsDense::default(), &[first_committed(1, &log[..2]), first_committed(2, &log[2..])]);
     }

@@ -1,5 +1,5 @@
-//! QUORUM-DUR: the moment an entry is committed, a majority of the voters has it on stable storage. Judged by what
-//! a power cut at that moment would leave on the simulated disks, not by what anybody says.
+//! Checks that a majority of the voters has an entry on stable storage at the moment it is committed. The check uses
+//! the state that a power cut would leave on the simulated disks, not the nodes' claims.
 
 use raftline_proto::ids::Membership;
 
@@ -45,21 +45,21 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_on_a_minority_of_disks_trips() {
+    fn rejects_a_commit_on_a_minority_of_disks() {
         let entries = [no_op(1, 1, 0), no_op(1, 2, 0)];
         let holders = [vec![NodeId(1), NodeId(2)], vec![NodeId(1)]];
         must_trip(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.2");
     }
 
     #[test]
-    fn a_learner_does_not_count() {
+    fn a_learner_does_not_count_towards_the_majority() {
         let entries = [no_op(1, 1, 0)];
         let holders = [vec![NodeId(1), NodeId(9)]];
         must_trip(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.1");
     }
 
     #[test]
-    fn a_majority_passes_without_the_leader() {
+    fn accepts_a_majority_without_the_leader() {
         let entries = [no_op(1, 1, 0)];
         let holders = [vec![NodeId(2), NodeId(3)]];
         must_pass(QuorumDurable, &[with_holders(&entries, &holders)]);

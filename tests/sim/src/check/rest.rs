@@ -1,5 +1,5 @@
-//! LIVE: once the faults are gone every group has one leader that all its replicas know, new writes are
-//! acknowledged, and then everything comes to rest.
+//! Checks liveness. After the faults stop, each group has one leader that all its replicas know, new writes are
+//! acknowledged, and the cluster then becomes idle.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn no_leader_or_two_views_of_it_trip() {
+    fn rejects_an_unknown_leader_and_disagreement_about_it() {
         must_trip(Rest::default(), &[last(1, Some(1), 3), last(2, None, 3)], "knows no leader");
         must_trip(Rest::default(), &[last(1, Some(1), 3), last(2, Some(3), 3)], "follows node 3");
         must_trip(Rest::default(), &[last(1, Some(1), 3), last(2, Some(1), 2)], "in term 2");
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_come_to_rest_trips() {
+    fn rejects_a_cluster_that_does_not_become_idle() {
         must_trip(Rest::default(), &[Fact::NotLive { what: "node 2 keeps sending" }], "keeps sending");
     }
 }

@@ -1,8 +1,11 @@
-//! NO-DELETE: a log lets go of its beginning only as far as its group has agreed that all is deleted: by request, or since
-//! the topic says that it keeps no more. A leader that proposes the latter leaves as much as is kept, and nothing younger
-//! than is kept goes, by a clock that is right. What goes is committed, and what it said of idempotent producers stands in a
-//! snapshot that is committed above it (docs/decisions/0008). Wherever else a log begins, another one did so before: that
-//! of a replica that begins anew, and each at the end. No reader is sent past what has gone, and no log outgrows its bound.
+//! Checks that retention and deletion never remove records early.
+//!
+//! - A log is trimmed only as far as a committed command allows, whether that came from a request or from retention.
+//! - A leader that proposes a trim keeps at least `retention.bytes`, and no record younger than `retention.ms` by the
+//!   true time is removed.
+//! - Trimmed entries are committed, and their producer state is in a later committed snapshot (docs/decisions/0008).
+//! - A log that was reset, and every log at the end, starts at a point to which some replica was trimmed.
+//! - No consumer is sent past the deleted range, and no log outgrows its size bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,20 +20,20 @@ pub(super) struct KeptLongEnough {
     groups: BTreeMap<GroupId, Known>,
 }
 
-/// What is known of a group.
+/// The retention settings and trim history of one group.
 #[derive(Debug, Default)]
 struct Known {
-    /// How much stays, if not all does.
+    /// The topic's `retention.bytes`, if it is set.
     bytes: Option<u64>,
-    /// How old records become that go, in milliseconds.
+    /// The topic's `retention.ms`, if it is set.
     age_ms: Option<i64>,
-    /// All below is deleted.
+    /// The offset below which the group has agreed to delete records.
     deleted: Offset,
-    /// Where logs have begun.
+    /// The points to which replicas have been trimmed.
     starts: BTreeSet<EntryId>,
-    /// The first entry that says anything of an idempotent producer.
+    /// The first entry from an idempotent producer.
     first_stamped: Option<Index>,
-    /// The last snapshot of the producers.
+    /// The index of the latest producer snapshot.
     snapshot: Option<Index>,
 }
 
@@ -66,7 +69,7 @@ impl Check for KeptLongEnough {
                 Ok(())
             }
             Fact::Begins { group, start, .. } if self.begins(*group, *start).is_ok() => Ok(()),
-            // One that nobody has heard of let go just before its process died.
+            // An unknown start means that the replica was trimmed just before its process died.
             Fact::LetGo { life, group, start, start_offset }
             | Fact::Begins { life, group, start, start_offset } => {
                 let committed = ledger.get(*group, start.index).map(|entry| entry.digest.id());
@@ -130,7 +133,7 @@ impl Known {
         }
     }
 
-    /// By what it keeps.
+    /// Checks a leader's proposed trim against the topic's retention settings.
     fn decided(&self, reason: TrimReason, left_bytes: u64, newest_age_ms: Option<i64>) -> Result<(), String> {
         match reason {
             TrimReason::Asked => Ok(()),
@@ -163,7 +166,7 @@ impl Known {
     }
 }
 
-/// Clocks that differ by less are right.
+/// The largest clock error that is tolerated.
 const CLOCKS_DIFFER_MS: i64 = 300;
 
 #[cfg(test)]
@@ -174,7 +177,7 @@ mod tests {
 
     const KEEPS: Fact<'static> = Fact::Keeps { group: GROUP, bytes: Some(100), age_ms: Some(1000) };
 
-    /// A command that lets all below an offset go, committed.
+    /// Builds a command entry that deletes the records below `below`.
     fn deleted(index: u64, at: u64, below: u64) -> Digest {
         told(index, at, CommandFact::DeleteBelow(Offset(below)))
     }
@@ -204,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn less_left_than_the_topic_keeps_trips() {
+    fn rejects_a_trim_below_retention_bytes() {
         let by_size = |left_bytes| decided(TrimReason::Size, left_bytes, None);
         must_trip(KeptLongEnough::default(), &[KEEPS, by_size(99)], "99 bytes are left");
         must_trip(KeptLongEnough::default(), &[by_size(9999)], "where None are kept");
@@ -212,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_is_too_young_to_go_trips() {
+    fn rejects_records_trimmed_early_or_kept_past_retention_ms() {
         let by_age = |newest| decided(TrimReason::Age, 0, newest);
         must_trip(KeptLongEnough::default(), &[KEEPS, by_age(Some(699))], "the newest is Some(699) ms old");
         must_trip(KeptLongEnough::default(), &[KEEPS, by_age(None)], "the newest is None");
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_was_deleted_trips() {
+    fn rejects_a_trim_past_the_agreed_offset() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), deleted(3, 4, 3)];
         let commits = first_committed(1, &log);
         must_trip(KeptLongEnough::default(), &[commits.clone(), let_go(2, 4)], "deleted is what is below 3");
@@ -237,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_committed_stays() {
+    fn rejects_trimming_uncommitted_entries() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2)];
         let history = [KEEPS, first_committed(1, &log[..1]), let_go(2, 4)];
         must_trip(KeptLongEnough::default(), &history, "committed there is None");
@@ -247,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_producers_goes_only_below_a_snapshot() {
+    fn producer_entries_may_be_trimmed_only_below_a_snapshot() {
         let early = [stamped(1, 1, 0, 2, 0), deleted(2, 2, 2)];
         let history = [KEEPS, first_committed(1, &early), let_go(1, 2)];
         must_trip(KeptLongEnough::default(), &history, "producers is entry None");
@@ -263,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_begins_where_none_let_go_trips() {
+    fn rejects_a_log_start_to_which_no_replica_was_trimmed() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), data(1, 3, 4, 1), deleted(4, 5, 2)];
         let before = [KEEPS, first_committed(1, &log), let_go(1, 2)];
         let then = |fact: Fact<'static>| [&before[..], &[fact]].concat();
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_begins_later_after_a_restart_than_it_may_trips() {
+    fn rejects_a_log_that_reopens_past_the_agreed_offset() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), data(1, 3, 4, 1), deleted(4, 5, 2)];
         let before = [KEEPS, first_committed(1, &log), let_go(1, 2)];
         let opened = |index, offset| {
@@ -290,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_is_sent_past_what_is_left_trips() {
+    fn rejects_a_reported_start_offset_past_the_deleted_range() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), deleted(3, 4, 1)];
         for (past, there) in shown(2).into_iter().zip(shown(1)) {
             must_trip(KeptLongEnough::default(), &[first_committed(1, &log), past], "below 1 has gone");
@@ -299,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_outgrows_its_bound_trips() {
+    fn rejects_a_log_that_outgrows_its_bound() {
         let ends = |bytes| Fact::FinalBytes { life: life(1), group: GROUP, bytes, unsettled_bytes_max: 50 };
         must_trip(KeptLongEnough::default(), &[KEEPS, ends(150)], "which keeps 100");
         must_pass(KeptLongEnough::default(), &[KEEPS, ends(149)]);

@@ -1,5 +1,5 @@
-//! ONE-SCHEMA: an id is one schema for ever, and a schema has one id; versions of a subject follow each other without a gap; and a
-//! subject that is closed takes none, though somebody judged it before it was.
+//! Checks the schema registry. Ids and schemas map one-to-one and never change, and a subject's versions have no gaps.
+//! A closed subject gets no new version, even from a request that was validated before it was closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +13,11 @@ use crate::facts::Fact;
 #[derive(Debug, Default)]
 pub(super) struct OneSchema {
     given: BTreeMap<SchemaId, [u8; 32]>,
-    /// What the last entries made of schemas.
+    /// The schemas after each of the most recent metadata entries.
     known: BTreeMap<Index, Schemas>,
 }
 
-/// So many entries are remembered.
+/// The number of most recent indexes to remember.
 const ENTRIES: usize = 200;
 
 impl Check for OneSchema {
@@ -68,7 +68,7 @@ mod tests {
     use raftline_shard::image::MetadataImage;
     use std::sync::Arc;
 
-    /// What these entries make, one after the other.
+    /// Applies `entries` in order, and returns the image after each.
     fn images(entries: &[&[MetadataRecord]]) -> Vec<Arc<MetadataImage>> {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level: 5 };
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn two_schemas_of_one_id_gaps_and_versions_of_closed_subjects_trip() {
+    fn rejects_reused_ids_version_gaps_and_new_versions_of_closed_subjects() {
         let trip = |entries: &[&[MetadataRecord]], what: &str| {
             let images = images(entries);
             let facts: Vec<Fact<'_>> =

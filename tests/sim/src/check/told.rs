@@ -1,5 +1,6 @@
-//! KIP-207 and KIP-320: no answer names an end, a leader's end or a beginning below what was acknowledged or told before
-//! the question came, nor an end above what is committed; nor does the high watermark that comes with records.
+//! Checks that the results of offset queries never move backwards (KIP-207 and KIP-320). A start offset, end offset or
+//! end of a term is at least the value acknowledged or reported before the query arrived, and at most the committed
+//! end. The high watermark in a leader's fetch response covers everything committed before its election.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,11 @@ use crate::facts::{Answered, Fact, Life, Queried};
 
 #[derive(Debug, Default)]
 pub(super) struct Told {
-    /// What each question that is under way has to be answered with at least.
+    /// The lowest acceptable result of each pending query.
     asked: BTreeMap<u64, Offset>,
-    /// The latest beginning that anybody was told.
+    /// The highest start offset reported to any client.
     starts: BTreeMap<GroupId, Offset>,
-    /// What was committed when a leader was elected.
+    /// The committed end offset at each leader's election.
     elected: BTreeMap<(Life, GroupId), Offset>,
 }
 
@@ -95,7 +96,7 @@ impl Told {
     }
 }
 
-/// Where the committed entries of a term and those before it end.
+/// Returns the offset after the last committed entry of `term` or an earlier term.
 fn end_of(group: GroupId, term: Term, ledger: &Ledger) -> Offset {
     let entries = ledger.entries(group);
     let count = entries.partition_point(|entry| entry.digest.id().term <= term);
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_below_what_was_committed_before_the_question_trips() {
+    fn rejects_an_end_below_the_commit_at_the_time_of_the_query() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 2)];
         let more = [data(1, 3, 2, 3)];
         let end = |offset| told(1, Answered::End(Offset(offset)));
@@ -143,14 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn an_end_above_what_is_committed_trips() {
+    fn rejects_an_end_above_the_commit() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 2)];
         let history = [first_committed(1, &log), asked(1, Queried::End), told(1, Answered::End(Offset(3)))];
         must_trip(Told::default(), &history, "only up to 2");
     }
 
     #[test]
-    fn a_terms_end_that_is_too_low_trips() {
+    fn rejects_an_end_of_term_that_is_too_low() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 2), no_op(2, 3, 2), data(2, 4, 2, 1)];
         for (asked_term, end, words) in
             [(1, 1, Some("was 2")), (1, 2, None), (2, 2, Some("was 3")), (5, 3, None)]
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beginning_that_goes_back_trips() {
+    fn rejects_a_start_offset_that_moves_backwards() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 9)];
         let start = |question, offset| told(question, Answered::Start(Offset(offset)));
         let history = [
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leaders_watermark_below_what_was_committed_trips() {
+    fn rejects_a_new_leaders_watermark_below_earlier_commits() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 9)];
         let history = [first_committed(1, &log), elected(2, 2, &log), served(0)];
         must_trip(Told::default(), &history, "9 was committed before");
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_a_question_trips() {
+    fn rejects_a_response_without_a_query() {
         must_trip(Told::default(), &[told(1, Answered::End(Offset(0)))], "not asked");
     }
 }

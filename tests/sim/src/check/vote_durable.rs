@@ -1,5 +1,5 @@
-//! VOTE-DUR: term and vote are on stable storage before a vote request or a grant leaves ("updated on
-//! stable storage before responding"). Judged by the disk's durable image when the message is sent.
+//! Checks that the term and vote are on stable storage before a vote request or grant is sent, as Raft requires. The
+//! check reads the disk's durable state at the moment of sending.
 
 use raftline_proto::ids::{HardState, NodeId, Term};
 use raftline_raft::types::Message;
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_that_is_not_on_disk_trips() {
+    fn rejects_a_grant_that_is_not_on_disk() {
         let grant = Message::VoteReply { term: Term(5), granted: true };
         for bad in [disk(4, Some(2)), disk(5, None), disk(5, Some(3))] {
             must_trip(VoteDurable, &[spoke(&grant, &bad)], "spoke for node 2 in term 5");
@@ -64,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn a_request_before_the_own_vote_is_on_disk_trips() {
+    fn rejects_a_request_before_the_candidates_own_vote_is_on_disk() {
         let request = Message::Vote { term: Term(5), last: id(1, 1), transfer: false };
         must_trip(VoteDurable, &[spoke(&request, &disk(5, None))], "spoke for node 1 in term 5");
         must_pass(VoteDurable, &[spoke(&request, &disk(5, Some(1)))]);
     }
 
     #[test]
-    fn a_refusal_needs_nothing() {
+    fn a_refusal_needs_no_durable_state() {
         let refusal = Message::VoteReply { term: Term(5), granted: false };
         must_pass(VoteDurable, &[spoke(&refusal, &disk(0, None))]);
     }

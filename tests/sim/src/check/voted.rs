@@ -1,5 +1,5 @@
-//! ELECT, by its cause: who leads a term was given the votes of a majority of its group in that very term,
-//! its own included. Votes are counted where they are told, so that none from another term can stand in.
+//! Checks the cause of Election Safety: every leader received the votes of a majority in its own term, including its
+//! own. Votes are counted when they are sent, so a vote from another term cannot be counted by mistake.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::facts::Fact;
 
 #[derive(Debug, Default)]
 pub(super) struct VotedFor {
-    /// Who told a candidate that it has their vote.
+    /// For each group, term and candidate, the nodes that granted their vote.
     votes: BTreeMap<(GroupId, Term, NodeId), BTreeSet<NodeId>>,
 }
 
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_majority_trips() {
+    fn rejects_a_leader_without_a_majority() {
         must_trip(VotedFor::default(), &[elected(1, 3, &[])], "with the votes of {NodeId(1)} only");
         let (disk, refusal) = (OnDisk::default(), Message::VoteReply { term: Term(3), granted: false });
         let refused = [told(2, 1, &refusal, &disk), told(3, 1, &refusal, &disk), elected(1, 3, &[])];
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_of_another_term_for_another_or_of_no_voter_trip() {
+    fn ignores_votes_in_other_terms_for_other_candidates_or_from_non_voters() {
         let (disk, older, current) = (OnDisk::default(), grant(2), grant(3));
         for vote in [
             told(2, 1, &older, &disk),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_one_other_vote_of_three_passes() {
+    fn accepts_a_leader_with_two_of_three_votes() {
         let (disk, current) = (OnDisk::default(), grant(3));
         must_pass(VotedFor::default(), &[told(2, 1, &current, &disk), elected(1, 3, &[])]);
     }

@@ -1,5 +1,5 @@
-//! HW-READ and VISIBLE: a replica's high watermark never falls, never passes what is committed, and nothing at or
-//! above it is served; what was served once is served for ever, byte for byte.
+//! Checks the high watermark and fetches. A replica's high watermark never decreases and never passes the committed
+//! end, and no record at or above it is served. Served batches match the committed log byte for byte.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ impl Check for HighWatermark {
             Fact::Watermark { life, group, high_watermark } => {
                 self.moved(*life, *group, *high_watermark, ledger)
             }
-            // A replica that is opened again knows no more of what is committed than after a restart.
+            // A reopened replica forgets its high watermark, as after a restart.
             Fact::Left { node, group } | Fact::Reopened { life: Life { node, .. }, group, .. } => {
                 self.seen.retain(|(life, known), _| (life.node, *known) != (*node, *group));
                 Ok(())
@@ -80,7 +80,7 @@ fn served(
                 "{life} served offsets {base} to {up_to} of group {group}, past its high watermark {high_watermark}"
             ));
         }
-        // Compaction may have dropped what stood between: only what was agreed on, as `compaction` sees to.
+        // A gap is allowed within the agreed compaction range, whose records `compaction` checks.
         let gap = base > expected.unwrap_or(from) && ledger.is_compacted_before(group, base);
         let follows = expected.map_or(base <= from && from < up_to, |expected: Offset| expected == base);
         if !follows && !gap {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_falling_watermark_trips() {
+    fn rejects_a_decreasing_watermark() {
         let log = log();
         must_trip(
             HighWatermark::default(),
@@ -152,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn a_watermark_past_the_commit_trips() {
+    fn rejects_a_watermark_past_the_commit() {
         let log = log();
         must_trip(HighWatermark::default(), &[first_committed(1, &log), watermark(7)], "only up to 6");
         must_trip(HighWatermark::default(), &[first_committed(1, &log), served(6, 7, &[])], "only up to 6");
     }
 
     #[test]
-    fn serving_past_the_watermark_trips() {
+    fn rejects_serving_past_the_watermark() {
         let log = log();
         let batches = [batch(&log[2])];
         must_trip(
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn serving_other_bytes_or_the_wrong_place_trips() {
+    fn rejects_serving_wrong_bytes_or_wrong_offsets() {
         let log = log();
         let other = [ServedBatch { content: 1, ..batch(&log[1]) }];
         must_trip(
@@ -193,14 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn serving_nothing_where_there_is_something_trips() {
+    fn rejects_an_empty_response_below_the_watermark() {
         let log = log();
         must_trip(HighWatermark::default(), &[first_committed(1, &log), served(2, 6, &[])], "served nothing");
         must_pass(HighWatermark::default(), &[first_committed(1, &log), served(6, 6, &[])]);
     }
 
     #[test]
-    fn from_within_a_batch_up_to_the_watermark_passes() {
+    fn accepts_a_fetch_from_mid_batch_up_to_the_watermark() {
         let log = log();
         let batches = [batch(&log[1]), batch(&log[2])];
         must_pass(

@@ -1,4 +1,5 @@
-//! The operator: registers the brokers, as each node's driver does, and creates the topics. Asks until it is done.
+//! A client that sends controller commands, such as broker registrations and topic creations, and retries until each
+//! succeeds.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Reply};
 
 use super::{Around, Ask, Call, Wishes};
 
-/// Works a list of commands off, in order.
+/// A queue of controller commands that are sent one at a time.
 #[derive(Debug)]
 pub struct Admin {
     commands: VecDeque<CoordinatorCommand>,
@@ -20,18 +21,18 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// An operator with these things to do.
+    /// Creates a client that will send `commands`.
     #[must_use]
     pub fn new(commands: impl IntoIterator<Item = CoordinatorCommand>) -> Self {
         Self { commands: commands.into_iter().collect(), leader: None, under_way: None, next_tag: 0 }
     }
 
-    /// One more thing to do.
+    /// Appends a command to the queue.
     pub fn add(&mut self, command: CoordinatorCommand) {
         self.commands.push_back(command);
     }
 
-    /// Whether everything is done.
+    /// Returns whether all commands have succeeded.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.commands.is_empty()
@@ -61,16 +62,17 @@ impl Admin {
         }
         self.under_way = None;
         let pause = around.rng.span(Duration::from_millis(10), Duration::from_millis(60));
-        // Pauses spread the commands over the faults. A broker makes none between two reports, and has 16 under way.
+        // Pauses spread the commands over the faults. A real broker does not pause between reports, and has 16 in
+        // flight.
         let goes_on = around.calm && matches!(reply, Some(OutReply::Shard(Reply::Coordinated(Ok(_)))));
         wishes.wake_at(if goes_on { around.now } else { around.now + pause });
         match reply {
             Some(OutReply::Shard(Reply::Coordinated(Ok(_)))) => self.done(),
             Some(OutReply::Shard(Reply::Coordinated(Err(error)))) => match error {
-                // A retry of a command whose answer was lost.
+                // An earlier attempt succeeded, but its response was lost.
                 CoordinatorError::TopicExists { .. } => self.done(),
                 CoordinatorError::NotLeader { leader } => self.leader = leader,
-                // Not enough brokers are registered yet: let the others have their turn.
+                // Too few brokers are registered yet, so send the other commands first.
                 CoordinatorError::InvalidReplication { .. } => self.commands.rotate_left(1),
                 CoordinatorError::OutcomeUnknown | CoordinatorError::Busy => {}
                 CoordinatorError::UnknownTopic { .. }

@@ -1,5 +1,5 @@
-//! Consumers: read a partition from its first record on, one fetch at a time. One that comes to another node asks first
-//! where the part of the leader ends whose records it read last (KIP-320): never below where it is.
+//! A consumer that reads a partition from its start, one fetch at a time. After switching nodes, it first asks for the
+//! end of the leader epoch that it last read (KIP-320). That end must never be below its position.
 
 use std::time::Duration;
 
@@ -13,27 +13,27 @@ use raftline_shard::types::{FetchError, OffsetQuery, Reply};
 use super::{Around, Ask, Call, Wishes};
 use crate::random::Odds;
 
-/// A consumer of one partition.
+/// A client that fetches all records of one partition in order.
 #[derive(Debug)]
 pub struct Consumer {
     group: GroupId,
     next: Offset,
     leader: Option<NodeId>,
-    /// The leader's term of the last record read.
+    /// The leader epoch of the last record read.
     epoch: Option<Term>,
-    /// The latest term that a refusal named. It is sent with each fetch, and no answer may hold records of a later one.
+    /// The latest term named in an error. It is sent with each fetch, and no response may hold records of a later term.
     known_term: Option<Term>,
-    /// Whom it may go on reading from without asking first.
+    /// The node from which it may fetch without validating its epoch first.
     validated: Option<NodeId>,
     under_way: Option<FetchUnderWay>,
     next_tag: u64,
-    /// When to ask again.
+    /// The time of the next request.
     ask_at: Monotonic,
-    /// Whether what it has not read yet may go.
+    /// Whether unread records may be deleted.
     records: Lasting,
 }
 
-/// A request on its way.
+/// The request that is in flight.
 #[derive(Clone, Copy, Debug)]
 struct FetchUnderWay {
     tag: u64,
@@ -41,17 +41,17 @@ struct FetchUnderWay {
     to: NodeId,
 }
 
-/// Whether a partition's records stay.
+/// Whether a partition's records can be deleted during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lasting {
-    /// For as long as a run goes.
+    /// Records are kept for the whole run.
     Stay,
-    /// The oldest are deleted by an operator, or let go by retention. What goes is judged by the checkers.
+    /// An operator or retention may delete the oldest records. The checkers verify which ones.
     MayGo,
 }
 
 impl Consumer {
-    /// A consumer that starts at `now`, at the partition's first offset.
+    /// Creates a consumer that starts at time `now`, from offset 0.
     #[must_use]
     pub fn new(group: GroupId, now: Monotonic, records: Lasting) -> Self {
         Self {
@@ -68,13 +68,13 @@ impl Consumer {
         }
     }
 
-    /// Which partition it reads.
+    /// Returns the Raft group of its partition.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The next offset it wants: everything below was read.
+    /// Returns the next offset to read.
     #[must_use]
     pub fn next(&self) -> Offset {
         self.next
@@ -116,7 +116,7 @@ impl Consumer {
             bytes_max,
             wait: around.rng.span(Duration::ZERO, WAIT),
         };
-        // As a leader would send it to a follower in its rack.
+        // Sometimes fetch from another node, as if redirected to a follower in the same rack.
         let to = if around.rng.hit(Odds::percent(10)) { around.node_or_any(None) } else { to };
         self.under_way = Some(FetchUnderWay { tag: self.next_tag, since: around.now, to });
         wishes.calls.push(Call { tag: self.next_tag, to, ask });
@@ -145,7 +145,7 @@ impl Consumer {
                 self.validated = Some(to);
                 self.validate(found.map_or(start, |(_, end)| end), wishes);
             }
-            // A follower sends it back to the leader that it has.
+            // After an error from a follower, go back to the known leader.
             Some(OutReply::Shard(Reply::Fetched(Err(error))))
                 if self.leader != Some(to) && !matches!(error, FetchError::OffsetOutOfRange { .. }) => {}
             Some(OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error)))) => {
@@ -156,7 +156,7 @@ impl Consumer {
         }
     }
 
-    /// The part of the leader whose records it read last ends here: what lies above was lost, if it has read it.
+    /// Fails the run if the last epoch read ends below the position, which means that consumed records were lost.
     fn validate(&self, end: Offset, wishes: &mut Wishes) {
         if end < self.next {
             wishes.outrage = Some(format!(
@@ -198,17 +198,17 @@ impl Consumer {
     fn refused(&mut self, error: &FetchError, wishes: &mut Wishes) {
         match error {
             FetchError::NotLeader { leader, .. } => self.leader = *leader,
-            // A replica that cannot read its log is closed, and judged for that; another one leads soon.
+            // A replica that cannot read its log is closed, which is checked elsewhere. Another one will lead soon.
             FetchError::UnknownGroup | FetchError::Busy | FetchError::Storage(_) | FetchError::NotYet => {
                 self.leader = None
             }
             FetchError::OffsetOutOfRange { start_offset, .. }
                 if self.records == Lasting::MayGo && *start_offset > self.next =>
             {
-                // Nothing that it has read leads up to there.
+                // Skip to the new start. The last epoch read says nothing about the records there.
                 (self.next, self.epoch) = (*start_offset, None);
             }
-            // It only asks from where it was led: an honest consumer must not be sent away.
+            // The consumer only uses offsets and terms that it got from the cluster, so these errors are bugs.
             FetchError::OffsetOutOfRange { .. } | FetchError::UnknownTerm { .. } => {
                 wishes.outrage = Some(format!(
                     "a consumer of group {} at offset {} is told {error:?}",
@@ -219,5 +219,5 @@ impl Consumer {
     }
 }
 
-/// The longest a fetch waits for records.
+/// The longest time that a fetch waits for records.
 const WAIT: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! An operator who deletes a partition's oldest records now and then.
+//! A client that periodically deletes a partition's oldest records.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use raftline_shard::types::{DeleteError, DeleteUpTo, Reply};
 
 use super::{Around, Ask, Call, Wishes};
 
-/// Deletes from one partition.
+/// A client that advances the start offset of one partition.
 #[derive(Debug)]
 pub struct Eraser {
     group: GroupId,
     pause: Duration,
     leader: Option<NodeId>,
     next_tag: u64,
-    /// The first offset left, as last told.
+    /// The highest start offset reported so far.
     start: Offset,
 }
 
 impl Eraser {
-    /// One that deletes every `pause` or so.
+    /// Creates a client that sends a deletion every `pause` on average.
     #[must_use]
     pub fn new(group: GroupId, pause: Duration) -> Self {
         Self { group, pause, leader: None, next_tag: 0, start: Offset::ZERO }

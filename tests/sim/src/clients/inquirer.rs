@@ -1,6 +1,6 @@
-//! Somebody who asks where a partition begins and ends, and where the part of each leader ends: of the leader, as far as
-//! known, and of others that may believe that they lead. Now and then he reads a little somewhere in the middle, where nobody
-//! else may ever read again. What he is told is judged by the checkers.
+//! A client that queries a partition's start offset, end offset and epoch ends. It asks the known leader, and also
+//! other nodes that may wrongly believe that they lead. Sometimes it fetches from the middle of the log, which no other
+//! client may read again. The checkers verify the responses.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use raftline_shard::types::{FetchError, OffsetQuery, Reply};
 use super::{Around, Ask, Call, Wishes};
 use crate::random::Odds;
 
-/// Asks about one partition.
+/// A client that sends random queries about one partition.
 #[derive(Debug)]
 pub struct Inquirer {
     group: GroupId,
     pause: Duration,
     leader: Option<NodeId>,
-    /// The latest term told of.
+    /// The latest term seen in a response.
     term: Term,
-    /// The last end told of.
+    /// The highest offset seen in a response.
     end: Offset,
-    /// Where he reads on.
+    /// The offset at which to continue a read.
     reads_on: Option<Offset>,
     next_tag: u64,
 }
 
 impl Inquirer {
-    /// One that asks every `pause` or so.
+    /// Creates a client that sends a query every `pause` on average.
     #[must_use]
     pub fn new(group: GroupId, pause: Duration) -> Self {
         Self { group, pause, leader: None, term: Term(1), end: Offset::ZERO, reads_on: None, next_tag: 0 }

@@ -1,5 +1,5 @@
-//! An operator who makes topics, changes, grows and perhaps deletes them one after the other, and asks for producer ids,
-//! while everybody else works.
+//! A client that creates, alters, grows and optionally deletes a series of topics during the workload. It also
+//! allocates producer ids.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Reply};
 use super::{Around, Ask, Call, Wishes};
 use crate::plan::Meddling;
 
-/// Topics from this one on are a meddler's: nobody writes to them.
+/// The first id of this client's topics, to which no producer writes.
 pub const FIRST_TOPIC: TopicId = TopicId(1 << 64);
 
-/// Where topics stay, no more are made than these.
+/// The maximum number of topics created in a run that does not delete them.
 const TOPICS_MAX: u128 = 6;
 
-/// Works on one topic after the other.
+/// A client that takes each of its topics through a fixed sequence of changes.
 #[derive(Debug)]
 pub struct Meddler {
     what: Meddling,
@@ -25,16 +25,16 @@ pub struct Meddler {
     number: u128,
     partitions: u32,
     next: Next,
-    /// How often the present command was sent.
+    /// The number of times that the current command was sent.
     tries: u32,
     leader: Option<NodeId>,
     under_way: Option<(u64, Monotonic)>,
-    /// Questions about a topic that is there, by tag, with its number.
+    /// The topic number of each pending probe, by tag.
     asked: BTreeMap<u64, u128>,
     next_tag: u64,
 }
 
-/// What is to be done with the topic.
+/// The next change to make to the current topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Make,
@@ -44,7 +44,7 @@ enum Next {
 }
 
 impl Meddler {
-    /// One that makes topics with so many replicas.
+    /// Creates a client whose topics have `replication` replicas.
     #[must_use]
     pub fn new(what: Meddling, replication: u32) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl Meddler {
             self.tries += 1;
             self.under_way = Some((self.next_tag, around.now));
             wishes.calls.push(Call { tag: self.next_tag, to, ask: Ask::Coordinate(command) });
-            // A tag of its own, whose answer nobody waits for: the world looks at it.
+            // Use a separate tag: the client ignores this response, and only the checkers examine it.
             self.next_tag += 1;
             let ask = Ask::Coordinate(CoordinatorCommand::AllocateProducerIds);
             wishes.calls.push(Call { tag: self.next_tag, to, ask });
@@ -81,7 +81,7 @@ impl Meddler {
         wishes.wake_at(around.now + around.patience);
     }
 
-    /// Changes nothing of a topic that is there, at each node: one that takes itself for the coordinator may not.
+    /// Sends every node an empty change to the existing topic. A deposed controller must not report it as unknown.
     fn ask_everybody(&mut self, around: &Around<'_>, wishes: &mut Wishes) {
         if !self.is_there() {
             return;
@@ -95,7 +95,7 @@ impl Meddler {
         }
     }
 
-    /// Whether the topic was made, and nobody was told yet to delete it.
+    /// Returns whether the current topic has been created and its deletion has not been requested.
     fn is_there(&self) -> bool {
         matches!(self.next, Next::Change | Next::Grow)
     }
@@ -152,13 +152,13 @@ impl Meddler {
         match result {
             Ok(_) => self.done(around, wishes),
             Err(CoordinatorError::NotLeader { leader }) => self.leader = leader,
-            // Not all brokers are registered yet, or nobody knows.
+            // The outcome is unknown, or not all brokers are registered yet, so retry.
             Err(
                 CoordinatorError::OutcomeUnknown
                 | CoordinatorError::Busy
                 | CoordinatorError::InvalidReplication { .. },
             ) => {}
-            // The answer to an earlier try was lost.
+            // An earlier attempt succeeded, but its response was lost.
             Err(CoordinatorError::UnknownTopic { .. }) if self.next == Next::Delete && self.tries > 1 => {
                 self.done(around, wishes);
             }
@@ -183,7 +183,7 @@ impl Meddler {
             }
         };
         if is_new {
-            // At once: who was replaced just before may take itself for the coordinator for a moment still.
+            // Probe immediately, while a just-deposed controller may still believe that it leads.
             self.ask_everybody(around, wishes);
         }
         wishes.wake = None;

@@ -1,5 +1,5 @@
-//! Members of a consumer group, as client libraries have them: they join, take what they are given, go on from where the group
-//! had come to, and commit how far they are. One speaks the classic protocol, another the new one (KIP-848).
+//! Consumer group members that behave like those of client libraries. They join, accept an assignment, resume from the
+//! committed offsets, and commit their progress. Each uses either the classic protocol or KIP-848.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,47 +17,47 @@ use super::{Around, Ask, Call, Wishes};
 use crate::plan::Grouping;
 use crate::random::Odds;
 
-/// Which protocol a member speaks.
+/// The rebalance mechanism that a member uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Members choose a leader, which assigns.
+    /// One member is the leader and computes the assignment.
     Classic,
-    /// The coordinator assigns.
+    /// The coordinator computes the assignment (KIP-848).
     Consumer,
 }
 
-/// A member of one group, which reads one topic.
+/// A client in a consumer group that subscribes to one topic.
 #[derive(Debug)]
 pub struct Member {
     protocol: Protocol,
     grouping: Grouping,
     name: u64,
-    /// How many processes it has been.
+    /// The number of times that this member has started.
     lives: u64,
     id: String,
-    /// Its epoch, or its group's generation; `None` while it is not in the group.
+    /// The member epoch or the group's generation, or `None` while it is not in the group.
     epoch: Option<i32>,
     held: BTreeSet<i32>,
-    /// Told, and not carried out yet.
+    /// An assignment that was received but not yet applied.
     told: Option<BTreeSet<i32>>,
-    /// Up to where it has read what it holds.
+    /// The read position in each assigned partition.
     positions: BTreeMap<i32, i64>,
-    /// The next heartbeat says everything: it does not know what the coordinator knows.
+    /// True if the next heartbeat must send the full state, because the coordinator's view is unknown.
     is_unsure: bool,
-    /// The next heartbeat says what it holds: it has carried out what it was told.
+    /// True if the next heartbeat must report the owned partitions, because an assignment was applied.
     reports: bool,
-    /// What it has to bring to its generation.
+    /// The assignments for the pending SyncGroup request.
     sync: Option<Vec<(String, Vec<u8>)>>,
     coordinator: Option<NodeId>,
     under_way: Option<UnderWay>,
     next_tag: u64,
     act_at: Monotonic,
-    /// Answers that went well since the faults ended.
+    /// The number of successful responses since the faults stopped.
     well: u32,
     is_done: bool,
 }
 
-/// A request on its way.
+/// The request that is in flight, and its deadline.
 #[derive(Clone, Copy, Debug)]
 struct UnderWay {
     tag: u64,
@@ -65,7 +65,7 @@ struct UnderWay {
 }
 
 impl Member {
-    /// Number `name` of all, which joins at `now`.
+    /// Creates member number `name`, which joins at `now`.
     #[must_use]
     pub fn new(protocol: Protocol, grouping: Grouping, name: u64, now: Monotonic) -> Self {
         let mut member = Self {
@@ -92,13 +92,13 @@ impl Member {
         member
     }
 
-    /// Whether it has been served after the faults, and has left.
+    /// Returns whether the member was served after the faults stopped, and has left the group.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.is_done
     }
 
-    /// How it stands, for people.
+    /// Formats the member's state for a failure report.
     #[must_use]
     pub fn describe(&self) -> String {
         let (id, epoch, held) = (&self.id, self.epoch, &self.held);
@@ -109,7 +109,7 @@ impl Member {
         format!("{:?}", self.protocol).to_lowercase()
     }
 
-    /// Another process in its place: of the one before the coordinator hears no more.
+    /// Simulates a restart. The previous member disappears without leaving the group.
     fn begin_anew(&mut self) {
         self.lives += 1;
         self.id = match self.protocol {
@@ -152,7 +152,7 @@ impl Member {
         wishes.wake_at(self.under_way.map_or(self.act_at, |under_way| under_way.until));
     }
 
-    /// How long others may keep an answer back: until all have joined, or are given up.
+    /// Returns the extra timeout of a request that blocks until all members have joined or expired.
     fn waits_for(&self) -> Duration {
         match self.protocol {
             Protocol::Classic if self.epoch.is_none() || self.sync.is_some() => self.grouping.session * 2,
@@ -160,7 +160,7 @@ impl Member {
         }
     }
 
-    /// An answer was lost: what it was told before may not hold any more.
+    /// Discards the state that a lost response may have invalidated.
     fn be_unsure(&mut self) {
         self.told = None;
         self.is_unsure = true;
@@ -266,7 +266,7 @@ impl Member {
         })
     }
 
-    /// Says how far it has come in one partition.
+    /// Advances the position in a random partition, and builds the request that commits it.
     fn commit(&mut self, epoch: i32, around: &mut Around<'_>) -> Option<GroupRequest> {
         let partitions: Vec<i32> = self.positions.keys().copied().collect();
         let partition = *around.rng.pick(&partitions)?;
@@ -355,7 +355,7 @@ impl Member {
         }
     }
 
-    /// The leader's part: each partition goes to one member. Others bring nothing.
+    /// Assigns each partition to one member if this member is the leader. Otherwise returns an empty list.
     fn assign(&self, joined: &Joined) -> Vec<(String, Vec<u8>)> {
         let members = if joined.leader == self.id { &joined.members[..] } else { &[] };
         let part = |nth: usize| {
@@ -378,7 +378,7 @@ impl Member {
                 self.be_unsure();
             }
             GroupError::CoordinatorNotAvailable | GroupError::CoordinatorLoadInProgress => self.be_unsure(),
-            // It has to say first what it knows.
+            // The member must send its full state first.
             GroupError::StaleMemberEpoch => self.is_unsure = true,
             GroupError::UnknownMemberId
             | GroupError::FencedMemberEpoch
@@ -394,8 +394,8 @@ impl Member {
     }
 }
 
-/// What all members read.
+/// The topic to which all members subscribe.
 const TOPIC: &str = "topic-1";
 
-/// After so many answers since the last fault a member has seen enough.
+/// The number of successful responses after the faults stop at which a member leaves.
 const WELL: u32 = 6;

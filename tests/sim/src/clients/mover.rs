@@ -1,5 +1,5 @@
-//! An operator who wants partitions on other nodes, again and again, whether they have come to where he wanted them last or not.
-//! Where there are five nodes he also has three of them decide about the metadata, or all.
+//! A client that keeps reassigning partitions, without waiting for earlier reassignments to finish. With five or more
+//! nodes it also switches the metadata group between three and five voters.
 
 use crate::random::Odds;
 use raftline_shard::types::Pinning;
@@ -12,16 +12,16 @@ use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Reply};
 use super::{Around, Ask, Call, Wishes};
 use crate::plan::{Fault, Plan};
 
-/// Moves the partitions of these topics.
+/// A client that sends random reassignments for the workload's topics.
 #[derive(Debug)]
 pub struct Mover {
-    /// How many partitions each topic has.
+    /// The partition count of each topic.
     topics: Vec<u32>,
-    /// Mean pause between two of his wishes.
+    /// The mean pause between two reassignments.
     pause: Duration,
-    /// So many replicas at least.
+    /// The smallest replica count to request.
     replicas_min: usize,
-    /// Whether he tries to make the last one a witness.
+    /// Whether to make the last node a witness when possible.
     wants_witnesses: bool,
     leader: Option<NodeId>,
     next_tag: u64,
@@ -30,7 +30,7 @@ pub struct Mover {
 impl Mover {
     #[must_use]
     pub fn new(plan: &Plan, pause: Duration) -> Self {
-        // With fewer than three copies, a damaged or lost one may be the only one that has a record.
+        // With fewer than three replicas, a corrupt or lost one may hold the only copy of a record.
         let replicas_min = if plan.has(Fault::Rot) { 3 } else { 1 };
         let (topics, wants_witnesses) = (
             plan.topics.clone(),
@@ -60,9 +60,9 @@ impl Mover {
         let index = PartitionIndex(u32::try_from(around.rng.between(0, partitions - 1)).expect("few"));
         let mut replicas = around.nodes.to_vec();
         around.rng.shuffle(&mut replicas);
-        // None: he has changed his mind.
+        // A count of zero cancels the reassignment.
         let count = around.rng.index_through(replicas.len().min(4));
-        // Of more nodes than a topic begins with, the last one is everybody's witness, if it can be.
+        // With more than three nodes, reserve the last one as the witness of all partitions, if the faults allow it.
         let spare = around.nodes.last().copied().filter(|_| self.wants_witnesses && around.nodes.len() > 3);
         let witness = spare.filter(|_| count >= 2);
         replicas.retain(|node| Some(*node) != spare);
@@ -79,7 +79,7 @@ impl Mover {
     }
 
     pub(super) fn answered(&mut self, reply: Option<OutReply>, around: &Around<'_>, wishes: &mut Wishes) {
-        // The pause is between wishes that are granted.
+        // The full pause applies only after an accepted command.
         if !matches!(reply, Some(OutReply::Shard(Reply::Coordinated(Ok(_))))) {
             wishes.wake_at(around.now + self.pause / 32);
         }

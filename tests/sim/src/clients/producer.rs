@@ -1,5 +1,5 @@
-//! Producers: idempotent ones that retry until they are acknowledged, and plain ones that never retry what may have
-//! been done.
+//! Producers. An idempotent one retries until it is acknowledged. A plain one never retries a batch that may have been
+//! appended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,40 +20,40 @@ use crate::facts::first_sequence;
 use crate::node::WALL_START;
 use crate::random::Odds;
 
-/// How a producer works.
+/// The target, batch shape and pace of a producer.
 #[derive(Clone, Copy, Debug)]
 pub struct Habits {
-    /// Makes its records unlike all others'.
+    /// A unique number, which makes its records differ from all other producers' records.
     pub name: u64,
-    /// Where it writes.
+    /// The Raft group of the target partition.
     pub group: GroupId,
-    /// Whether it numbers its batches and retries them until they are acknowledged.
+    /// Whether it uses sequence numbers and retries batches until they are acknowledged.
     pub idempotent: bool,
-    /// What it asks for.
+    /// The durability that it requests.
     pub durability: Durability,
-    /// Batches in flight.
+    /// The maximum number of batches in flight.
     pub window: u64,
-    /// Its records have one of so many keys, and some of them no value. `None`: no keys.
+    /// The number of distinct keys, or `None` for records without keys. Some keyed records are tombstones.
     pub keys: Option<u64>,
-    /// Most records in a batch.
+    /// The maximum number of records in a batch.
     pub records_max: u32,
-    /// Longest value.
+    /// The maximum padding of a value.
     pub value_bytes_max: usize,
-    /// Mean pause between batches.
+    /// The mean pause between batches.
     pub pause: Duration,
 }
 
-/// A producer of one partition.
+/// A client that writes unique batches to one partition.
 #[derive(Debug)]
 pub struct Producer {
     habits: Habits,
     id: Option<ProducerId>,
-    /// The call that asks for an id, if one is under way.
+    /// The tag and send time of the pending request for a producer id.
     asking: Option<(u64, Monotonic)>,
     leader: Option<NodeId>,
-    /// Not acknowledged yet, in send order.
+    /// The unacknowledged batches, in send order.
     batches: VecDeque<Batch>,
-    /// Calls under way or given up, by tag: which batch they carry.
+    /// The batch number of each pending or timed-out request, by tag.
     calls: BTreeMap<u64, u64>,
     next_tag: u64,
     next_number: u64,
@@ -61,9 +61,9 @@ pub struct Producer {
     next_batch_at: Monotonic,
     retry_at: Monotonic,
     acked: u64,
-    /// The first batch made after the faults.
+    /// The first batch created after the faults stopped.
     first_when_calm: Option<u64>,
-    /// One of those was acknowledged.
+    /// True once a batch created after the faults was acknowledged.
     acked_when_calm: bool,
 }
 
@@ -75,7 +75,7 @@ struct Batch {
 }
 
 impl Producer {
-    /// A producer that starts at `now`.
+    /// Creates a producer that starts at `now`.
     #[must_use]
     pub fn new(habits: Habits, now: Monotonic) -> Self {
         Self {
@@ -96,19 +96,19 @@ impl Producer {
         }
     }
 
-    /// Batches acknowledged.
+    /// Returns the number of acknowledged batches.
     #[must_use]
     pub fn acked(&self) -> u64 {
         self.acked
     }
 
-    /// After the faults: whether everything is acknowledged, with something new among it.
+    /// Returns whether all batches are acknowledged, including one created after the faults stopped.
     #[must_use]
     pub fn is_satisfied(&self) -> bool {
         self.batches.is_empty() && self.acked_when_calm
     }
 
-    /// For the report of a run that does not come to rest.
+    /// Formats the producer's state for a failure report.
     #[must_use]
     pub fn describe(&self) -> String {
         format!(
@@ -189,7 +189,7 @@ impl Producer {
         wishes.wake_at(around.now + around.patience);
     }
 
-    /// Batches whose answer is overdue are sent again; what may have been done is not, without idempotence.
+    /// Handles timeouts. An idempotent producer resends its batches, and a plain one drops those already sent.
     fn give_up_overdue(&mut self, around: &mut Around<'_>) {
         let overdue = |batch: &Batch| batch.sent.is_some_and(|sent| sent + around.patience <= around.now);
         if self.batches.iter().any(overdue) {
@@ -208,10 +208,10 @@ impl Producer {
     }
 
     fn make_batches(&mut self, around: &mut Around<'_>) {
-        // The first batch goes alone: a broker that has never heard of a producer takes any sequence for its first.
+        // Send the first batch alone, because a broker accepts any sequence from an unknown producer.
         let window = if self.acked == 0 { 1 } else { self.habits.window };
         let enough = around.calm && self.acked_when_calm;
-        // Counted from the oldest, holes included: brokers remember a producer's last five batches, and no more.
+        // Count from the oldest unacknowledged batch, because brokers remember only a producer's last five batches.
         let span = self.batches.front().map_or(0, |oldest| self.next_number - oldest.number);
         if span < window && self.next_batch_at <= around.now && !enough {
             let bytes = self.build(around);
@@ -242,7 +242,7 @@ impl Producer {
             let key = self.habits.keys.map(|keys| format!("key-{}", around.rng.between(1, keys)));
             let key = key.as_ref().map(String::as_bytes);
             if key.is_some() && around.rng.hit(Odds::percent(20)) {
-                // No two batches are to be alike.
+                // A tombstone has no value, so a header keeps the batch unique.
                 let header = Header { name: b"n", value: Some(&value) };
                 builder.push(timestamp, key, None, &[header]).expect("a small record fits");
             } else {
@@ -305,8 +305,8 @@ impl Producer {
                 self.resend(number, self.leader, AttemptOutcome::NotDone, around, wishes);
             }
             ProduceError::UnknownGroup => self.resend(number, None, AttemptOutcome::NotDone, around, wishes),
-            // One before it was refused or lost, or this attempt is an old one that comes late, or the leader was
-            // replaced and does not know it yet. The checkers judge whether the leader may say so.
+            // An earlier batch was rejected or lost, this attempt is a delayed one, or the leader was deposed without
+            // noticing. The checkers decide whether the error is legitimate.
             ProduceError::OutOfOrderSequence { .. } => {
                 self.resend(number, None, AttemptOutcome::NotDone, around, wishes);
             }
@@ -339,14 +339,14 @@ impl Producer {
     }
 }
 
-/// What a failed attempt may have done.
+/// The possible effect of a failed produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AttemptOutcome {
-    /// Nothing.
+    /// The batch was not appended.
     NotDone,
-    /// Nobody knows.
+    /// The batch may have been appended.
     Unknown,
 }
 
-/// A client does not act twice in the same moment.
+/// The minimum delay before a producer's next wake-up.
 const STEP: Duration = Duration::from_micros(100);

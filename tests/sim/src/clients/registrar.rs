@@ -1,5 +1,5 @@
-//! Somebody who registers schemas, as a broker does for its clients: judges by what is known of a subject, and again if it was
-//! changed meanwhile. Now and then a subject is closed, and opened again.
+//! A client that registers schemas as a broker would. It bases each change on the known state of a subject, and starts
+//! over if the subject has changed meanwhile. Sometimes it closes or reopens a subject.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorRep
 use super::{Around, Ask, Call, Wishes};
 use crate::random::Odds;
 
-/// All of them register in these.
+/// The subject names, shared by all such clients so that their changes conflict.
 const SUBJECTS: [&str; 2] = ["one", "two"];
 
-/// How a subject is that takes no version.
+/// Returns whether a subject is marked as accepting no new versions.
 #[must_use]
 pub fn is_closed(subject: &SubjectImage) -> bool {
     subject.configs.contains_key("closed")
 }
 
-/// Does one thing after the other.
+/// A client that sends one schema change at a time.
 #[derive(Debug)]
 pub struct Registrar {
-    /// Mean pause between two changes.
+    /// The mean pause between two changes.
     pause: Duration,
     leader: Option<NodeId>,
     under_way: Option<(u64, Monotonic, SchemaChange)>,
     next_tag: u64,
-    /// What it was told is registered.
+    /// The registrations that the controller acknowledged.
     told: Vec<Registered>,
 }
 
@@ -41,12 +41,12 @@ struct Registered {
     subject: String,
     version: u32,
     id: SchemaId,
-    /// Whether the metadata have said so since.
+    /// True once a published image has contained this registration.
     seen: bool,
 }
 
 impl Registered {
-    /// What that version is.
+    /// Returns the schema id that `schemas` has for this version.
     fn found(&self, schemas: &Schemas) -> Option<SchemaId> {
         let subject = schemas.subject(&self.subject)?;
         subject.versions.get(&self.version).map(|version| version.id)
@@ -84,8 +84,8 @@ impl Registrar {
         wishes.wake_at(around.now + around.patience);
     }
 
-    /// Whatever was told to be there is. The last of it may have been told by a node that died before it published the metadata that
-    /// say so: others do later.
+    /// Describes an acknowledged registration that has changed or disappeared. One that has not appeared yet is
+    /// allowed: the acknowledging node may have died before publishing its image, and others publish it later.
     fn wrong(&mut self, schemas: &Schemas) -> Option<String> {
         self.told.iter_mut().find_map(|told| {
             let found = told.found(schemas);
@@ -94,7 +94,7 @@ impl Registrar {
         })
     }
 
-    /// The same once all is calm, without exception.
+    /// Describes any acknowledged registration that `schemas` lacks. Call it only after the faults have stopped.
     #[must_use]
     pub fn missing(&self, schemas: &Schemas) -> Option<String> {
         let missing = self.told.iter().find(|told| told.found(schemas) != Some(told.id));
@@ -117,7 +117,7 @@ impl Registrar {
             }
             (Ok(CoordinatorReply::Done), SchemaChange::Configure { .. }) => {}
             (Err(CoordinatorError::NotLeader { leader }), _) => self.leader = leader,
-            // To be judged anew.
+            // The next attempt starts from the subject's new state.
             (
                 Err(
                     CoordinatorError::SchemasChanged

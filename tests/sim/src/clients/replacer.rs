@@ -1,4 +1,4 @@
-//! An operator who has one thing at a time decided by the coordinator, and looks at what it answers.
+//! A client that sends one controller command at a time and keeps the reply, for multi-step operator procedures.
 
 use raftline_executor::payload::OutReply;
 use raftline_proto::ids::NodeId;
@@ -7,7 +7,7 @@ use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorRep
 
 use super::{Around, Ask, Call, Wishes};
 
-/// Asks until there is an answer that settles it.
+/// A client that retries a command until the controller accepts or rejects it.
 #[derive(Debug, Default)]
 pub struct Replacer {
     command: Option<CoordinatorCommand>,
@@ -18,18 +18,18 @@ pub struct Replacer {
 }
 
 impl Replacer {
-    /// Something to be decided, in place of what was.
+    /// Starts sending `command`, replacing any previous command and reply.
     pub fn ask(&mut self, command: CoordinatorCommand) {
         (self.command, self.answer, self.under_way) = (Some(command), None, None);
     }
 
-    /// Whether the last command has no answer yet.
+    /// Returns whether the last command is still waiting for its reply.
     #[must_use]
     pub fn is_asking(&self) -> bool {
         self.command.is_some()
     }
 
-    /// The answer, once.
+    /// Removes and returns the reply, if it has arrived.
     pub fn take_answer(&mut self) -> Option<Result<CoordinatorReply, CoordinatorError>> {
         self.answer.take()
     }

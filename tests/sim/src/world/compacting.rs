@@ -1,5 +1,5 @@
-//! Compactions: run at some time after they were ordered, taken over at some time after they were run. What the logs
-//! hold then is shown to the checkers, record by record.
+//! Schedules compaction jobs. A job runs after a random delay, and its result is installed after another. The checkers
+//! then receive every record of the log.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ impl World {
         self.plan_compaction(life, shard, CompactionWork::Begun(job));
     }
 
-    /// Whatever happens in between, a crash included, happens to a log with files that are not part of it yet.
+    /// Schedules a phase of a compaction. The delay lets crashes and other events hit a log with uninstalled output
+    /// files.
     fn plan_compaction(&mut self, life: Life, shard: usize, work: CompactionWork) {
         let longest = if self.rng.coin() { Duration::from_millis(3) } else { Duration::from_millis(150) };
         let at = self.heap.now() + self.rng.span(Duration::from_micros(10), longest);
@@ -52,7 +53,7 @@ impl World {
         }
     }
 
-    /// Shows the checkers every record that a replica holds.
+    /// Reports all records of a replica to the checkers.
     pub(super) fn show_held(&mut self, life: Life, shard: usize, group: GroupId) {
         if self.is_witness(life.node, group) {
             return;
@@ -85,7 +86,7 @@ impl World {
         self.judge.fact(&Fact::Held { life, group, start, clean, committed, records: &records });
     }
 
-    /// A replica that has not done yet what its group agreed on.
+    /// Describes a replica that has not yet applied its group's latest compaction rule, if there is one.
     pub(super) fn uncompacted(&mut self) -> Option<String> {
         for group in self.judge.checks.ledger().groups().collect::<Vec<_>>() {
             let rule = self.judge.checks.ledger().rule(group);
@@ -95,7 +96,7 @@ impl World {
                 let log = process.and_then(|process| process.shards.get(shard)?.executor.log(group));
                 let Some(facts) = log.map(raftline_storage::Log::compaction_facts) else { continue };
                 let done = (facts.clean_through, facts.tombstones_before);
-                // What was trimmed away needs no compaction.
+                // A range that was trimmed needs no compaction.
                 let trimmed = log.is_some_and(|log| log.start().0.index >= rule.through);
                 if !trimmed && (done.0 < rule.through || done.1 < rule.tombstones_before) {
                     return Some(format!(

@@ -1,5 +1,5 @@
-//! The coordinators of consumer groups on each node: the real runtime over the real log. Only the task that carries questions
-//! and answers to and fro is replaced.
+//! Runs the consumer group coordinators, using the production runtime and log. Only the task that passes requests and
+//! replies between them is simulated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,32 +31,32 @@ use crate::plan::Grouping;
 use crate::random::Odds;
 use crate::trace::Place;
 
-/// What a process has of them.
+/// The state with which one process runs its group coordinators.
 #[derive(Debug, Default)]
 pub struct Coordinators {
-    /// The cluster's metadata, as this process knows it.
+    /// The latest metadata image of this process.
     image: Option<Arc<MetadataImage>>,
-    /// What this process leads, and in which term.
+    /// The groups that this process leads, with their terms.
     led: BTreeMap<GroupId, Term>,
     at_work: BTreeMap<GroupId, Coordinator>,
 }
 
-/// One partition's coordinator.
+/// The group coordinator for one partition of the internal topic.
 #[derive(Debug)]
 struct Coordinator {
-    /// Another one may follow in its place: what was meant for this one is not for that.
+    /// A random id, so that input meant for this coordinator does not reach a successor.
     number: u64,
     runtime: Runtime<Groups>,
-    /// The topics that it was last told of.
+    /// The topics as last reported to the runtime.
     topics: Topics,
     tick_at: Option<Monotonic>,
 }
 
-/// Something that reaches a coordinator.
+/// An event that is delivered to a group coordinator.
 pub enum Brought {
-    /// Its log answers.
+    /// A reply from the coordinator's log.
     Reply(Box<OutReply>),
-    /// Its time has come.
+    /// The timer that was scheduled for this time.
     Tick(Monotonic),
 }
 
@@ -83,7 +83,7 @@ impl World {
         self.arrange(life);
     }
 
-    /// Starts and ends coordinators as leaderships come and go.
+    /// Starts and stops group coordinators to match the node's leaderships.
     pub(super) fn arrange(&mut self, life: Life) {
         let Some(coordinators) = self.coordinators(life) else { return };
         let Some(image) = coordinators.image.clone() else { return };
@@ -141,7 +141,7 @@ impl World {
         });
     }
 
-    /// A client asks. Whoever does not coordinate says so.
+    /// Handles a client's group request. A node without a coordinator responds with `NotCoordinator`.
     pub(super) fn ask_coordinator(&mut self, life: Life, id: RequestId, request: GroupRequest) {
         self.trace(Place::on(life.node), "asked", id.0, || format!("{request:?}"));
         if let GroupRequest::OffsetFetch(fetch) = &request {
@@ -160,7 +160,7 @@ impl World {
         });
     }
 
-    /// What was on its way to a coordinator arrives, unless that has ended.
+    /// Delivers an input to a coordinator, unless that coordinator has stopped.
     pub(super) fn bring(&mut self, life: Life, group: GroupId, number: u64, brought: Brought) {
         let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) else { return };
         if node.paused_until > self.heap.now() {
@@ -203,7 +203,8 @@ impl World {
         }
     }
 
-    /// Another one begins in a while, if this node leads still: until then members wait, and they have to be served in the end.
+    /// Stops a coordinator that failed, and schedules its restart. If this node still leads, members wait for that
+    /// restart.
     fn halted(&mut self, life: Life, group: GroupId, halted: &Halt) {
         self.trace(Place::at(life.node, group), "halts", 0, || halted.to_string());
         self.end(life, group);
@@ -300,7 +301,7 @@ impl World {
         }
     }
 
-    /// Answers a client, if it waits still.
+    /// Sends a coordinator's response, if the request is still pending.
     fn respond(&mut self, life: Life, request: RequestId, answer: Answer) {
         let Some(Asker::Client { number, tag, commits }) = self.answered(request) else { return };
         self.trace(Place::on(life.node), "answered", request.0, || format!("{answer:?}"));
@@ -324,7 +325,8 @@ impl World {
         self.send_back(number, life.node, tag, Some(Response::Group(answer)));
     }
 
-    /// Asks for a group's offsets wherever else a coordinator is at work: it has not heard of its successor, which has just committed.
+    /// Fetches a group's offsets from every other running coordinator, which has not noticed that `successor` replaced
+    /// it.
     fn ask_deposed(&mut self, successor: Life, group: &str) {
         let others = self.nodes.values().filter_map(|node| node.process.as_ref());
         for process in others.filter(|it| it.life != successor && !it.coordinators.at_work.is_empty()) {
@@ -336,7 +338,7 @@ impl World {
         }
     }
 
-    /// Shows the checkers what a coordinator that leads takes for committed.
+    /// Reports a leading coordinator's committed state to the checkers.
     fn show_groups(&mut self, life: Life, of: GroupId) {
         let found = self.coordinators(life).and_then(|coordinators| coordinators.at_work.get(&of));
         let Some(runtime) = found.map(|coordinator| &coordinator.runtime).filter(|runtime| runtime.leads())
@@ -353,7 +355,7 @@ impl World {
     }
 }
 
-/// Sessions that fit the length of a run.
+/// Returns coordinator settings whose timeouts suit the length of a run.
 fn config(grouping: Grouping) -> GroupsConfig {
     GroupsConfig {
         session_timeout_min: Duration::ZERO,
@@ -366,5 +368,5 @@ fn config(grouping: Grouping) -> GroupsConfig {
     }
 }
 
-/// Small, so that a log takes several reads.
+/// The size limit of a coordinator's read. It is small so that loading a log takes several reads.
 const READ_BYTES_MAX: u64 = 8 << 10;

@@ -1,4 +1,4 @@
-//! The disks: what happens to them, and what a power cut would leave of them right now.
+//! Injects disk faults, and computes the state that a power cut would leave on each disk.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,38 +17,38 @@ use crate::node::Node;
 use crate::random::Random;
 use crate::trace::Place;
 
-/// A machine with a fresh disk.
+/// Creates a machine with an empty disk and a random incarnation.
 pub(super) fn new_node(id: NodeId, rng: &mut Random) -> Node {
     Node::new(id, SimDisk::new(), Incarnation(rng.any()))
 }
 
-/// What every node's disk would hold after a power cut, read with an eye of our own: no code of the log under test
-/// decides here what counts, but the layout of its files.
+/// A cache of the state that each node's disk would hold after a power cut. It parses the files itself, so that the
+/// result depends only on the file layout and not on the log code under test.
 #[derive(Default)]
 pub struct DurableLogs {
     nodes: BTreeMap<NodeId, DurableNode>,
-    /// New segments seen that go on from others.
+    /// The number of segment rolls observed.
     rolls: u64,
 }
 
 #[derive(Default)]
 struct DurableNode {
-    /// Crashes of the disk so far.
+    /// The number of times that the disk has crashed or been replaced.
     crashes: u64,
-    /// What is durable, taken once for each version.
+    /// The disk's durable state, captured once per version.
     image: Option<(Version, Overlay<SimDisk>)>,
-    /// Each with the version of the disk that it was read from.
+    /// The parsed logs, each with the disk version from which it was read.
     logs: BTreeMap<GroupId, (Version, DurableLog)>,
     states: BTreeMap<u64, (Version, States)>,
 }
 
-/// A state file's content.
+/// The contents of one shard's state file.
 type States = BTreeMap<GroupId, GroupState>;
 
-/// What is durable changes only by syncs and crashes: their counts.
+/// The counts of crashes and fsyncs, which are the only events that change a disk's durable state.
 type Version = (u64, u64);
 
-/// One group's log on stable storage.
+/// One group's log as it exists on stable storage.
 #[derive(Default)]
 pub struct DurableLog {
     segments: BTreeMap<u64, Segment>,
@@ -60,24 +60,24 @@ pub struct DurableLog {
 struct Segment {
     header: SegmentHeader,
     entries: Vec<(EntryId, u64)>,
-    /// Where the last entry begins,
+    /// The file offset at which the last entry starts.
     last_at: u64,
-    /// and where it ends.
+    /// The file offset at which the last entry ends.
     end: u64,
 }
 
-/// The last entry of a log on stable storage.
+/// The location of a log's last durable entry.
 pub struct Tail {
     pub id: EntryId,
     pub file: PathBuf,
-    /// Its last byte in that file.
+    /// The file offset of the entry's last byte.
     pub last_byte: u64,
-    /// Where it begins in the log.
+    /// The log position of the entry's first byte.
     pub begins: Position,
 }
 
 impl DurableLogs {
-    /// The node's disk is another one now.
+    /// Invalidates the cache for a node whose disk has crashed or been replaced.
     pub fn forget(&mut self, node: NodeId) {
         let known = self.nodes.entry(node).or_default();
         known.crashes += 1;
@@ -86,18 +86,18 @@ impl DurableLogs {
         known.states.clear();
     }
 
-    /// The files of a group's log are gone.
+    /// Invalidates the cache for a log whose files were removed.
     pub fn forget_log(&mut self, node: NodeId, group: GroupId) {
         self.nodes.entry(node).or_default().logs.remove(&group);
     }
 
-    /// How often a log was seen to go on in a new segment.
+    /// Returns the number of segment rolls observed.
     #[must_use]
     pub fn rolls(&self) -> u64 {
         self.rolls
     }
 
-    /// A group's log on a node's stable storage.
+    /// Returns the durable part of a node's log for `group`.
     pub fn log(&mut self, node: &Node, group: GroupId) -> &DurableLog {
         let known = self.nodes.entry(node.id).or_default();
         let version = known.version(node);
@@ -110,10 +110,10 @@ impl DurableLogs {
         log
     }
 
-    /// What a node's stable storage holds of a group.
+    /// Returns a replica's durable hard state and last durable entry.
     ///
     /// # Errors
-    /// If a process started after a power cut now could not read its state: in words.
+    /// Returns a description if a power cut now would leave an unreadable state file.
     pub fn on_disk(&mut self, node: &Node, group: GroupId, shards: u32) -> Result<OnDisk, String> {
         let last = self.log(node, group).last();
         let known = self.nodes.entry(node.id).or_default();
@@ -148,15 +148,15 @@ impl DurableNode {
     }
 }
 
-/// No disk's version.
+/// A version that no disk has, which forces the first read.
 const NEVER: Version = (u64::MAX, u64::MAX);
 
-/// Segments with what the journals have for them.
+/// Returns a view of `image` in which the journals are applied to the segments.
 pub(super) fn with_journals(image: &SimDisk) -> Overlay<SimDisk> {
     Overlay::of(image.clone(), &Node::data_dir(), None).expect("an image can be read")
 }
 
-/// Whether a segment lacks something that a journal has.
+/// Returns whether a journal holds data that is missing from its segment.
 fn needs_journal(disk: &SimDisk) -> bool {
     let (overlay, logs) = (with_journals(disk), Node::data_dir().join("groups"));
     let within =
@@ -174,7 +174,7 @@ fn group_dir(group: GroupId) -> PathBuf {
     Node::data_dir().join("groups").join(group.to_string())
 }
 
-/// The states that a process started after a power cut would find.
+/// Reads the state file of `group`'s shard, as a process would find it after a power cut.
 fn read_states(image: &impl Disk, group: GroupId, shards: u32) -> Result<States, String> {
     let shard = u32::try_from(group.0 % u64::from(shards)).expect("few shards");
     let dir = Node::data_dir().join(format!("shard-{shard}"));
@@ -182,7 +182,7 @@ fn read_states(image: &impl Disk, group: GroupId, shards: u32) -> Result<States,
 }
 
 impl DurableLog {
-    /// A group's log in a durable image.
+    /// Parses a group's log from a disk image.
     #[must_use]
     pub fn of(image: &SimDisk, group: GroupId) -> Self {
         let mut log = Self::default();
@@ -190,7 +190,7 @@ impl DurableLog {
         log
     }
 
-    /// Whether just this entry is there, byte for byte, or was before retention dropped it.
+    /// Returns whether the log holds exactly these bytes, or has been trimmed past the entry.
     #[must_use]
     pub fn holds(&self, entry: &Digest) -> bool {
         let index = entry.id().index;
@@ -201,14 +201,14 @@ impl DurableLog {
         place.and_then(|place| self.entries.get(place)).is_some_and(|held| *held == (entry.id(), entry.bytes))
     }
 
-    /// Whether this entry is there, or was before retention dropped it.
+    /// Returns whether the log holds an entry with this id, or has been trimmed past it.
     #[must_use]
     pub fn has(&self, entry: EntryId) -> bool {
         let is_it = |(held, _): &(EntryId, u64)| *held == entry;
         entry.index <= self.start.index || self.entries.iter().any(is_it)
     }
 
-    /// Where its last entry is, if it stands in a file as it was written.
+    /// Returns the location of the last entry, unless the log is empty or that segment was compacted.
     #[must_use]
     pub fn tail(&self, group: GroupId) -> Option<Tail> {
         let id = self.last();
@@ -220,7 +220,7 @@ impl DurableLog {
         compacted.is_none().then_some(Tail { id, file, last_byte: segment.end - 1, begins })
     }
 
-    /// The file and the bytes of each entry that ends below `floor`.
+    /// Returns the file and byte range of each entry that ends at or below `floor`.
     #[must_use]
     pub fn places_below(
         &self,
@@ -245,13 +245,13 @@ impl DurableLog {
         places
     }
 
-    /// The last entry.
+    /// Returns the id of the last entry, or the log's start if it is empty.
     #[must_use]
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.start, |(id, _)| *id)
     }
 
-    /// Reads what is new, and puts the segments together. Returns how many new ones there are beside others.
+    /// Reads new data and rebuilds the list of entries. Returns the number of segment rolls since the last call.
     fn refresh(&mut self, disk: &impl Disk, dir: &Path) -> u64 {
         let before = self.segments.len();
         let names = disk.list(dir).unwrap_or_default();
@@ -275,7 +275,7 @@ impl DurableLog {
         let fresh = Segment { header, entries: Vec::new(), last_at: 0, end: header.entries_at() };
         let segment = self.segments.entry(sequence).or_insert_with(|| fresh.clone());
         if segment.header.compacted != header.compacted {
-            // A compacted one took its name.
+            // A compacted segment has replaced the file.
             *segment = fresh;
         }
         segment.header = header;
@@ -292,7 +292,7 @@ impl DurableLog {
         }
     }
 
-    /// Later segments replace what follows the entry that they go on from.
+    /// Joins the segments into one log. Each segment replaces any entries after the one that it continues from.
     fn chain(&mut self) {
         self.start = EntryId::ZERO;
         self.entries.clear();
@@ -321,7 +321,7 @@ impl DurableLog {
 }
 
 impl Segment {
-    /// A gap's frame stands for entries of its term up to the next frame.
+    /// Expands a gap entry, which represents all entries of its term up to the next stored one.
     fn fill_through(&mut self, index: Index) {
         while let Some((last, bytes)) = self.entries.last().copied()
             && last.index < index
@@ -331,7 +331,7 @@ impl Segment {
     }
 }
 
-/// The entry after those that are known, if it is all there and valid.
+/// Returns the id, hash and size of the segment's next entry, if it is complete and valid.
 fn read_entry<F: DiskFile>(file: &F, length: u64, segment: &Segment) -> Option<(EntryId, u64, u64)> {
     let at = segment.end;
     if at + HEADER_BYTES as u64 > length {
@@ -341,7 +341,7 @@ fn read_entry<F: DiskFile>(file: &F, length: u64, segment: &Segment) -> Option<(
     file.read_at(&mut head, at).ok()?;
     let header = EntryHeader::decode(&head).ok()?;
     let before = segment.entries.last().map_or(segment.header.previous, |(id, _)| *id);
-    // One frame may stand for many entries, where a log was compacted.
+    // In a compacted segment, one stored entry may represent many indexes.
     let follows = match segment.header.compacted {
         None => header.id.index == before.index.next(),
         Some(range) => header.id.index > before.index && at < range.end,
@@ -356,12 +356,12 @@ fn read_entry<F: DiskFile>(file: &F, length: u64, segment: &Segment) -> Option<(
 }
 
 impl World {
-    /// The process is dead; its writes are in the page cache, and no handle of it works any more.
+    /// Simulates a killed process: its writes stay in the page cache, and its file handles become invalid.
     pub(super) fn orphan_disk(&mut self, id: NodeId) {
         self.with_node(id, |node| node.disk = node.disk.kill());
     }
 
-    /// The machine lost power: unsynced sectors and names survive as chance has it.
+    /// Simulates a power cut: unsynced sectors and directory entries survive at random.
     pub(super) fn lose_power(&mut self, id: NodeId) {
         let seed = self.rng.any();
         let mut lost = false;
@@ -380,7 +380,7 @@ impl World {
         }
     }
 
-    /// Leaves a disk with little room or none.
+    /// Leaves a disk with little or no free space for a while.
     pub(super) fn fill_disk(&mut self, id: NodeId) {
         let room = self.rng.between(0, 6000);
         self.with_node(id, |node| {
@@ -404,8 +404,8 @@ impl World {
         });
     }
 
-    /// A process can open few files more for a while, or none. It goes on with what is open, closes nothing for it and tries
-    /// the rest again.
+    /// Lets a process open at most three more files for a while. It must keep using its open files, close no replica,
+    /// and retry whatever fails.
     pub(super) fn bound_descriptors(&mut self, id: NodeId) {
         let more = self.rng.index_through(3);
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.process.is_some()) else { return };
@@ -423,8 +423,7 @@ impl World {
         }
     }
 
-    /// Lets a node's process do something, with as many descriptors as it has. What checkers opened to look at its logs
-    /// is not held against it.
+    /// Runs `act` under the node's descriptor limit. Files that the checkers opened do not count against the process.
     pub(super) fn bounded<T>(&mut self, id: NodeId, act: impl FnOnce(&mut Self) -> T) -> T {
         let bound = self.nodes.get(&id).and_then(|node| Some((node.disk.clone(), node.descriptors_max?)));
         let Some((disk, most)) = bound else { return act(self) };
@@ -441,7 +440,7 @@ impl World {
         });
     }
 
-    /// The index of the last entry on a node's stable storage, for directed scenarios.
+    /// Returns the index of a replica's last durable entry, for directed tests.
     #[must_use]
     pub fn durable_last(&mut self, id: NodeId, group: GroupId) -> Index {
         let Some(node) = self.nodes.get(&id) else { return Index::ZERO };

@@ -1,4 +1,4 @@
-//! The end of a run: faults stop, everything comes back, and the cluster has to become whole again and then quiet.
+//! The end of a run. The faults stop and all nodes restart. The cluster must then recover fully and become idle.
 
 use raftline_shard::coordinator::balancing;
 use raftline_shard::coordinator::broker_configs::is_cordoned;
@@ -18,14 +18,14 @@ use crate::clients::Client;
 use crate::facts::{Fact, Life};
 use crate::trace::Place;
 
-/// Where a node keeps its logs.
+/// The directory that holds a node's logs.
 const GROUPS: &str = "/data/groups";
 
-/// Between two looks at whether everything is well again.
+/// The interval between two checks of whether the cluster has recovered.
 const LOOK: Duration = Duration::from_millis(50);
 
 impl World {
-    /// Faults stop. Partitions end, dead nodes start soon, disks have room.
+    /// Ends all faults: heals network partitions, frees full disks, and schedules restarts of dead nodes.
     pub fn calm_down(&mut self) {
         self.try_restore();
         let now = self.heap.now();
@@ -44,7 +44,7 @@ impl World {
                 node.hangs_until = now;
                 node.dies_after = None;
                 node.descriptors_max = None;
-                // What is due by the clock would be due long after the end otherwise.
+                // With a skewed clock, time-based work could fall due long after the run ends.
                 node.wall_skew = 0;
             });
             if self.nodes.get(&id).is_some_and(|node| node.process.is_none()) {
@@ -52,13 +52,13 @@ impl World {
                 self.heap.push(at, Step::Start(id));
             }
         }
-        // What partitions swallowed without breaking a connection would never be repaired by a real transport either.
+        // A partition may have dropped messages without breaking the connection, which a real transport cannot do.
         for (from, to) in self.network.pairs() {
             self.break_connection(from, to);
         }
     }
 
-    /// Whatever is paused on a node goes on now. Its next turn is planned for when the pause was to end.
+    /// Resumes a paused node and its shards, whose next events were scheduled for the end of the pause.
     fn go_on(&mut self, id: NodeId) {
         let now = self.heap.now();
         let Some(node) = self.nodes.get_mut(&id) else { return };
@@ -77,16 +77,17 @@ impl World {
         }
     }
 
-    /// Runs until everything is well, at most for `limit`; then until it is quiet. Reports what is not.
+    /// Runs until the cluster has recovered, then checks that it becomes idle. Returns the recovery time, and reports a
+    /// violation if it exceeds `limit`.
     pub fn settle(&mut self, limit: Duration) -> Duration {
         let begun = self.heap.now();
-        // A hand-over that came to nothing among the faults is not tried again at once.
+        // A leadership transfer that failed during the faults is retried only after a back-off.
         let limit = limit + self.plan.timings.preferred_after.unwrap_or_default() * 12;
-        // A replica with a torn tail waits so long for a node whose disk is lost, that is kept down, or that waits to be readmitted.
+        // A replica with a torn tail waits `TORN_WAIT` for a node that is lost, barred or not yet readmitted.
         let is_one_away = self.replacing.is_some() || self.voteless.is_some() || self.recovering.is_some();
         let limit = if is_one_away && self.power_lost.is_some() { limit + TORN_WAIT } else { limit };
-        // An operator who is draining a node goes on, and ends its process then: the cluster has as long again after that.
-        // Two brokers that come back empty get their copies one after the other.
+        // An operator who is draining a node finishes and then kills it, so the cluster needs a second recovery period.
+        // The same applies to two empty brokers, which receive their replicas one after the other.
         let is_regrown = self.survivor.is_some() || self.former_survivor.is_some();
         let limit = if self.retiring.is_some() || is_regrown { limit * 2 } else { limit };
         let end = begun + limit;
@@ -110,7 +111,7 @@ impl World {
         took
     }
 
-    /// Ends the story of a run that does not come to rest with where each replica stands, and where it is wanted.
+    /// Appends each replica's state and target placement to the trace of a run that failed to recover.
     fn trace_standstill(&mut self) {
         for ((node, group), view) in self.views.clone() {
             self.trace(Place::at(node, group), "stands", 0, || {
@@ -126,12 +127,12 @@ impl World {
 
     fn pass(&mut self, span: Duration) {
         let until = self.heap.now() + span;
-        // The clock has to get there even if nothing happens until then.
+        // Schedule a dummy event, so that the clock advances even if nothing else happens.
         self.heap.push(until, Step::Client { client: usize::MAX, at: until });
         self.run(until);
     }
 
-    /// Why the cluster is not well yet.
+    /// Returns the reason why the cluster has not recovered yet, or `None` if it has.
     fn complaint(&mut self) -> Option<String> {
         if let Some(node) = self.nodes.values().find(|node| node.process.is_none()) {
             return Some(format!("node {} is down", node.id));
@@ -144,7 +145,7 @@ impl World {
         };
         let units = self.nodes.values().filter_map(|node| node.process.as_ref());
         if units.flat_map(|process| &process.shards).any(hangs) {
-            // It began before the faults ended.
+            // The sync round started before the faults stopped.
             return Some("a sync hangs still".to_owned());
         }
         let partitions = self.plan.topics.iter().sum::<u32>() as usize;
@@ -217,7 +218,7 @@ impl World {
         None
     }
 
-    /// Partitions are led by their preferred replicas, where leaders go back to these.
+    /// Describes a partition that is not led by its preferred replica, in runs that return leadership to it.
     fn misled(&self) -> Option<String> {
         self.plan.timings.preferred_after?;
         let is_slow =
@@ -233,7 +234,7 @@ impl World {
             let preferred = partition.wanted().next()?;
             let replicas = self.replicas(partition.group);
             let (leader, _) = replicas.iter().find(|(_, view)| view.leads)?;
-            // A closed replica leads nothing. One whose bytes went bad may not have noticed: then it leads until it does.
+            // A closed replica cannot lead. One with undetected corruption leads until the corruption is found.
             let can_lead = replicas.iter().any(|(life, _)| life.node == preferred);
             if leader.node != preferred && can_lead {
                 return Some(format!("{leader} leads group {}, not node {preferred}", partition.group));
@@ -242,7 +243,7 @@ impl World {
         None
     }
 
-    /// Every node holds the logs of the topics that there are, and nothing of those that were deleted.
+    /// Describes a node that has not opened one of its logs, or still has the files of a deleted topic.
     fn leftovers(&mut self) -> Option<String> {
         let image = self.users.image().clone();
         let partitions: Vec<_> = image.topics.iter().flat_map(|topic| &topic.partitions).collect();
@@ -274,26 +275,26 @@ impl World {
         self.views.iter().filter_map(of).map(|view: &View| (view.life, view)).collect()
     }
 
-    /// After a while in which lazy notes are written, only signs of life may be exchanged. Two lazy flushes may follow
-    /// each other: one with the last notes, which may bring a vote along, and one that says that vote was synced.
+    /// Waits for lazy writes to finish, then checks that nodes exchange only heartbeats. The wait covers two lazy
+    /// flushes: one with the last commit hints and possibly a vote, and one that marks that vote as fsynced.
     fn rest(&mut self) {
         self.pass(self.plan.timings.note_interval * 2 + Duration::from_millis(2500));
         if self.plan.upkeep.is_any() {
-            // Tombstones that have just become old enough, and segments that have just been sealed.
+            // Wait for cleanup of tombstones that have just expired and segments that were just sealed.
             self.pass(self.plan.timings.retention_interval * 4 + Duration::from_secs(2));
         }
         if let Some(ms) = self.plan.upkeep.retention_ms_max() {
             self.pass(Duration::from_millis(ms) + self.plan.timings.clock_settle);
         }
         if let Some(grouping) = self.plan.grouping {
-            // Members that are gone without a word, and what is written of that.
+            // Wait until vanished members have expired and the coordinator has recorded that.
             self.pass(grouping.session * 3);
         }
         let before = self.counts;
         let rounds = self.sync_rounds();
         self.pass(Duration::from_secs(2));
         let (messages, rounds) = (self.counts.messages - before.messages, self.sync_rounds() - rounds);
-        // A replica that stays closed is asked for ever, now and then.
+        // A replica that stays closed is probed indefinitely.
         let messages = if self.rotten.is_empty() { messages } else { 0 };
         if self.counts.elections > before.elections || messages > 0 || rounds > 0 {
             let what = format!(
@@ -316,7 +317,7 @@ impl World {
             .sum()
     }
 
-    /// Every replica's log, read again from its first byte.
+    /// Rereads every replica's log from its start, and reports the final state to the checkers.
     fn final_facts(&mut self) {
         for ((node, group), view) in self.views.clone() {
             let shard = self.shard_of(group);
@@ -347,7 +348,7 @@ impl World {
         }
     }
 
-    /// How far the run has come, for a failing seed's report.
+    /// Returns the virtual time since the start of the run.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.heap.now().since(Monotonic::ZERO)

@@ -1,4 +1,4 @@
-//! Faults: what goes wrong, and how it ends.
+//! Injects the faults of the plan, and schedules their end.
 
 use raftline_executor::readmission::VOTES_LOST;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::random::Odds;
 use crate::trace::Place;
 
 impl World {
-    /// A fault comes, and comes again later.
+    /// Injects the plan's fault with index `number`, and schedules its next occurrence.
     pub(super) fn fault(&mut self, number: usize) {
         if self.calm_since.is_some() {
             return;
@@ -48,7 +48,7 @@ impl World {
                 let until = self.heap.now() + self.spell();
                 self.mark(Mark::Paused);
                 self.with_node(victim, |node| node.paused_until = until);
-                // Where an operator decides, it may wake up without having heard of its successor.
+                // In runs that alter topics, a paused controller may resume without having heard of its successor.
                 if self.plan.upkeep.meddling.is_some() && self.rng.coin() {
                     let mut pairs = self.network.pairs();
                     pairs.retain(|(_, to)| *to == victim);
@@ -84,7 +84,7 @@ impl World {
         }
     }
 
-    /// A new leader may have to fall soon, in the middle of its first replication.
+    /// Sometimes schedules a new leader to fail during its first replication.
     pub(super) fn shorten_reign(&mut self, life: Life, group: GroupId) {
         let settled = self.heap.now() > Monotonic::ZERO + self.plan.grace;
         if settled && self.calm_since.is_none() && self.rng.hit(self.plan.short_reigns) {
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// Cuts a leader off, or ends its process, if it still leads.
+    /// Isolates or kills a leader, if it still leads.
     pub(super) fn fall(&mut self, life: Life, group: GroupId) {
         let leads = self.views.get(&(life.node, group)).is_some_and(|view| view.life == life && view.leads);
         if self.calm_since.is_some() || !leads {
@@ -113,12 +113,12 @@ impl World {
         }
     }
 
-    /// Ends a process, one way or the other; another is started later.
+    /// Crashes a node's process, and schedules its restart.
     pub(super) fn die(&mut self, id: NodeId, death: Death) {
         let now = self.heap.now();
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let Some(process) = node.process.take() else { return };
-        // Two logs without their ends are one too many.
+        // While one disk is lost, a power cut could take the tail of a second replica.
         let death = if self.replacing.is_some() { Death::Kill } else { death };
         if death == Death::PowerLoss {
             self.power_lost = Some(now);
@@ -128,7 +128,7 @@ impl World {
         node.descriptors_max = None;
         node.paused_until = now;
         if self.plan.upkeep.retention_ms_max().is_some() {
-            // A clock that is off from the start, with fewer than two others in reach, cannot be told from a right one.
+            // A node cannot detect a clock that is wrong from its start unless it can reach two peers.
             node.wall_skew = 0;
         }
         drop(process);
@@ -149,7 +149,7 @@ impl World {
         self.heap.push(now + down, Step::Start(id));
     }
 
-    /// Whether the process dies before its next effect; if so, it is dead now.
+    /// Counts down to a scheduled crash before each effect. Returns whether the process is dead.
     pub(super) fn dies_now(&mut self, life: Life) -> bool {
         let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
             return true;
@@ -169,8 +169,8 @@ impl World {
         }
     }
 
-    /// Records go by age: one node's clock jumps by days, or those of all nodes do at once, as after a wrong word from the
-    /// server that they follow; or all are set right.
+    /// Tests time-based retention. Resets all clocks if any is wrong. Otherwise moves one clock by up to nine days, or
+    /// all clocks together as a faulty time server would.
     fn clock_jumps_far(&mut self, victim: NodeId) {
         let is_off = |node: &crate::node::Node| node.wall_skew != 0;
         if self.nodes.values().any(is_off) {
@@ -192,7 +192,7 @@ impl World {
         self.with_node(victim, |node| node.wall_skew = skew);
     }
 
-    /// The nodes fall into two parts; more often than not the victim is alone.
+    /// Splits the network in two. More often than not, the victim is alone on its side.
     fn partition(&mut self, victim: NodeId) {
         let mut ids = self.ids();
         self.rng.shuffle(&mut ids);
@@ -206,7 +206,7 @@ impl World {
         self.cut(pairs);
     }
 
-    /// Messages of the victim do not arrive, or it does not get any, or a few pairs are cut one way.
+    /// Blocks the victim's outgoing messages, its incoming messages, or two random directions.
     fn one_way(&mut self, victim: NodeId) {
         let kind = self.rng.between(0, 2);
         let mut pairs = self.network.pairs();
@@ -228,7 +228,7 @@ impl World {
         self.heap.push(end, Step::Mend(pairs));
     }
 
-    /// A partition ends. Some connections broke in it, as their ends notice only now.
+    /// Ends a network partition. About half of the affected connections turn out to be broken.
     pub(super) fn mend(&mut self, pairs: &[(NodeId, NodeId)]) {
         self.trace(Place::WORLD, "mend", pairs.len() as u64, || format!("{pairs:?}"));
         self.network.mend(pairs);
@@ -239,7 +239,7 @@ impl World {
         }
     }
 
-    /// One shard's thread hangs; the node's other shards and its pulse go on.
+    /// Suspends one shard's thread, while the node's other shards and its heartbeats continue.
     fn pause_shard(&mut self, victim: NodeId) {
         let now = self.heap.now();
         let until = now + self.spell() * 2;
@@ -267,7 +267,8 @@ impl World {
         }
     }
 
-    /// A group's storage gave up. Only rot of this very log excuses that, or a failing sync, which ends the process.
+    /// Handles a closed replica. That is a violation unless an injected fault on this log or a failed fsync explains
+    /// it.
     pub(super) fn group_failed(&mut self, life: Life, group: GroupId, reason: &str) {
         self.trace(Place::at(life.node, group), "closed", 0, || reason.to_owned());
         if group == GroupId::COORDINATOR {
@@ -290,7 +291,7 @@ impl World {
         }
     }
 
-    /// The files of deleted topics have just gone, which nobody has heard yet: the process may die now.
+    /// Sometimes crashes the process after it has removed a deleted topic's files, but before the shard is notified.
     pub(super) fn dies_after_removal(&mut self, life: Life) -> bool {
         let deletes = self.plan.upkeep.meddling.as_ref().is_some_and(|meddling| meddling.deletes);
         let dies = deletes && self.calm_since.is_none() && self.rng.hit(Odds::percent(8));
@@ -301,7 +302,7 @@ impl World {
         dies
     }
 
-    /// How long something lasts.
+    /// Returns a random duration for a fault.
     pub(super) fn spell(&mut self) -> Duration {
         let (least, most) = match self.plan.family {
             Family::Plain => (20, 2500),
@@ -310,7 +311,8 @@ impl World {
         self.rng.span(Duration::from_millis(least), Duration::from_millis(most))
     }
 
-    /// Whom a fault hits: a leader as often as anybody, and where an operator works on topics the one who decides about them.
+    /// Picks the node for a fault: a leader at least half of the time, and often the controller in runs that alter
+    /// topics.
     fn victim(&mut self) -> Option<NodeId> {
         let decides = |((node, group), view): (&(NodeId, GroupId), &View)| {
             (*group == GroupId::COORDINATOR && view.leads).then_some(*node)
@@ -339,5 +341,5 @@ impl World {
     }
 }
 
-/// A few round trips and syncs of the adversarial family.
+/// The longest time until a new leader fails: a few round trips and fsyncs in the adversarial family.
 const REIGN_MAX: Duration = Duration::from_millis(60);

@@ -1,5 +1,6 @@
-//! A partition begins with one replica and gets a second one. Then the first, whose log once named it alone, loses that log and its votes.
-//! Nothing may be committed until an operator recovers the partition from the other one.
+//! The `LostFounder` fault. A partition starts with one replica, its founder, and gains a second. The founder, which
+//! was once the sole voter, then loses its log and votes. Nothing may commit until an operator recovers the partition
+//! from the other replica.
 
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_shard::types::{CoordinatorCommand, Pinning};
@@ -14,7 +15,8 @@ use crate::node::Death;
 const TOPIC: &str = "topic-1";
 
 impl World {
-    /// The next step, once in a run: the second replica, on `node`; or the loss.
+    /// Takes the fault's next step, each once per run: adds the second replica on `node`, or destroys the founder's
+    /// log.
     pub(super) fn lose_founder(&mut self, node: NodeId) {
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };
         let partition = &topic.partitions[0];
@@ -56,7 +58,7 @@ impl World {
         others.all(|(_, view)| view.memberships.iter().all(|it| it.is_majority(|voter| voter != node)))
     }
 
-    /// The operator looks, and acts once the founder's replica is open and has had time to do harm.
+    /// Starts the unsafe recovery once the founder's replica has reopened and has had time to misbehave.
     pub(super) fn rescue(&mut self) {
         let Some((founder, other)) = self.stranded else { return };
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };

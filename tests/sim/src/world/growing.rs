@@ -1,5 +1,5 @@
-//! Long runs: what comes and goes must not add up. Once a virtual second each process and its disk are asked how much they
-//! hold, and each answer has a bound that does not depend on how long the run is.
+//! Checks long runs for leaks. Once per virtual second, it compares each node's queues, open files and disk usage with
+//! bounds that do not depend on the length of the run.
 
 use std::time::Duration;
 
@@ -7,30 +7,30 @@ use super::{Step, World};
 use crate::facts::Fact;
 use crate::marks::Mark;
 
-/// Between two looks.
+/// The interval between two checks.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A request takes a place in up to three collections, is given up by its client and sent anew, and waits here until its own
-/// deadline.
+/// The slots that one request can occupy. It is in up to three collections, and stays until its deadline even after the
+/// client has timed out and resent it.
 const PLACES_PER_REQUEST: u64 = 3 * 4;
 
-/// Entries whose commit is outstanding while a leader is cut off, for each batch that a client has in flight.
+/// The uncommitted entries that an isolated leader can accumulate per batch that a client has in flight.
 const PENDING_PER_BATCH: u64 = 16;
 
-/// Plans and pieces of work of each kind that a group may have.
+/// The allowed number of timers, and of pending executor jobs, per group.
 const PLANS_PER_GROUP: u64 = 12;
 
-/// Files that are open though they have no name any more: a log's last segments, a few for each group.
+/// The allowed number of open but unlinked files per group. They are a log's most recently deleted segments.
 const NAMELESS_PER_GROUP: u64 = 8;
 
-/// Segments beyond what a topic keeps: being filled, allocated ahead, let go and not removed yet.
+/// The segments allowed beyond the retention limit: active, preallocated, or trimmed but not yet removed.
 const SEGMENTS_SPARE: u64 = 8;
 
-/// The cluster's own log and the state files.
+/// The disk space allowed for the metadata log and the state files.
 const OTHER_BYTES: u64 = 1 << 20;
 
 impl World {
-    /// Begins to look, if this run is one for it.
+    /// Schedules the next check, if this is a long run.
     pub(super) fn watch_growth(&mut self) {
         if self.plan.is_watched {
             let at = self.heap.now() + LOOK;
@@ -38,7 +38,7 @@ impl World {
         }
     }
 
-    /// How much everybody holds now.
+    /// Reports each node's current resource usage to the checkers.
     pub(super) fn look_at_growth(&mut self) {
         if self.calm_since.is_some() {
             return;

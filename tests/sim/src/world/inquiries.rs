@@ -1,4 +1,4 @@
-//! Questions about offsets, and what the checkers are shown of them.
+//! Sends offset queries to shards, and reports the queries and their results to the checkers.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::marks::Mark;
 use crate::trace::{Place, mix};
 
 impl World {
-    /// A question arrives at a node: from now on its answer may not go back.
+    /// Reports a query's arrival, which fixes the lowest acceptable result, and returns the event for the shard.
     pub(super) fn ask_offset(
         &mut self,
         request: RequestId,
@@ -23,14 +23,14 @@ impl World {
         if let Some(query) = queried(query) {
             self.judge.fact(&Fact::Asked { question: request.0, group, query });
         }
-        // Half of those who ask for the end read it where they are, behind a barrier.
+        // Half of the queries for the end offset read it from the local replica, after a read barrier.
         if query == OffsetQuery::Latest && self.rng.coin() {
             return Event::Barrier { request, group, assurance: Assurance::Lease };
         }
         Event::ListOffset { request, group, query }
     }
 
-    /// An answer leaves a node.
+    /// Reports a query's result as it leaves the node.
     pub(super) fn judge_offset(
         &mut self,
         life: Life,
@@ -56,7 +56,7 @@ impl World {
             (OffsetQuery::EndOfTerm(_), OutReply::EndOfTerm { found: Some((term, end)), .. }) => {
                 Answered::EndOfTerm(*term, *end)
             }
-            // Its readers begin where the log does.
+            // The term precedes the log, so its readers continue at the log's start.
             (OffsetQuery::EndOfTerm(term), OutReply::EndOfTerm { found: None, start }) => {
                 Answered::EndOfTerm(term, *start)
             }

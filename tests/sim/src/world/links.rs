@@ -1,4 +1,4 @@
-//! Connections and messages between nodes.
+//! Manages the connections between nodes, and delivers their messages.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::network::{Arrival, Fate, Flight};
 use crate::trace::{Place, mix};
 
 impl World {
-    /// A message left an executor.
+    /// Reports a message that an executor sent, and schedules its delivery.
     pub(super) fn sent(&mut self, life: Life, to: NodeId, message: PeerMessage, fate: Fate) {
         let PeerMessage { group, body } = &message;
         if let PeerBody::Raft { message: raft, .. } = body {
@@ -41,7 +41,7 @@ impl World {
         }
     }
 
-    /// Shows the checkers what a message says, beside what the disk holds.
+    /// Traces a Raft message. Reports votes and acknowledgements to the checkers, with the sender's durable state.
     fn spoke(&mut self, life: Life, to: NodeId, group: GroupId, message: &Message, fate: &Fate) {
         let word = match fate {
             Fate::Busy => "busy",
@@ -78,7 +78,7 @@ impl World {
         }
     }
 
-    /// A copy of a message reaches its node.
+    /// Delivers one copy of a message to its node, unless the network drops it.
     pub(super) fn arrive(&mut self, flight: Flight, boot: BootId, message: PeerMessage, nth: usize) {
         match self.network.arrive(flight) {
             Arrival::Dead => return,
@@ -88,7 +88,7 @@ impl World {
         let (from, to) = (flight.from, flight.to);
         let PeerMessage { group, body } = message;
         match body {
-            // Said by the node around the shard, which is not simulated.
+            // These messages belong to broker code outside the shard, which is not simulated.
             PeerBody::Leads(_) | PeerBody::Closed { .. } | PeerBody::Applied(_) => {}
             PeerBody::Alive(sign) => self.news(to, News::Sign(from, boot, sign)),
             PeerBody::Side { message, entries } => {
@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    /// Where messages are lost, as many have a bit of their entries flipped. Says whether this one has.
+    /// Flips a bit in `entries` with the same probability as message loss. Returns whether it did.
     fn garbles(&mut self, entries: &mut [u8]) -> bool {
         let does = !entries.is_empty() && self.calm_since.is_none() && self.rng.hit(self.plan.network.loss);
         if does {
@@ -139,8 +139,7 @@ impl World {
         does
     }
 
-    /// A process started: it dials everybody, and everybody who still holds a connection to its predecessor finds
-    /// that it is dead.
+    /// Connects a new process to all peers. Peers still connected to the previous process see that connection break.
     pub(super) fn connect_after_start(&mut self, id: NodeId) {
         for peer in self.ids().into_iter().filter(|peer| *peer != id) {
             self.dial_soon(id, peer, Duration::from_millis(5));
@@ -152,7 +151,7 @@ impl World {
         }
     }
 
-    /// A process ended: its own connections are gone. Its peers notice at once if the machine lives to tell them.
+    /// Closes a dead process's connections. Peers notice within milliseconds if `told`, and otherwise after a timeout.
     pub(super) fn disconnect_after_death(&mut self, id: NodeId, told: bool) {
         for peer in self.ids().into_iter().filter(|peer| *peer != id) {
             self.network.hang_up(id, peer);
@@ -165,7 +164,7 @@ impl World {
         }
     }
 
-    /// A connection broke, and the node that dialled it notices.
+    /// Notifies the dialling node that its connection broke, and schedules a reconnection.
     pub(super) fn broken(&mut self, from: NodeId, to: NodeId, generation: u64) {
         if self.network.connection(from, to) == Some(generation) {
             self.network.hang_up(from, to);
@@ -210,7 +209,7 @@ impl World {
     }
 }
 
-/// Stands for a message in the trace's hash.
+/// Hashes a message for the trace.
 fn digest(message: &Message) -> u64 {
     let id = |id: raftline_proto::ids::EntryId| mix(id.term.0) ^ id.index.0;
     let (kind, term, rest) = match message {

@@ -1,4 +1,5 @@
-//! What an executor sees of the world: messages go into the network at once, all else is noted for the world.
+//! The executor's simulated environment. Messages enter the network immediately, and all output is queued for the
+//! world.
 
 use std::io;
 use std::sync::Arc;
@@ -15,58 +16,57 @@ use raftline_storage::{Allocation, SimDisk};
 
 use crate::network::{Class, Fate, Network};
 
-/// One executor's way out, for as long as one of its methods runs.
+/// The environment that is passed to an executor for one call.
 pub struct Port<'a> {
     pub from: NodeId,
-    /// The virtual time.
+    /// The current virtual time.
     pub now: Monotonic,
-    /// Where messages go.
     pub network: &'a mut Network,
-    /// All that came out, in order.
+    /// The executor's output, in order.
     pub out: Vec<Out>,
 }
 
-/// Something that came out of an executor.
+/// One action that an executor requested from its environment.
 pub enum Out {
-    /// A message to a peer, and what the network makes of it.
+    /// A message to a peer, with the outcome that the network chose.
     Message(NodeId, PeerMessage, Fate),
-    /// An answer to a client.
+    /// A reply to a request.
     Reply(RequestId, OutReply),
     /// A sync round to run.
     Round(SyncRound<SimDisk>),
-    /// An allocation to run.
+    /// A preallocation to run.
     Allocate(GroupId, Allocation<SimDisk>),
     /// A compaction to run.
     Compact(CompactionJob<SimDisk>),
-    /// Files to rename and to remove.
+    /// Files to rename or remove.
     Files(Box<FileWork<SimDisk>>),
     Free(Trash<SimDisk>),
     Read(ReadJob<SimDisk>),
-    /// A new image.
+    /// A new metadata image.
     Image(Arc<MetadataImage>),
     /// A change of leader or role.
     Leader {
         group: GroupId,
         term: Term,
         leader: Option<NodeId>,
-        /// This replica's role.
+        /// The role of this replica.
         role: Role,
     },
-    /// The coordinator is to hear this.
+    /// A command for the controller.
     Report(CoordinatorCommand),
-    /// Something impossible.
+    /// A broken invariant.
     Alarm(GroupId, ShardAlarm),
-    /// A group is closed.
+    /// A replica was closed.
     Failed(GroupId, String),
-    /// The process must die.
+    /// An fsync failed, so the process must exit.
     SyncFailed(String),
-    /// A damaged log is repaired, or discarded.
+    /// A corrupt log was repaired or discarded.
     Repaired(GroupId),
     /// Shipped segments have replaced a log.
     Installed(GroupId),
-    /// A group is gone.
+    /// A replica was deleted.
     Deleted(GroupId),
-    /// The shard is drained.
+    /// The shard has finished shutting down.
     Drained,
 }
 
@@ -155,7 +155,7 @@ impl Outside<SimDisk> for Port<'_> {
     }
 }
 
-/// A message's stream and size, as in the transport.
+/// Returns a message's stream and size, following the real transport.
 fn weigh(message: &PeerMessage) -> (Class, u64) {
     const ENVELOPE_BYTES: u64 = 40;
     let class = match &message.body {

@@ -1,4 +1,4 @@
-//! Each node's pulse: beside its shards, as its own thread is in production.
+//! Drives each node's heartbeat monitor, independently of its shards, as its own thread does in production.
 
 use raftline_executor::payload::{PeerBody, PeerMessage};
 use raftline_proto::ids::{BootId, GroupId, NodeId};
@@ -13,21 +13,21 @@ use crate::facts::Life;
 use crate::marks::Mark;
 use crate::trace::{Place, mix};
 
-/// What a pulse is told.
+/// An event that is delivered to a heartbeat monitor.
 #[derive(Clone, Debug)]
 pub enum News {
-    /// A sign of life came.
+    /// A heartbeat arrived.
     Sign(NodeId, BootId, Sign),
-    /// A connection was made.
+    /// A connection was established.
     Connected(NodeId),
     /// A connection broke.
     Disconnected(NodeId),
-    /// Nothing listens there.
+    /// A connection was refused.
     Refused(NodeId),
 }
 
 impl World {
-    /// The node that runs now hears something; one that is stopped hears it when it goes on.
+    /// Delivers an input to a node's current process. A paused process receives it on resuming.
     pub(super) fn news(&mut self, to: NodeId, news: News) {
         if let Some(life) = self.nodes.get(&to).and_then(|node| node.life()) {
             self.hear(life, news);
@@ -36,7 +36,7 @@ impl World {
 
     pub(super) fn hear(&mut self, life: Life, news: News) {
         let now = self.heap.now();
-        // What a node says of a disk that it has lost since does not count for the next one.
+        // Ignore the count of state changes in a heartbeat about a disk that the sender has since lost.
         let is_of_lost_disk = match &news {
             News::Sign(from, boot, _) => self.nodes.get(from).is_some_and(|node| {
                 node.former_image.is_some()
@@ -73,7 +73,7 @@ impl World {
         self.plan_beat(life);
     }
 
-    /// The pulse's time has come.
+    /// Ticks the heartbeat monitor, unless the timer `at` is outdated.
     pub(super) fn beat(&mut self, life: Life, at: Monotonic) {
         let now = self.heap.now();
         let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
@@ -104,7 +104,7 @@ impl World {
         self.plan_beat(life);
     }
 
-    /// Plans the pulse's next beat.
+    /// Schedules the monitor's next tick.
     pub(super) fn plan_beat(&mut self, life: Life) {
         let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
             return;
@@ -132,7 +132,7 @@ impl World {
                         }
                     }
                 }
-                // For people.
+                // Round-trip times are used only for metrics.
                 Beat::RoundTrip { .. } => {}
                 Beat::Tell { peer, change } => {
                     if peer == life.node {
@@ -150,7 +150,7 @@ impl World {
     }
 }
 
-/// The pulse of a process that begins now.
+/// Creates the heartbeat monitor of a process that starts at `now`.
 pub fn new_pulse(config: &raftline_shard::ShardConfig, now: Now) -> Pulse {
     let peers = config.peers.iter().copied();
     Pulse::new(config.node, config.shards, config.timings, peers, now)

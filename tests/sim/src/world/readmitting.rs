@@ -1,4 +1,5 @@
-//! A node's state file is damaged while it is down, and it comes back without that shard's votes. One node at a time.
+//! The `LostVotes` fault. A stopped node's state file is corrupted, and the node is readmitted without that shard's
+//! votes. Only one node is affected at a time.
 
 use std::time::Duration;
 
@@ -14,19 +15,19 @@ use crate::node::{Death, Node};
 use crate::random::Odds;
 use crate::trace::Place;
 
-/// What a node has lost.
+/// The data that a node loses before its readmission.
 #[derive(Clone, Copy)]
 pub(super) enum Loss {
-    /// The votes of any shard, and perhaps the logs that the others can do without.
+    /// The votes of a random shard, and possibly the logs of which enough other copies exist.
     Any,
-    /// The votes of this shard, which nobody is left to make up for.
+    /// The votes of this shard, when no other replica remains to report the terms.
     OfSurvivor(u32),
-    /// This log, with the votes and floors of its shard.
+    /// This group's log, and the votes and durable floors of its shard.
     Log(GroupId),
 }
 
 impl World {
-    /// The victim dies and loses its votes, if all others have theirs.
+    /// Kills the victim and makes it lose its votes, if all other nodes have theirs.
     pub(super) fn lose_votes(&mut self, victim: NodeId) {
         if self.all_have_votes() && self.has_majorities_without(victim) {
             self.voteless = Some((victim, Loss::Any));
@@ -34,7 +35,8 @@ impl World {
         }
     }
 
-    /// Whom an operator is about to recover from may lose the votes of a shard as well, but not that about the metadata. Says whether.
+    /// Sometimes makes the survivor of an unsafe recovery lose a shard's votes, except for the metadata group's shard.
+    /// Returns whether it did.
     pub(super) fn survivor_loses_votes(&mut self, survivor: NodeId, shard: usize) -> bool {
         let loses = shard > 0 && self.all_have_votes() && self.rng.hit(Odds::percent(70));
         if loses {
@@ -58,12 +60,12 @@ impl World {
             && self.nodes.values().all(|node| self.terms_of(node).is_some())
     }
 
-    /// Before a node starts. Says whether it may: one without its votes waits until enough others tell their terms.
+    /// Readmits a node that lost its votes. Returns whether the node may start, which needs the terms of enough peers.
     pub(super) fn readmit(&mut self, id: NodeId) -> bool {
         let Some((_, loss)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
         if matches!(loss, Loss::Any) && self.needs_vote_of(id) {
-            // A partition has set out for two voters since. Without this one's votes no majority of it would be sound, and
-            // only a recovery could help (docs/decisions/0024): the state file is not damaged after all.
+            // A partition has since begun to move to two voters. Without this node's votes it would have no intact
+            // majority and would need an unsafe recovery (docs/decisions/0024), so cancel the fault.
             self.voteless = None;
             return true;
         }
@@ -97,14 +99,14 @@ impl World {
         true
     }
 
-    /// Says of which shard.
+    /// Applies `loss` to a node's disk, and returns the affected shard.
     fn suffer(&mut self, id: NodeId, loss: Loss) -> u32 {
         let any = self.rng.index_through(self.shards() - 1);
         let shard = if let Loss::Log(group) = loss { self.shard_of(group) } else { any };
         let shard = u32::try_from(shard).expect("few shards");
         match loss {
             Loss::OfSurvivor(shard) => {
-                // Those who knew its terms are gone.
+                // The replicas that knew these terms are gone.
                 for it in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
                     if self.shard_of(it.group) == shard as usize {
                         self.judge.fact(&Fact::TermForgotten { node: id, group: it.group });
@@ -119,7 +121,7 @@ impl World {
         shard
     }
 
-    /// A running node asks for the terms that it lacks, until its disk says that it has all.
+    /// Surveys the peers for the terms that a running node still lacks. Repeats until the node's disk has them all.
     pub(super) fn readmit_the_rest(&mut self) {
         let Some((id, shard)) = self.unknown else { return };
         let node = &self.nodes[&id];
@@ -156,7 +158,8 @@ impl World {
         });
     }
 
-    /// The shard's floors are gone as well, and its logs of partitions that have two more copies, of the metadata, and one `more`.
+    /// Deletes a shard's state and floors, its metadata log, its logs that have two other copies, and the log of
+    /// `more`.
     fn lose_logs(&mut self, id: NodeId, shard: u32, more: Option<GroupId>) {
         let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
         self.with_node(id, |node| node.former_image = Some(disk.durable()));
@@ -174,7 +177,7 @@ impl World {
         }
     }
 
-    /// What the others tell, if a majority of them follows the coordinator's leader.
+    /// Collects the other nodes' terms. Returns `None` unless a majority of voters confirms the controller's term.
     fn survey(&self, own: NodeId, out_of_reach: Option<NodeId>) -> Option<Survey> {
         let (mut survey, mut answering) = (Survey::default(), Vec::new());
         for node in self.nodes.values().filter(|node| node.id != own && Some(node.id) != out_of_reach) {
@@ -183,7 +186,7 @@ impl World {
                 survey.add(node.id, told);
             }
         }
-        // One that runs has its vote about the metadata, and may lead.
+        // If the node itself is running, it already has its vote in the metadata group and may be the controller.
         let of_own = self.nodes[&own]
             .process
             .as_ref()
@@ -198,7 +201,8 @@ impl World {
         is_confirmed.then_some(survey)
     }
 
-    /// A node's terms, the coordinator group's first, if it has the latest metadata and its replicas open.
+    /// Returns a node's terms, starting with the metadata group's, if its metadata is current and its replicas are
+    /// open.
     fn terms_of(&self, node: &Node) -> Option<ReplicaTerms> {
         let (image, mut told) = (self.users.image(), ReplicaTerms::default());
         let here = image
@@ -215,5 +219,5 @@ impl World {
     }
 }
 
-/// Between two surveys of a node that runs.
+/// The interval between two surveys by a running node.
 const ASK_EVERY: Duration = Duration::from_millis(200);

@@ -1,6 +1,8 @@
-//! Two of a partition's three replicas go away, and an operator has the third go on alone. Then they come back with their old logs.
+//! The `LostMajority` fault. Two of a partition's three replicas are killed, and an operator recovers it from the
+//! third. The two then return with their old logs.
 //!
-//! The checkers allow no loss. So the survivor holds all that is committed, and the old replicas never meet each other.
+//! The checkers allow no data loss. The survivor therefore holds all committed entries, and the old replicas never
+//! meet.
 
 use raftline_executor::readmission::WaitingLog;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Position};
@@ -14,19 +16,19 @@ use crate::marks::Mark;
 use crate::node::{Death, Node};
 use crate::trace::Place;
 
-/// A recovery under way.
+/// The state of an unsafe recovery in progress.
 #[derive(Clone)]
 pub(super) struct Recovering {
     group: GroupId,
     command: CoordinatorCommand,
-    /// The partition's recoveries before this one.
+    /// The partition's recovery epoch before this recovery.
     epoch: u64,
-    /// The first comes back at any time, the second once the first has a new replica.
+    /// The killed nodes. The first restarts at any time, and the second only after the first has a new replica.
     away: [NodeId; 2],
 }
 
 impl World {
-    /// The others of one of the survivor's partitions go away.
+    /// Kills the other replicas of one of `survivor`'s partitions, and starts the recovery.
     pub(super) fn lose_majority(&mut self, survivor: NodeId) {
         let Some(mut recovering) = self.recovery_by(survivor).filter(|_| self.recovering.is_none()) else {
             return;
@@ -43,7 +45,7 @@ impl World {
                 Some(Position::ZERO),
             )
         {
-            // All that the operator is told of it.
+            // Without the votes, the operator sees only the term of the last entry.
             *term = log.last.term;
         }
         for node in recovering.away {
@@ -54,7 +56,7 @@ impl World {
         self.recovering = Some(recovering);
     }
 
-    /// The operator has a partition go on without its founder, which runs.
+    /// Starts the recovery of a partition without its founder, which is still running.
     pub(super) fn recover_without(&mut self, founder: NodeId, group: GroupId, command: CoordinatorCommand) {
         self.have_decided(command.clone(), Step::Recover);
         self.recovering = Some(Recovering { group, command, epoch: 0, away: [founder; 2] });
@@ -77,7 +79,7 @@ impl World {
         committed.is_some_and(|last| self.durable.log(&self.nodes[&node], group).has(last.digest.id()))
     }
 
-    /// What an operator asks for, if the survivor's replica is open.
+    /// Builds the command that recovers a partition, or returns `None` if the survivor's replica is not open.
     pub(super) fn recovery_of(
         &mut self,
         topic: &TopicImage,
@@ -95,7 +97,7 @@ impl World {
         })
     }
 
-    /// The operator looks how far it is.
+    /// Checks the recovery's progress, and retries or finishes it.
     pub(super) fn recover(&mut self) {
         let Some(Recovering { group, command, epoch, away }) = self.recovering.clone() else { return };
         let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
@@ -107,7 +109,7 @@ impl World {
                 self.heap.push(self.heap.now(), Step::Start(away[1]));
                 self.mark(Mark::Recovered);
             }
-            // The survivor may be down for a moment.
+            // The command was rejected, perhaps because the survivor is briefly down, so retry.
             None if self.users.replacer().is_some_and(|it| it.take_answer().is_some()) => {
                 self.have_decided(command, Step::Recover)
             }

@@ -1,6 +1,8 @@
-//! A node loses its disk for good. An operator has the cluster go on without it, and the node comes back with an empty one.
+//! The `LostDisk` fault. A node loses its disk permanently. An operator removes it from the cluster, and it rejoins
+//! with an empty disk.
 //!
-//! One node at a time, and only where the others can go on: what nobody else holds is lost.
+//! The fault affects one node at a time, and only if the others can continue, since data held nowhere else would be
+//! lost.
 
 use raftline_shard::types::Removal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,14 +23,14 @@ use crate::marks::Mark;
 use crate::node::Death;
 use crate::trace::Place;
 
-/// Between two looks at what the operator was told.
+/// The interval at which the operator polls for progress.
 pub(super) const LOOK: Duration = Duration::from_millis(10);
 
 impl World {
-    /// A node's disk is lost, unless that would be too much.
+    /// Destroys the victim's disk, unless the cluster could not tolerate that now.
     pub(super) fn lose_disk(&mut self, victim: NodeId) {
         let command = self.removal(victim);
-        // Who may have lost the end of its log waits for all others to tell where theirs end.
+        // After a power cut, a replica with a torn tail waits for all others to report their log ends.
         let is_settled =
             self.power_lost.is_none_or(|at| at + self.plan.timings.election_max * 8 < self.heap.now());
         let all_run = self.nodes.values().all(|node| node.process.is_some());
@@ -53,22 +55,23 @@ impl World {
         CoordinatorCommand::RemoveBroker { node, incarnation, removal: Removal::Lost }
     }
 
-    /// Whether no group needs the node's vote, whatever it is on the way to.
+    /// Returns whether a controller exists and every group keeps a majority without `victim`, even during a
+    /// reassignment.
     pub(super) fn has_majorities_without(&self, victim: NodeId) -> bool {
         self.views.iter().any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
             && !self.needs_vote_of(victim)
     }
 
-    /// Whether some group's others are no majority, by the members that one of its open replicas knows.
+    /// Returns whether any open replica knows a membership in which the other voters are not a majority.
     pub(super) fn needs_vote_of(&self, victim: NodeId) -> bool {
         let decides = |membership: &Membership| {
             membership.voters.is_empty() || membership.is_majority(|node| node != victim)
         };
-        // Of those that do not lead, too: one that does may have been replaced, and know of no later change.
+        // Check followers too, because a deposed leader may not know of a later membership change.
         !self.views.values().all(|view| view.memberships.iter().all(decides))
     }
 
-    /// As the coordinator would judge it, by all that is known.
+    /// Returns whether the controller would accept the removal, based on the latest image.
     fn can_do_without(&self, victim: NodeId, command: &CoordinatorCommand) -> bool {
         let image = self.users.image();
         let alive: BTreeSet<NodeId> = self.nodes.keys().copied().filter(|node| *node != victim).collect();
@@ -79,7 +82,7 @@ impl World {
         image.brokers.len() == self.nodes.len() && plan(situation, command).is_ok()
     }
 
-    /// Gives the operator a command, and plans the first look at what he is told.
+    /// Makes the operator send `command`, and schedules the step `look` to check the reply.
     pub(super) fn have_decided(&mut self, command: CoordinatorCommand, look: Step) {
         let Some(number) = self.users.ask_replacer(command) else { return };
         let at = self.heap.now() + self.users.delay();
@@ -87,7 +90,7 @@ impl World {
         self.heap.push(at + LOOK, look);
     }
 
-    /// Looks what the operator was told, and takes the next step.
+    /// Checks the controller's reply, and takes the next step of the replacement.
     pub(super) fn replace(&mut self) {
         let Some(node) = self.replacing else { return };
         match self.users.replacer().and_then(|replacer| replacer.take_answer()) {
@@ -112,7 +115,8 @@ impl World {
                 self.mark(Mark::DiskReplaced);
                 self.replacing = None;
             }
-            // It was heard until a moment ago, or its replicas were needed since: the disk is found after all, if that goes on.
+            // The node was alive until just now, or its replicas have become necessary. In the latter case, cancel the
+            // fault.
             Some(Err(CoordinatorError::InvalidRemoval { .. })) if self.nodes[&node].is_barred => {
                 let command = self.removal(node);
                 if self.can_do_without(node, &command) {
@@ -131,14 +135,14 @@ impl World {
         }
     }
 
-    /// A node whose disk is struck off gets an empty one.
+    /// Gives a removed node an empty disk, and asks the controller to admit it.
     pub(super) fn admit_empty(&mut self, node: NodeId) {
         self.replacing = Some(node);
         self.wipe(node);
         self.have_decided(CoordinatorCommand::AdmitBroker { node }, Step::Replace);
     }
 
-    /// Nothing is left of what the node had, and the others know it.
+    /// Replaces a node's disk with an empty one, and clears its peers' records of the old disk.
     fn wipe(&mut self, id: NodeId) {
         let fresh = new_node(id, &mut self.rng);
         self.trace(Place::on(id), "empty disk", 0, String::new);
@@ -172,7 +176,7 @@ impl super::users::Users {
         })
     }
 
-    /// Gives the operator something to have decided; his number among the clients.
+    /// Gives `command` to the operator, and returns that client's index.
     fn ask_replacer(&mut self, command: CoordinatorCommand) -> Option<usize> {
         let number = self.clients().iter().position(|client| matches!(client, Client::Replacer(_)))?;
         self.replacer()?.ask(command);

@@ -1,4 +1,4 @@
-//! What the checkers are shown of a turn: what was cut, appended and committed, and who was elected.
+//! Turns a shard's turn into facts for the checkers: truncations, appends, commits and elections.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::trace::Place;
 
 impl World {
-    /// Looks at a turn's events before the shard does.
+    /// Inspects a turn's events before the shard does. Reports reopened logs, and collects the groups in `touched`.
     pub(super) fn before_events(
         &mut self,
         life: Life,
@@ -55,7 +55,8 @@ impl World {
         self.trace(Place::at(life.node, group), "opened", last.index.0, || {
             format!("through {last}, {hard_state:?}")
         });
-        // An older disk holds less than its node has vouched for: that is for its peers to notice, before it speaks.
+        // A rolled-back disk holds less than the node acknowledged. Its peers must detect that before it sends
+        // anything.
         let is_older = self.nodes.get(&life.node).is_some_and(Node::is_set_back);
         if !is_older {
             self.judge.fact(&Fact::Reopened { life, group, last, hard_state });
@@ -81,13 +82,14 @@ impl World {
         }
     }
 
-    /// A witness's votes and acknowledgements are judged, and its log is not: it has other bytes than all others.
+    /// Returns whether a replica is a witness. Its votes and acknowledgements are checked, but not its log, which
+    /// differs.
     pub(super) fn is_witness(&self, node: NodeId, group: GroupId) -> bool {
         let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
         partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node))
     }
 
-    /// What the turn's effects are about to cut, judged by what was known committed before the turn.
+    /// Reports the truncations, resets and deletions in `effects`, against the commit index from before the turn.
     pub(super) fn report_cuts(&mut self, life: Life, effects: &[Effect<Payload>]) {
         for effect in effects {
             match effect {
@@ -127,7 +129,7 @@ impl World {
         }
     }
 
-    /// The end of a turn: what the logs hold now, who leads, what is committed.
+    /// Reports the new entries, elections and commits of the `touched` groups at the end of a turn.
     pub(super) fn report_turn(&mut self, life: Life, shard: usize, touched: &BTreeSet<GroupId>) {
         for group in touched {
             self.refresh(life, shard, *group);
@@ -135,14 +137,14 @@ impl World {
         }
     }
 
-    /// What is committed, as far as the logs were read.
+    /// Reports elections and commits, limited to the entries that the simulator has already read.
     pub(super) fn report_commits(&mut self, life: Life, shard: usize, touched: &BTreeSet<GroupId>) {
         for group in touched {
             self.report_commit(life, shard, *group);
         }
     }
 
-    /// Reads a log's new entries and reports them.
+    /// Reads a log's new entries, and reports them as appended.
     pub(super) fn refresh(&mut self, life: Life, shard: usize, group: GroupId) {
         let Some(node) = self.nodes.get_mut(&life.node) else { return };
         let Some(log) = node.unit(life, shard).and_then(|unit| unit.executor.log(group)) else { return };
@@ -162,7 +164,7 @@ impl World {
         }
     }
 
-    /// A replica was closed, which was so before.
+    /// Reports the state that a replica had just before it was closed, and stops tracking it.
     pub(super) fn last_words(
         &mut self,
         life: Life,
@@ -214,7 +216,7 @@ impl World {
         self.trace(Place::at(life.node, group), "elected", term.0, || format!("leads in term {term}"));
     }
 
-    /// Shows the checkers what a replica knows of idempotent producers.
+    /// Reports a replica's producer state to the checkers.
     pub(super) fn show_producers(&mut self, life: Life, shard: usize, group: GroupId, term: Term) {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
@@ -258,7 +260,7 @@ impl World {
         self.trace(Place::at(life.node, group), "commit", through.0, || format!("through {through}"));
     }
 
-    /// For each entry, the voters whose disk would still have it after a power cut now.
+    /// Returns, for each entry, the voters whose disks would still hold it after a power cut now.
     fn holders(
         &mut self,
         group: GroupId,
@@ -274,13 +276,14 @@ impl World {
                 self.judge.marks.hit(Mark::Witnessed);
             }
             let Some(node) = self.nodes.get(&voter) else { continue };
-            // What it has acknowledged is on the right disk, which it gets back.
+            // If the node has a wrong disk, its acknowledged entries are on the correct one, which it will get back.
             let right = node.right_image.as_ref().map(|image| DurableLog::of(image, group));
             let log = self.durable.log(node, group);
-            // What it acknowledged with the disk that it has lost counts until the group has settled without that: it gets no new replica before.
+            // Acknowledgements from a lost disk count until the group has removed that replica. No new replica exists
+            // before then.
             let former = node.former_image.as_ref().filter(|_| log.last() == EntryId::ZERO);
             let right = right.or_else(|| former.map(|image| DurableLog::of(image, group)));
-            // It was durable when it was acknowledged, and went bad before the leader had counted the others.
+            // This entry was durable when acknowledged, and was corrupted before the leader had counted a majority.
             let rotted = self.torn.get(&(voter, group)).copied();
             for (entry, held_by) in entries.iter().zip(&mut holders) {
                 if log.holds(entry)
@@ -298,7 +301,7 @@ impl World {
         holders
     }
 
-    /// A group's state, as the shard itself describes it.
+    /// Returns a replica's state as its shard reports it.
     pub(super) fn describe(
         &mut self,
         life: Life,

@@ -1,4 +1,4 @@
-//! Requests that nodes hold, and who waits for their answers.
+//! Tracks the requests that nodes have received but not yet answered.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::facts::{Fact, Life, RecordFact};
 use crate::marks::Mark;
 use crate::trace::{Place, mix};
 
-/// A request that a node holds.
+/// A request that a node has not yet answered.
 pub(super) struct Pending {
     pub(super) asker: Asker,
     pub(super) life: Life,
@@ -25,15 +25,15 @@ pub(super) struct Pending {
     pub(super) asked: Asked,
 }
 
-/// Who waits for an answer.
+/// The sender that waits for a reply.
 pub(super) enum Asker {
-    /// A client, by its number and its own name for the request, and what it commits, if it does.
+    /// A client, with its index, its tag for the request, and the offset that the request commits, if any.
     Client { number: usize, tag: u64, commits: Option<GroupCommit> },
-    /// The coordinator of this number, over a group's log.
+    /// The group coordinator with id `number`, which runs on `group`'s log.
     Coordinator { group: GroupId, number: u64 },
 }
 
-/// What the checkers need to know of a request.
+/// The details of a request that the checkers need when it is answered.
 pub(super) enum Asked {
     Produce { group: GroupId, content: u64, info: BatchInfo, durability: Durability },
     Fetch { group: GroupId, from: raftline_proto::ids::Offset, served_by: ServedBy },
@@ -43,24 +43,24 @@ pub(super) enum Asked {
 }
 
 impl World {
-    /// A name that no request has had.
+    /// Allocates an unused request id.
     pub(super) fn next_request(&mut self) -> RequestId {
         self.users.next_request += 1;
         RequestId(self.users.next_request)
     }
 
-    /// Notes who waits for what.
+    /// Records a request as pending.
     pub(super) fn pend(&mut self, request: RequestId, asker: Asker, life: Life, asked: Asked) {
         let since = self.heap.now();
         self.users.pending.insert(request, Pending { asker, life, since, asked });
     }
 
-    /// Who waits for a request that is answered now.
+    /// Removes a pending request, and returns its sender.
     pub(super) fn answered(&mut self, request: RequestId) -> Option<Asker> {
         self.users.pending.remove(&request).map(|pending| pending.asker)
     }
 
-    /// Shows the checkers a batch that somebody is about to send, once. What stands for it.
+    /// Reports a batch's records to the checkers the first time that it is sent. Returns the batch's hash.
     pub(super) fn announce(&mut self, to: NodeId, batch: &Bytes) -> u64 {
         let content = content_of(batch);
         if !self.users.first_asked.contains_key(&content) {
@@ -102,7 +102,7 @@ impl World {
         self.judge.fact(&Fact::Served { life, group, from, high_watermark, batches: &batches, served_by });
     }
 
-    /// A client is answered, after all that it was answered before; `None`: its connection broke.
+    /// Sends a response, in order with earlier ones on that connection. `None` means that the connection broke.
     pub(super) fn send_back(&mut self, client: usize, from: NodeId, tag: u64, reply: Option<Response>) {
         let delay = self.users.delay();
         let now = self.heap.now();
@@ -110,7 +110,7 @@ impl World {
         self.heap.push(at, Step::Response { client, tag, reply: reply.map(Box::new) });
     }
 
-    /// A process died: what it held is lost. Its clients' connections break if the machine lives to tell them.
+    /// Drops a dead process's pending requests. If `told`, its clients see their connections break.
     pub(super) fn drop_requests(&mut self, life: Life, told: bool) {
         let held: Vec<RequestId> = self
             .users
@@ -128,17 +128,17 @@ impl World {
     }
 }
 
-/// What a member commits.
+/// One offset that a group member commits.
 #[derive(Clone, Debug)]
 pub(super) struct GroupCommit {
     pub(super) group: String,
-    /// The member's own, or its epoch.
+    /// The member's generation or epoch.
     pub(super) generation: i32,
     pub(super) partition: i32,
     pub(super) offset: i64,
 }
 
-/// What a request commits, if it does.
+/// Returns the first offset that `request` commits, or `None` if it is not a commit.
 pub(super) fn committed_by(request: &GroupRequest) -> Option<GroupCommit> {
     let GroupRequest::OffsetCommit(commit) = request else { return None };
     let first = commit.offsets.first()?;

@@ -1,5 +1,5 @@
-//! A backup is taken of all disks in the middle of the faults, and directories for a new cluster are made of it. They must hold all that was committed.
-//! The new cluster is not started, and the run goes on.
+//! Checks backup and restore. All disks are backed up while faults are active, and restored into directories for a new
+//! cluster, which must hold every committed entry. The new cluster is not started, and the run continues.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -18,7 +18,7 @@ use crate::marks::Mark;
 use crate::node::Node;
 
 impl World {
-    /// Restores what a power cut of all nodes would leave now, unless a disk is missing.
+    /// Restores the state that a power cut of all nodes would leave now, unless a node has a wrong disk.
     pub(super) fn try_restore(&mut self) {
         if self.users.image().topics.is_empty() || self.nodes.values().any(|node| node.wrong.is_some()) {
             return;

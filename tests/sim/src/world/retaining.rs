@@ -1,4 +1,5 @@
-//! Retention: what a leader decides to let go of, and where logs begin, before and after they let go of something.
+//! Reports retention to the checkers: the trims that leaders propose, and the start of each log before and after a
+//! trim.
 
 use raftline_executor::payload::Payload;
 use raftline_proto::batch::BatchHeader;
@@ -16,10 +17,10 @@ use crate::marks::Mark;
 use crate::node::WALL_START;
 use crate::trace::Place;
 
-/// Where a log begins.
+/// The entry before a log's first entry, and the log start offset.
 type Start = (EntryId, Offset);
 
-/// What a leader has its group let go of.
+/// A leader's proposal to trim its log for retention.
 pub(super) struct Decision {
     group: GroupId,
     below: Offset,
@@ -27,7 +28,7 @@ pub(super) struct Decision {
 }
 
 impl Decision {
-    /// Whether an effect appends one.
+    /// Returns the retention trim that `effect` appends, if any.
     pub(super) fn of(effect: &Effect<Payload>) -> Option<Self> {
         match effect {
             Effect::Append { entry, .. } => match entry.body {
@@ -42,7 +43,7 @@ impl Decision {
 }
 
 impl World {
-    /// Shows the checkers what a leader decides.
+    /// Reports a proposed trim, with the size that would remain and the age of the newest deleted record.
     pub(super) fn show_decision(&mut self, life: Life, shard: usize, decision: &Decision) {
         let Decision { group, below, reason } = *decision;
         let millis = i64::try_from(self.heap.now().0 / 1000).expect("virtual time is short");
@@ -63,7 +64,7 @@ impl World {
         self.mark(if reason == TrimReason::Age { Mark::Outlived } else { Mark::Retained });
     }
 
-    /// Where logs begin.
+    /// Returns the current start of each group's log.
     pub(super) fn starts(&mut self, life: Life, shard: usize, groups: &[GroupId]) -> Vec<(GroupId, Start)> {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return Vec::new();
@@ -72,7 +73,7 @@ impl World {
         groups.iter().filter_map(start).collect()
     }
 
-    /// Shows the checkers what has gone since the log began at `before`.
+    /// Reports a trim if the log's start has advanced past `before`.
     pub(super) fn show_let_go(&mut self, life: Life, shard: usize, (group, before): (GroupId, Start)) {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
@@ -88,8 +89,8 @@ impl World {
         self.judge.fact(&Fact::LetGo { life, group, start, start_offset });
     }
 
-    /// Shows the checkers where a log begins that is opened again. That may be later than ever before: its process died
-    /// when that was not known yet to be durable.
+    /// Reports the start of a reopened log. It may be later than any reported so far, if the process died before the
+    /// trim was known to be durable.
     pub(super) fn show_begins(&mut self, life: Life, shard: usize, group: GroupId) {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
@@ -99,9 +100,9 @@ impl World {
         self.judge.fact(&Fact::Begins { life, group, start, start_offset });
     }
 
-    /// The end of a run: shows the checkers how large a log is, and whether it holds what should have gone.
+    /// Reports a log's size and remaining offsets at the end of the run.
     pub(super) fn show_bytes(&mut self, life: Life, shard: usize, group: GroupId) {
-        // The oldest segment goes as soon as what the topic keeps is left without it. A follower's segments begin elsewhere.
+        // Retention deletes whole segments, and a follower's segment boundaries differ from the leader's.
         let unsettled_bytes_max = self.plan.segment_bytes * 3;
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
@@ -110,14 +111,14 @@ impl World {
         let bytes = log.bytes();
         let left = log.next_offset().since(log.start().1);
         self.judge.fact(&Fact::FinalBytes { life, group, bytes, unsettled_bytes_max });
-        // A broker alone never trusts a clock again that jumped.
+        // A single broker never trusts its clock again after a jump.
         if self.plan.nodes > 1 {
             self.judge.fact(&Fact::FinalAge { life, group, left });
         }
     }
 }
 
-/// What stands before the entries of all segments, at most: a segment says who votes if that is not who did when the group began.
+/// Returns an upper bound for the size of all segment headers. A header also lists the voters if they have changed.
 fn header_bytes(log: &Log<SimDisk>) -> u64 {
     let is_another =
         |held: HeldEntry| held.header.kind == EntryKind::Membership && held.header.id.index > Index(1);
@@ -125,13 +126,13 @@ fn header_bytes(log: &Log<SimDisk>) -> u64 {
     log.segment_count() as u64 * if says_more { HEAD_BYTES_MAX } else { SEGMENT_HEADER_BYTES }
 }
 
-/// An entry of a log, and the time of its newest record.
+/// An entry's header, and the timestamp of its newest record.
 struct HeldEntry {
     header: EntryHeader,
     newest: Option<Timestamp>,
 }
 
-/// Every entry of a log; `None` if one cannot be read, which is reported where the world reads it.
+/// Reads all entries of a log. Returns `None` if one is unreadable, which is reported elsewhere.
 fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
     let (mut from, up_to) = (log.start().0.index.next(), log.last().index.next());
     let mut held = Vec::new();

@@ -1,4 +1,4 @@
-//! An operator drains a node that runs, and removes it. Then it joins again, with an empty disk.
+//! The `Retirement` fault. An operator drains and removes a running node, which then rejoins with an empty disk.
 
 use super::replacing::LOOK;
 use super::{Step, World};
@@ -10,7 +10,7 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_shard::types::{CoordinatorCommand, Pinning, Removal};
 
 impl World {
-    /// The operator begins, if the others are enough for three copies of everything.
+    /// Starts draining the victim, if the other nodes suffice for three replicas of everything.
     pub(super) fn begin_retiring(&mut self, victim: NodeId) {
         let is_set_up = matches!(&self.users.clients()[0], Client::Admin(admin) if admin.is_done());
         if is_set_up && self.nodes.len() > 3 && self.replacing.is_none() && self.retiring.is_none() {
@@ -20,7 +20,7 @@ impl World {
         }
     }
 
-    /// The operator looks at the metadata, and asks for what is next. What he was answered does not matter.
+    /// Sends the next command of the removal. The choice depends only on the metadata, not on earlier replies.
     pub(super) fn retire(&mut self) {
         let Some(node) = self.retiring else { return };
         if self.users.replacer().is_some_and(|replacer| replacer.is_asking()) {
@@ -38,7 +38,8 @@ impl World {
         self.have_decided(command, Step::Retire);
     }
 
-    /// The move of a partition that is still wanted on the node, to the first one that lacks it.
+    /// Builds a command that moves one of `node`'s replicas to the first broker that lacks it, or `None` if none is
+    /// left.
     fn move_from(&self, node: NodeId) -> Option<CoordinatorCommand> {
         let image = self.users.image();
         image.topics.iter().find_map(|topic| {

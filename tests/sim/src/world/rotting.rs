@@ -1,8 +1,9 @@
-//! Bytes that go bad under a running process. Whoever finds them closes that one replica, which heals; nobody is ever given them, and
-//! no other group notices.
+//! Corrupts logs under a running process. The node must close and repair only the affected replica, never serve the
+//! corrupt bytes, and leave other groups unaffected.
 //!
-//! What is durable stays good, so that the checkers may go on to ask it what each node has. As a rule one replica of a group goes
-//! bad at a time: with more, acknowledged records may be gone, and no code can help. Several do where each can have the others' entries.
+//! The disk's durable state stays intact, so the checkers can still read what each node holds. Usually only one replica
+//! of a group is corrupt at a time, since more could lose acknowledged records beyond repair. Several are corrupted
+//! only in different entries, so that they can repair each other.
 
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Position};
@@ -26,7 +27,7 @@ use crate::plan::{Fault, Upkeep};
 use crate::trace::Place;
 
 impl World {
-    /// Bytes of one of the victim's logs go bad.
+    /// Corrupts one of the victim's logs.
     pub(super) fn rot(&mut self, victim: NodeId) {
         let of_victim = |((node, group), _): (&(NodeId, GroupId), _)| (*node == victim).then_some(*group);
         let mut groups: Vec<GroupId> = self.views.iter().filter_map(of_victim).collect();
@@ -39,7 +40,7 @@ impl World {
         }
         let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else { return };
         let (disk, life) = (node.disk.clone(), node.life());
-        // What the checkers know of the log is read before.
+        // Read the log for the checkers while it is still intact.
         if let Some(life) = life {
             self.refresh(life, self.shard_of(group), group);
         }
@@ -47,8 +48,8 @@ impl World {
         let files = segments(&disk, &dir);
         let Some(file) = self.rng.pick(&files).cloned() else { return };
         let Ok(bytes) = disk.read(&file) else { return };
-        // The last sector may be written on, and the first one when the log lets go of what is before.
-        // Without its footer: nobody would notice that go bad.
+        // Spare the last sector, which appends rewrite, and the first, which trims rewrite. Also spare the footer,
+        // whose corruption would go unnoticed.
         let entries = &bytes[..bytes.len() / PAGE * PAGE];
         let bytes = if entries.is_empty() { &bytes[..] } else { entries };
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 / SECTOR * SECTOR;
@@ -56,7 +57,7 @@ impl World {
             return;
         }
         let at = self.rng.between(SECTOR, used - 1);
-        // What an entry says of itself is little of it, and decides more than the rest.
+        // Aim at an entry header half of the time, since headers are small but matter most.
         let at = if self.rng.coin() { at } else { self.header_near(bytes, at, used) };
         let is_last = files.last() == Some(&file);
         let meant = self.rng.between(0, used - 1);
@@ -72,7 +73,8 @@ impl World {
         }
     }
 
-    /// Sometimes a bit flips in a majority of a partition's replicas, or in all: in another entry on each, which all have. Says whether.
+    /// Sometimes flips a bit in most or all replicas of a partition, each in a different entry that all of them hold.
+    /// Returns whether it did.
     fn rot_several(&mut self, group: GroupId) -> bool {
         let Some(replicas) = self.lasting_replicas(group) else { return false };
         let shard = self.shard_of(group);
@@ -85,7 +87,7 @@ impl World {
         let commit = self.judge.checks.ledger().last(group);
         let is_everywhere = |id: &EntryId| id.index <= commit && settled.iter().all(|it| it.contains_key(id));
         let shared: Vec<EntryId> = settled[0].keys().copied().filter(is_everywhere).collect();
-        // A repair takes the sound entry behind a hole along, so that has to be sound elsewhere too.
+        // A repair also copies the entry after the corrupt one, so that entry must be intact on the other replicas.
         let mut apart: Vec<EntryId> = shared.windows(3).step_by(3).map(|three| three[1]).collect();
         if apart.len() < replicas.len() || !self.rng.coin() {
             return false;
@@ -101,7 +103,7 @@ impl World {
             let (file, bytes) = &places[&entry];
             let at = self.rng.between(bytes.start, bytes.end - 1);
             let rot = Rot::Flip { at, bit: u32::try_from(self.rng.between(0, 7)).expect("a bit") };
-            // The last sector may be written on, which would take the rot to the disk.
+            // Spare the last sector, because a later write to it would make the corruption durable.
             let disk = &self.nodes[&id].disk;
             let last = disk.read(file).ok().and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
             let is_full = last.is_some_and(|last| at / SECTOR < last as u64 / SECTOR);
@@ -113,7 +115,7 @@ impl World {
         true
     }
 
-    /// Where a partition is, if it stays there and keeps all its entries.
+    /// Returns a partition's replicas, if it has several and this run never moves it or removes its entries.
     fn lasting_replicas(&self, group: GroupId) -> Option<Vec<NodeId>> {
         let Upkeep { configs, erasures, meddling, moving, .. } = &self.plan.upkeep;
         let lasts =
@@ -133,7 +135,7 @@ impl World {
         self.rotten.iter().any(|(rotten, _)| *rotten == group)
     }
 
-    /// Whether no replica of the group is damaged, given up or about to be: then it can lose one.
+    /// Returns whether a group can lose a replica, because none is corrupt, being rebuilt or about to be.
     pub(super) fn is_whole(&self, group: GroupId) -> bool {
         let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
         let is_rebuilt =
@@ -143,7 +145,7 @@ impl World {
         !(self.has_rot(group) || is_rebuilt || has_reports || lacks_files)
     }
 
-    /// Whether all nodes vote about the metadata.
+    /// Returns whether every node is a voter of the metadata group.
     fn can_lose_metadata(&mut self) -> bool {
         let votes = |node: &Node| {
             let on_disk = self.durable.on_disk(node, GroupId::COORDINATOR, self.plan.shards);
@@ -152,7 +154,7 @@ impl World {
         self.plan.founders == self.plan.nodes && self.nodes.values().all(votes)
     }
 
-    /// A log has other files, without the rot.
+    /// Records that a repair has replaced a log's corrupt files.
     pub(super) fn replica_repaired(&mut self, id: NodeId, group: GroupId) {
         self.trace(Place::at(id, group), "repaired", 0, String::new);
         self.durable.forget_log(id, group);
@@ -165,7 +167,7 @@ impl World {
         }
     }
 
-    /// The files of a replica are gone, and their rot with them. Another log may be there soon, in files of the same names.
+    /// Records that a replica's files, and any corruption in them, are gone. A new log may reuse the same file names.
     pub(super) fn replica_deleted(&mut self, id: NodeId, group: GroupId) {
         self.durable.forget_log(id, group);
         if self.rotten.remove(&(group, id)) {
@@ -173,20 +175,20 @@ impl World {
         }
     }
 
-    /// A byte of the first entry's header that begins at or after `at` and ends before `end`; `at`, if there is none.
+    /// Returns a random byte of the first entry header between `at` and `end`, or `at` if there is none.
     fn header_near(&mut self, bytes: &[u8], at: u64, end: u64) -> u64 {
         let is_header = |place: &u64| {
             let place = usize::try_from(*place).expect("a small file");
             bytes.get(place..).is_some_and(|bytes| EntryHeader::decode(bytes).is_ok())
         };
         let found = (at..end.saturating_sub(HEADER_BYTES as u64)).find(is_header);
-        // How many records it has, and how many bytes, no other entry says again.
+        // Favour the record count and payload size, which no other entry repeats.
         let (first, last) = if self.rng.coin() { (32, 39) } else { (0, HEADER_BYTES as u64 - 1) };
         found.map_or(at, |header| header + self.rng.between(first, last))
     }
 
-    /// The last entries of logs may go bad in a power cut, though they had been synced. Nothing can tell them from others that
-    /// had not, so they are cut, and the leaders send them again. Only what all others have: else it may be gone
+    /// Corrupts the last fsynced entry of the victim's logs during a power cut. That looks like a torn write, so
+    /// recovery removes the entry and the leader resends it. All other voters must have it, or it could be lost
     /// (docs/failures.md).
     pub(super) fn rot_tails(&mut self, victim: NodeId) {
         if !self.plan.has(Fault::Rot) || self.calm_since.is_some() {
@@ -198,7 +200,7 @@ impl World {
         };
         let groups: Vec<(GroupId, Vec<NodeId>)> = self.views.iter().filter_map(of_victim).collect();
         for (group, voters) in groups {
-            // Few have an end that may go.
+            // Few logs qualify, so corrupt all that do.
             let tail = self.replaceable_tail(victim, group, &voters);
             let may_go = |id| !self.deletes(victim, group, id) && !self.loses_membership(victim, group, id);
             if let Some((disk, tail)) = tail.filter(|(_, tail)| may_go(tail.id)) {
@@ -213,8 +215,8 @@ impl World {
         }
     }
 
-    /// Whether an entry deletes keys. The others may have compacted that away, since the victim had acknowledged it: what it
-    /// deleted would stay there (docs/failures.md).
+    /// Returns whether an entry contains tombstones. Since the victim acknowledged it, the others may have compacted it
+    /// away, and the victim would keep the deleted records forever (docs/failures.md).
     fn deletes(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
         let entries = self.views.get(&(victim, group)).map_or(&[][..], |view| &view.entries);
         let contents = entries.iter().filter(|entry| entry.id() == id).map(|entry| entry.content);
@@ -222,7 +224,8 @@ impl World {
         records.any(|record| record.key.is_some() && record.value.is_none())
     }
 
-    /// Whether the victim knows of a membership that it loses with that entry. It may have been the only voter before: that is no minority.
+    /// Returns whether losing this entry also loses a membership change. The victim may have been the only voter before
+    /// it.
     fn loses_membership(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
         let entries = self
             .views
@@ -231,7 +234,7 @@ impl World {
         entries.iter().any(|entry| entry.header.kind == EntryKind::Membership)
     }
 
-    /// The last entry on the victim's disk, if it is above the durable floor and all other voters have it.
+    /// Returns the victim's last durable entry, if it is above the durable floor and all other voters have it.
     fn replaceable_tail(
         &mut self,
         victim: NodeId,
@@ -241,7 +244,7 @@ impl World {
         let disk = self.nodes.get(&victim).filter(|node| node.wrong.is_none())?.disk.clone();
         let tail = DurableLog::of(&disk, group).tail(group)?;
         if with_journals(&disk).records_of(&tail.file).iter().any(|redo| redo.end() > tail.last_byte) {
-            // The start would write it anew.
+            // Journal replay would restore the entry at the next start.
             return None;
         }
         let floor = self.floor_of(&disk, group)?;
@@ -251,7 +254,7 @@ impl World {
         (tail.begins >= floor && all_have).then_some((disk, tail))
     }
 
-    /// Whether a replica says what it has to say once the end of its log went bad.
+    /// Returns whether an alarm is the expected result of an injected torn tail.
     pub(super) fn is_of_torn_tail(&mut self, life: Life, group: GroupId, alarm: &ShardAlarm) -> bool {
         let is_it = matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. }))
             && self.torn.contains_key(&(life.node, group));
@@ -261,7 +264,7 @@ impl World {
         is_it
     }
 
-    /// The scrub of a running node has come by everything once more.
+    /// Runs a full scrub of a node, and schedules the next one.
     pub(super) fn scrub(&mut self, id: NodeId) {
         let again = self.heap.now() + self.rng.around(SCRUB_MEAN);
         self.heap.push(again, Step::Scrub(id));
@@ -286,7 +289,8 @@ impl World {
         }
     }
 
-    /// Rot that nobody has found yet: by the end of a run there must be none. What is not part of the log may be rotten.
+    /// Describes undetected corruption, of which none may remain at the end of a run. Bytes outside the log do not
+    /// count.
     pub(super) fn hidden_rot(&mut self) -> Option<String> {
         for (group, id) in self.rotten.clone() {
             let shard = self.shard_of(group);
@@ -300,8 +304,8 @@ impl World {
         None
     }
 
-    /// A log cannot be read by the world. If it is rotten, its scrub comes by now: the checkers do not go on judging a
-    /// replica that they cannot see.
+    /// Handles a log that the simulator cannot read. If it was corrupted on purpose, it is scrubbed immediately,
+    /// because the checkers cannot follow an unreadable replica. Otherwise this is a violation.
     pub(super) fn unreadable(&mut self, life: Life, group: GroupId, reason: &str) {
         if self.rotten.contains(&(group, life.node)) {
             self.scrub_all(life.node);
@@ -310,7 +314,7 @@ impl World {
         }
     }
 
-    /// Whether a replica's failure is what rot must lead to.
+    /// Returns whether injected corruption explains why a replica was closed.
     pub(super) fn closed_by_rot(&mut self, life: Life, group: GroupId) -> bool {
         if !self.rotten.contains(&(group, life.node)) {
             return false;
@@ -319,7 +323,8 @@ impl World {
         true
     }
 
-    /// A power cut brings back what is on the disk. The right one, if it is elsewhere, stays as it was.
+    /// Forgets a node's corruption after a power cut, which restores the durable bytes. A swapped-out disk is
+    /// unaffected.
     pub(super) fn heal_rot(&mut self, id: NodeId) {
         let wrong = self.nodes.get(&id).and_then(|node| node.wrong.as_ref());
         if !matches!(wrong, Some(WrongDisk::SetBack { .. })) {
@@ -328,7 +333,7 @@ impl World {
     }
 }
 
-/// Those with something in them: the next one's file may be there already.
+/// Returns the segment files that hold data, skipping a preallocated blank one.
 fn segments(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     let names = disk.list(dir).unwrap_or_default();
     let files = names.into_iter().filter(|name| sequence_of(name).is_some()).map(|name| dir.join(name));
@@ -339,5 +344,5 @@ fn segments(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
 const SECTOR: u64 = 512;
 const PAGE: usize = 4096;
 
-/// Between two passes of a node's scrub.
+/// The mean interval between two scrubs of a node.
 const SCRUB_MEAN: Duration = Duration::from_millis(1500);

@@ -1,6 +1,7 @@
-//! All nodes but one lose their disks. An operator recovers the metadata, then each partition, and brings the others back empty.
+//! The `LostBrokers` fault. All nodes but one lose their disks. An operator recovers the metadata, then each partition,
+//! and brings the other nodes back with empty disks.
 //!
-//! The checkers allow no loss, so the survivor holds all that is committed. The other faults go on meanwhile.
+//! The checkers allow no data loss, so the survivor holds all committed entries. Other faults continue meanwhile.
 
 use raftline_proto::ids::{GroupId, Incarnation, NodeId};
 use raftline_shard::types::CoordinatorCommand;
@@ -13,7 +14,7 @@ use crate::marks::Mark;
 use crate::node::Death;
 use crate::trace::Place;
 
-/// The node that is left, until the others are back.
+/// The remaining node and the lost ones, until all have rejoined.
 #[derive(Clone)]
 pub(super) struct Survivor {
     node: NodeId,
@@ -21,7 +22,7 @@ pub(super) struct Survivor {
 }
 
 impl World {
-    /// The others go for good, once in a run. After that, the survivor may lose its votes and its logs.
+    /// Destroys all nodes but `node`, once per run. Later calls may make the survivor lose its votes and logs instead.
     pub(super) fn lose_brokers(&mut self, node: NodeId) {
         let image = self.users.image().clone();
         if let Some(former) = self.former_survivor {
@@ -49,7 +50,7 @@ impl World {
         self.regrow();
     }
 
-    /// The operator's next step, by what the metadata say, once the last one is answered.
+    /// Takes the next recovery step that the metadata calls for, once the previous command has been answered.
     pub(super) fn regrow(&mut self) {
         let Some(Survivor { node, lost }) = self.survivor.clone() else { return };
         let again = self.heap.now() + LOOK;

@@ -1,8 +1,8 @@
-//! A node comes back with a disk that is not the right one: set back to what was durable at an earlier moment, or without a
-//! part of it. It has to be refused, by itself or by its peers, and after a while an operator puts the right one in place.
+//! The `WrongDisk` fault. A node restarts with a disk that was rolled back to an earlier durable state, or that lacks
+//! some directories. The node or its peers must reject that disk. An operator later puts the correct one back.
 //!
-//! One node at a time, and a disk is set back only where every other node's own disk knows better: a cluster in which nobody
-//! has met the node since cannot tell (docs/failures.md).
+//! The fault affects one node at a time. A disk is rolled back only if every peer has a durable record of a later
+//! state, since the rollback is undetectable otherwise (docs/failures.md).
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use crate::node::{Death, Node, Snapshot, WrongDisk};
 use crate::trace::Place;
 
 impl World {
-    /// All disks are remembered as they are, or a node goes down that is to come back with a wrong one.
+    /// Takes snapshots of all disks, or kills the victim so that it restarts with a wrong disk, or both.
     pub(super) fn swap_disk_soon(&mut self, victim: NodeId) {
         if self.nodes.values().any(|node| node.wrong.is_some() || node.is_due_a_wrong_disk) {
             return;
@@ -40,7 +40,7 @@ impl World {
         }
     }
 
-    /// Before a node starts: its disk may have become a wrong one meanwhile.
+    /// Installs a wrong disk just before a node starts, if one is due.
     pub(super) fn swap_disk(&mut self, id: NodeId) {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_due_a_wrong_disk) else { return };
         node.is_due_a_wrong_disk = false;
@@ -69,7 +69,7 @@ impl World {
         self.heap.push(at, Step::RightDisk(id));
     }
 
-    /// Whether every other node would refuse the next start on this disk, whatever it forgets until then.
+    /// Returns whether every peer would reject a start from `snapshot`, even after crashing itself.
     fn all_know_better(&self, id: NodeId, snapshot: &Snapshot) -> bool {
         let recorded = |shard| {
             let dir = Node::data_dir().join(format!("shard-{shard}"));
@@ -79,20 +79,20 @@ impl World {
         let recorded = || (0..self.plan.shards).map(recorded).sum();
         let recorded = snapshot.papers.alone_with.unwrap_or_else(recorded);
         let number = snapshot.papers.starts + 1;
-        // As production judges it, in words of our own: else a judgement that is wrong would never be tried.
-        // It may be started a few times before it meets anybody, and each start counts.
+        // This duplicates the production rule on purpose, so that a bug there cannot keep the fault from being
+        // injected. The node may start a few times before it meets a peer, and each start counts.
         let is_older = |last: &Start| number + UNSEEN_STARTS <= last.number || recorded < last.recorded;
         let knows_better = |node: &Node| node.papers.peers.get(&id).is_some_and(is_older);
         self.nodes.values().filter(|node| node.id != id).all(knows_better)
     }
 
-    /// Takes folders away that hold something, and says which.
+    /// Moves some non-empty directories away, and returns their paths.
     fn lose_a_part(&mut self, id: NodeId) -> Option<Vec<PathBuf>> {
         let node = self.nodes.get(&id)?;
         let (disk, groups) = (node.disk.clone(), Node::data_dir().join("groups"));
         let shard_dirs = (0..self.plan.shards).map(|shard| Node::data_dir().join(format!("shard-{shard}")));
         let shard_dirs: Vec<PathBuf> = shard_dirs.collect();
-        // A group of which nothing is known durable may begin anew: it has vouched for nothing.
+        // A group without a durable floor has acknowledged nothing, so it may legitimately start empty.
         let mut vouched = Vec::new();
         for (shard, dir) in (0..).zip(&shard_dirs) {
             let states = StateFile::inspect(&disk, dir, shard).ok()?;
@@ -111,7 +111,7 @@ impl World {
         };
         let lost: Vec<PathBuf> = lost.into_iter().filter(|path| disk.list(path).is_ok()).collect();
         for shard in 0..self.plan.shards {
-            // A start without a log's folder drops what the journal has for it (docs/failures.md).
+            // Replay the journal first, because a start discards its records for a missing log (docs/failures.md).
             if lost.iter().any(|path| path.starts_with(Node::data_dir().join("groups"))) {
                 open_journal(&disk, &Node::data_dir(), shard, self.nodes[&id].incarnation).ok()?;
             }
@@ -122,7 +122,7 @@ impl World {
         (!lost.is_empty()).then_some(lost)
     }
 
-    /// An operator has found the right disk, or the part that was lost.
+    /// Puts the correct disk or the missing directories back, and schedules a restart.
     pub(super) fn right_disk(&mut self, id: NodeId) {
         let Some(wrong) = self.nodes.get_mut(&id).and_then(|node| node.wrong.take()) else { return };
         self.die(id, Death::Kill);
@@ -138,7 +138,7 @@ impl World {
             WrongDisk::Lost(paths) => {
                 for path in paths.into_iter().filter(|path| !was_given_up(&node.disk, path, self.plan.shards))
                 {
-                    // What was made in its place never held anything that counts.
+                    // A directory that was created in its place holds nothing important.
                     drop(node.disk.remove_dir_all(&path));
                     if let Err(error) = move_dir(&node.disk, &aside(&path), &path) {
                         let life = Life { node: id, start: node.starts };
@@ -157,7 +157,7 @@ impl World {
         self.heap.push(at, Step::Start(id));
     }
 
-    /// A process does not start: what it is to do if its disk is a wrong one is to say so, and to stay away.
+    /// Returns whether a wrong disk explains a failed start. If so, the node stays down until the disk is put right.
     pub(super) fn refuses_wrong_disk(&mut self, id: NodeId, reason: &str) -> bool {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.wrong.is_some()) else { return false };
         node.is_barred = true;
@@ -166,7 +166,8 @@ impl World {
         true
     }
 
-    /// Whether a replica is closed because its files were taken away. Without the cluster's metadata the process ends.
+    /// Returns whether missing files explain why a replica was closed. If it is the metadata group's, the process
+    /// exits.
     pub(super) fn closed_by_loss(&mut self, life: Life, group: GroupId) -> bool {
         let dir = Node::data_dir().join("groups").join(group.to_string());
         let Some(node) = self.nodes.get_mut(&life.node) else { return false };
@@ -182,18 +183,18 @@ impl World {
         true
     }
 
-    /// Two processes shake hands, as production does it: the one that is dialled judges first. Says whether the connection
-    /// stands.
+    /// Performs the peer handshake as production does, with the accepting node checking first. Returns whether it
+    /// succeeded.
     pub(super) fn shake_hands(&mut self, from: NodeId, to: NodeId) -> bool {
         if let Err(outdated) = self.meets(to, from) {
             self.turned_away(from, outdated);
             return false;
         }
-        // Whoever is dialled and refused is not told: it is when it dials itself.
+        // An accepting node learns that it is rejected only when it dials a peer itself.
         let stands = self.meets(from, to).is_ok();
         if stands {
             self.with_node(from, |node| node.papers.alone_with = None);
-            // Whoever does not know a caller asks those that it knows who there is by now.
+            // In production, a node that does not know a caller asks its peers for the current brokers.
             for (node, other) in [(from, to), (to, from)] {
                 let process = self.nodes.get_mut(&node).and_then(|node| node.process.as_mut());
                 process.into_iter().for_each(|process| process.pulse.learn([other]));
@@ -202,7 +203,7 @@ impl World {
         stands
     }
 
-    /// Whether `judge` lets `other` speak; it remembers it then.
+    /// Lets `judge` check `other`'s start record, and saves the record if it is accepted.
     fn meets(&mut self, judge: NodeId, other: NodeId) -> Result<(), Outdated> {
         let start = self.nodes.get(&other).and_then(Node::introduces).expect("it runs");
         let node = self.nodes.get_mut(&judge).expect("one of the nodes");
@@ -213,7 +214,7 @@ impl World {
         Ok(())
     }
 
-    /// A peer knows the node's disk for an older one: its process ends, and none is started on it again.
+    /// Kills and bars a node whose disk a peer rejected as outdated. Rejecting a correct disk is a violation.
     fn turned_away(&mut self, id: NodeId, outdated: Outdated) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let life = Life { node: id, start: node.starts - 1 };
@@ -228,12 +229,12 @@ impl World {
     }
 }
 
-/// How often a process may be started on a wrong disk before the right one is there.
+/// The number of times that a process may start on a wrong disk before the correct one is back.
 const UNSEEN_STARTS: u64 = 3;
 
 const ASIDE: &str = "/aside";
 
-/// Whether a folder that was taken away is that of a replica which its node misses no more: it was rebuilt, or is about to be.
+/// Returns whether a removed directory belongs to a replica that has since been rebuilt, or is about to be.
 fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
     let group = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
     let Some(group) = group.filter(|group| *group > 0) else { return false };
@@ -243,13 +244,13 @@ fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
     floor.is_none_or(|floor| floor == Position::ZERO) || disk.list(path).is_ok_and(|names| !names.is_empty())
 }
 
-/// Where a folder is kept that was taken away.
+/// Returns the path at which a removed directory is kept.
 fn aside(path: &Path) -> PathBuf {
     let name = path.file_name().expect("a folder of the data directory");
     Path::new(ASIDE).join(name)
 }
 
-/// Moves a folder for good.
+/// Renames a directory and fsyncs both parents.
 fn move_dir(disk: &SimDisk, from: &Path, to: &Path) -> std::io::Result<()> {
     let parents = [from, to].map(|path| path.parent().expect("no root").to_owned());
     disk.create_dir_all(&parents[1])?;

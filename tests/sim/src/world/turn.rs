@@ -1,4 +1,4 @@
-//! A shard's turn, as its thread takes it in production, and what becomes of everything that comes out.
+//! Runs a shard's turn as its thread does in production, and handles the executor's output.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,14 +20,14 @@ use crate::marks::Mark;
 use crate::node::{SyncInFlight, Unit};
 use crate::trace::{Place, mix};
 
-/// Events that one turn takes at most: small, so that many ways to cut the stream into turns are tried.
+/// The maximum number of events in a turn. It is small so that many different batchings are tried.
 const TURN_EVENTS_MAX: u64 = 48;
 
-/// What an inbox may hold before something is wrong. Production bounds it at the doors.
+/// The inbox length above which the run fails. In production, the APIs enforce a bound.
 const INBOX_BOUND: u64 = 8192;
 
 impl World {
-    /// Hands an event to a shard of a running node.
+    /// Queues an event for a shard, if its node is running.
     pub(super) fn deliver(&mut self, to: NodeId, shard: usize, event: Event<Payload>) {
         let Some(life) = self.nodes.get(&to).and_then(|node| node.life()) else { return };
         let Some(unit) = self.nodes.get_mut(&to).and_then(|node| node.unit(life, shard)) else { return };
@@ -37,7 +37,7 @@ impl World {
         self.plan_turn(life, shard);
     }
 
-    /// The shard that a group lives on.
+    /// Returns the index of the shard that owns `group`.
     pub(super) fn shard_of(&self, group: GroupId) -> usize {
         usize::try_from(group.0 % u64::from(self.plan.shards)).expect("few shards")
     }
@@ -70,7 +70,7 @@ impl World {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
         };
-        // What a replica that is about to be closed has committed in this turn it may have told somebody.
+        // Capture a replica's state just before it is closed, since it may already have announced this turn's commits.
         unit.shard.watched_turn(clocks, answers, events, &mut effects, |shard, event| {
             if let Event::Failed { group, .. } = event {
                 last_words.push((*group, shard.describe(*group)));
@@ -85,7 +85,7 @@ impl World {
         self.perform_touched(life, shard, effects, &touched);
     }
 
-    /// Performs a start's effects.
+    /// Performs the initial effects of a shard that has just started.
     pub(super) fn perform(&mut self, life: Life, shard: usize, effects: Vec<Effect<Payload>>) {
         self.perform_touched(life, shard, effects, &BTreeSet::new());
     }
@@ -119,7 +119,7 @@ impl World {
         self.plan_next(life, shard);
     }
 
-    /// Lets a unit's executor do something, and sees to what comes out.
+    /// Calls `act` with a shard's executor and environment, then handles the output.
     pub(super) fn with_port(
         &mut self,
         life: Life,
@@ -130,7 +130,7 @@ impl World {
             let now = world.heap.now();
             let unit = world.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard))?;
             let mut port = Port { from: life.node, now, network: &mut world.network, out: Vec::new() };
-            // One list from turn to turn, as a shard's thread has it: some answers go ahead of those that wait.
+            // Reuse one list across turns, as the shard thread does, because some results are inserted ahead of others.
             let mut answers = std::mem::take(&mut unit.answers);
             act(unit, &mut port, &mut answers);
             unit.answers = answers;
@@ -154,7 +154,7 @@ impl World {
             }
             Out::Compact(job) => self.start_compaction(life, shard, job),
             Out::Files(work) => {
-                // Unlinking takes a while, and the process may die before it is done.
+                // Unlinking takes time, so the process may die before it completes.
                 let at = self.heap.now() + self.rng.span(Duration::from_millis(1), Duration::from_millis(20));
                 self.heap.push(at, Step::Files { life, shard, work });
             }
@@ -240,8 +240,8 @@ impl World {
         }
     }
 
-    /// A round's parts are done at their own times. What a part makes durable is taken either when it begins or when
-    /// it ends: a disk may do either, and a claim made too early or for too much only shows in one of the two.
+    /// Schedules each part of a sync round to complete at its own time. A part takes effect either at its start or at
+    /// its end. A real disk may do either, and each choice exposes different premature claims of durability.
     fn start_round(&mut self, life: Life, shard: usize, round: raftline_executor::SyncRound<SimDisk>) {
         if round.journaled() > 1 {
             self.mark(Mark::Journaled);
@@ -354,7 +354,7 @@ impl World {
         self.plan_turn(life, shard);
     }
 
-    /// Files get other names, or are removed, and the shard hears of it.
+    /// Renames or removes files, and notifies the shard.
     pub(super) fn work_on_files(&mut self, life: Life, shard: usize, work: FileWork<SimDisk>) {
         if self.nodes.get(&life.node).and_then(|node| node.life()) != Some(life) {
             return;
@@ -373,7 +373,7 @@ impl World {
         }
     }
 
-    /// Records are read from what the files hold by now, and the shard hears of it.
+    /// Performs a background read on the files' current contents, and notifies the shard.
     pub(super) fn read_elsewhere(&mut self, life: Life, shard: usize, job: ReadJob<SimDisk>) {
         let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) else { return };
         if node.paused_until > self.heap.now() {
@@ -402,7 +402,7 @@ impl World {
         }
     }
 
-    /// Plans a turn soon, unless one is planned.
+    /// Schedules a turn within 80 µs, unless one is already scheduled.
     pub(super) fn plan_turn(&mut self, life: Life, shard: usize) {
         let at = self.heap.now() + self.rng.span(Duration::from_micros(1), Duration::from_micros(80));
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
@@ -414,7 +414,7 @@ impl World {
         }
     }
 
-    /// After a turn: another one if there is work, and a wake-up at the next deadline.
+    /// Schedules a wake-up for the shard's next deadline, and another turn if events are waiting.
     fn plan_next(&mut self, life: Life, shard: usize) {
         let Some(node) = self.nodes.get_mut(&life.node) else { return };
         let Some(unit) = node.unit(life, shard) else { return };
@@ -438,14 +438,14 @@ impl World {
     }
 }
 
-/// Whether a part that was run also counts as done.
+/// Whether running a part of a sync round also completes it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
     Yes,
     No,
 }
 
-/// The group that an effect may change.
+/// Returns the group whose state an effect may change.
 fn group_of_effect(effect: &Effect<Payload>) -> Option<GroupId> {
     match effect {
         Effect::Append { entry, .. } => Some(entry.header.group),

@@ -1,4 +1,5 @@
-//! The clients and their connections to the nodes: requests and answers travel in order, and die with the process.
+//! Creates the clients and carries their traffic. Messages on a connection stay in order, and are lost if the node
+//! dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,34 +38,33 @@ use crate::plan::{Fault, Load, Plan};
 use crate::random::Random;
 use crate::trace::Place;
 
-/// The client that brings the nodes' reports to the coordinator, and in whose name the world itself asks.
+/// The index of the client that relays nodes' reports to the controller and sends the simulator's own requests.
 pub(super) const REPORTER: usize = 1;
 
-/// All clients and what is on its way between them and the nodes.
+/// All clients, their pending requests, and the latest metadata.
 pub struct Users {
     load: Load,
     rng: Random,
     clients: Vec<Client>,
-    /// The wake-up that is planned for each client.
+    /// The scheduled wake-up of each client.
     wakes: Vec<Option<Monotonic>>,
-    /// Partitions that have clients.
+    /// The partitions that have clients.
     served: Vec<GroupId>,
-    /// Partitions seen in an image and still without clients.
+    /// The partitions that appeared in an image and have no clients yet.
     found: Vec<(GroupId, TopicId, Cleanup)>,
-    /// Topics wanted.
+    /// The number of topics in the plan.
     topics: usize,
     /// The latest image that any node has published.
     image: MetadataImage,
-    /// The latest schemas that any node has published, and after which entry.
+    /// The latest published schemas, with the index of their image.
     schemas: (Index, Schemas),
-    /// Groups of topics that were deleted.
+    /// The groups of deleted topics.
     gone: BTreeSet<GroupId>,
-    /// Requests handed to a node.
     pub(super) pending: BTreeMap<RequestId, Pending>,
     pub(super) next_request: u64,
-    /// When the last message between a client and a node arrives, each way.
+    /// The last arrival time for each client, node and direction.
     lanes: BTreeMap<(usize, NodeId, Way), Monotonic>,
-    /// Which node was first asked to append a batch.
+    /// The node to which each batch was first sent, by the batch's hash.
     pub(super) first_asked: BTreeMap<u64, NodeId>,
 }
 
@@ -75,7 +75,6 @@ pub(super) enum Way {
 }
 
 impl Users {
-    /// No clients yet.
     #[must_use]
     pub fn new(plan: &Plan, rng: Random) -> Self {
         Self {
@@ -105,25 +104,24 @@ impl Users {
         &mut self.clients
     }
 
-    /// Whether every topic wanted has its clients.
+    /// Returns whether all `partitions` of the plan have their clients.
     #[must_use]
     pub fn is_complete(&self, partitions: usize) -> bool {
         self.served.len() == partitions
     }
 
-    /// Whether the group's topic was deleted, as far as any node knows.
+    /// Returns whether any node has seen the deletion of this group's topic.
     #[must_use]
     pub fn is_gone(&self, group: GroupId) -> bool {
         self.gone.contains(&group)
     }
 
-    /// The latest image that any node has published.
     #[must_use]
     pub fn image(&self) -> &MetadataImage {
         &self.image
     }
 
-    /// Looks for new partitions in an image, and for groups that are gone in it.
+    /// Notes the new partitions in a published image, and returns the groups that it has deleted.
     pub fn learn(&mut self, image: &MetadataImage) -> Vec<GroupId> {
         if image.applied > self.schemas.0 {
             self.schemas = (image.applied, image.schemas.clone());
@@ -157,7 +155,7 @@ impl Users {
         self.rng.span(Duration::from_micros(50), self.load.delay_max)
     }
 
-    /// When a message between a client and a node arrives: after those before it.
+    /// Returns the arrival time of a message between a client and a node, after all earlier ones.
     pub(super) fn arrival(
         &mut self,
         now: Monotonic,
@@ -173,7 +171,7 @@ impl Users {
 }
 
 impl World {
-    /// The operators: one for each broker's registration, one for the topics.
+    /// Creates the clients that do not belong to a partition, starting with the one that registers brokers and topics.
     pub(super) fn start_users(&mut self) {
         let registrations: Vec<CoordinatorCommand> = self
             .nodes
@@ -219,7 +217,7 @@ impl World {
                 .collect(),
             assignment: Vec::new(),
         });
-        // The voters of metadata that are to be recovered may be on record, or still those of the beginning.
+        // Test metadata recovery both with a recorded voter set and with the initial one.
         let counted = (self.plan.has(Fault::LostBrokers) && self.plan.seed.is_multiple_of(2))
             .then_some(CoordinatorCommand::CountVoters { wanted: 3 });
         let commands: Vec<CoordinatorCommand> =
@@ -246,7 +244,7 @@ impl World {
         }
     }
 
-    /// A node has the coordinator hear something, and asks until it has.
+    /// Queues a node's report for the controller. It is retried until it is accepted.
     pub(super) fn report(&mut self, command: CoordinatorCommand) {
         if let Some(Client::Admin(reporter)) = self.users.clients.get_mut(REPORTER) {
             reporter.add(command);
@@ -255,7 +253,6 @@ impl World {
         self.plan_wake(REPORTER, at);
     }
 
-    /// The members of consumer groups.
     fn add_members(&mut self) {
         let Some(grouping) = self.plan.grouping else { return };
         for name in 0..u64::from(grouping.members) {
@@ -274,7 +271,7 @@ impl World {
         self.plan_wake(number, at);
     }
 
-    /// Gives newly found partitions their clients.
+    /// Creates the clients of newly discovered partitions.
     pub(super) fn spawn_clients(&mut self) {
         for (group, topic, cleanup) in std::mem::take(&mut self.users.found) {
             self.users.served.push(group);
@@ -319,7 +316,7 @@ impl World {
         }
     }
 
-    /// Plans a client's wake-up, unless it wakes sooner anyway.
+    /// Schedules a client's wake-up, unless an earlier one is scheduled.
     pub(super) fn plan_wake(&mut self, client: usize, at: Monotonic) {
         let Some(planned) = self.users.wakes.get_mut(client) else { return };
         if planned.is_none_or(|planned| at < planned) {
@@ -336,7 +333,6 @@ impl World {
         self.with_client(client, |client, around, wishes| client.wake(around, wishes));
     }
 
-    /// A client is answered.
     pub(super) fn response(&mut self, client: usize, tag: u64, response: Option<Response>) {
         self.with_client(client, |client, around, wishes| client.answered(tag, response, around, wishes));
     }
@@ -357,7 +353,7 @@ impl World {
         let Some(client) = users.clients.get_mut(number) else { return };
         act(client, &mut around, &mut wishes);
         for call in wishes.calls {
-            // A commit that arrives after later ones of its member, by a connection given up, moves the group back in Kafka, too.
+            // Never delay group requests: a late commit would move the offset back, as it does in Kafka.
             let straggles = self.calm_since.is_none()
                 && self.users.rng.hit(self.users.load.straggler)
                 && !matches!(call.ask, Ask::Group(_));
@@ -377,7 +373,7 @@ impl World {
         }
     }
 
-    /// A request reaches a node: refused at once if nothing runs there.
+    /// Delivers a request to a node. If the node is down, the connection is refused immediately.
     pub(super) fn request(&mut self, client: usize, call: Call) {
         let Call { tag, to, ask } = call;
         let now = self.heap.now();
@@ -387,7 +383,7 @@ impl World {
             return;
         };
         if matches!(ask, Ask::Group(_)) && node.paused_until > now {
-            // Those that come after it wait behind it.
+            // Hold the request until the node resumes, and keep later ones behind it.
             let resumed = self.users.arrival(node.paused_until, client, to, Way::There, Duration::ZERO);
             let call = Box::new(Call { tag, to, ask });
             self.heap.push(resumed, Step::Request { client, call, straggles: false });
@@ -415,7 +411,7 @@ impl World {
             }
             Ask::Fetch { group, from, known_term, bytes_min, bytes_max, wait } => {
                 let deadline = clocks.monotonic + wait;
-                // Every other consumer goes on reading from a replica that does not lead, or not any more.
+                // Clients with even indexes may also read from followers, including former leaders.
                 let served_by =
                     if client.is_multiple_of(2) { ServedBy::AnyReplica } else { ServedBy::Leader };
                 let event = Event::Fetch(FetchRequest {
@@ -457,7 +453,7 @@ impl World {
         self.deliver(to, shard, event);
     }
 
-    /// A node answers: judged the moment it leaves.
+    /// Reports a reply to the checkers as it leaves the node, then routes it to the sender of the request.
     pub(super) fn replied(&mut self, life: Life, request: RequestId, reply: OutReply) {
         let Some(pending) = self.users.pending.remove(&request) else {
             if request.0 <= self.users.next_request {
@@ -560,7 +556,7 @@ impl World {
                 self.send_back(number, life.node, tag, Some(Response::Shard(reply)));
             }
             Asker::Coordinator { group, number } => {
-                // Tasks have their turn when a thread is free.
+                // Simulate the scheduling delay of the coordinator's task.
                 let lag = self.rng.span(Duration::from_micros(5), Duration::from_micros(500));
                 let (at, brought) = (self.heap.now() + lag, Brought::Reply(Box::new(reply)));
                 self.heap.push(at, Step::Bring { life, group, number, brought });
@@ -568,7 +564,7 @@ impl World {
         }
     }
 
-    /// An operator asks a node to hand a partition's leadership over.
+    /// Sends a request to transfer a random partition's leadership.
     pub(super) fn ask_for_transfer(&mut self) {
         let groups = self.users.served.clone();
         let (Some(group), Some(to)) = (self.rng.pick(&groups).copied(), self.leader_of(&groups)) else {

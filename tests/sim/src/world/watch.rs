@@ -1,4 +1,4 @@
-//! What the world knows of every replica, from the logs' own bytes: turned into facts for the checkers.
+//! Reads replicas' logs and summarises their bytes, as the basis of the facts for the checkers.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,25 @@ use raftline_storage::{Log, SimDisk};
 use crate::facts::{CommandFact, Digest, Life, RecordFact, Rule, ServedBatch};
 use crate::trace::mix;
 
-/// A replica's log as last read, and what of it was reported.
+/// A replica's log as last read, and the state already reported to the checkers.
 #[derive(Clone, Debug)]
 pub struct View {
     pub life: Life,
-    /// The entry before the first.
+    /// The entry before the first of `entries`.
     pub start: EntryId,
     pub entries: Vec<Digest>,
-    /// Reported as committed.
+    /// The last index reported as committed.
     pub commit: Index,
     /// The highest term whose election was reported.
     pub elected: Term,
-    /// Whether it leads, as last seen.
+    /// Whether the replica was the leader when last observed.
     pub leads: bool,
-    /// Who votes, as last seen, and before that.
+    /// The last two memberships observed, newest first.
     pub memberships: [Membership; 2],
 }
 
 impl View {
-    /// Nothing read yet.
+    /// Creates an empty view of a log that starts after `start`.
     #[must_use]
     pub fn new(life: Life, start: EntryId) -> Self {
         Self {
@@ -45,19 +45,19 @@ impl View {
         }
     }
 
-    /// The last entry.
+    /// Returns the id of the last entry, or `start` if there is none.
     #[must_use]
     pub fn last(&self) -> EntryId {
         self.entries.last().map_or(self.start, Digest::id)
     }
 
-    /// The entry at an index, if it is in the log.
+    /// Returns the entry at `index`, if the view contains it.
     #[must_use]
     pub fn get(&self, index: Index) -> Option<&Digest> {
         self.entries.get(self.place(index)?)
     }
 
-    /// The entries `from..up_to`, as far as they are there.
+    /// Returns the entries of `from..up_to` that the view contains.
     #[must_use]
     pub fn range(&self, from: Index, up_to: Index) -> &[Digest] {
         let place = |index: Index| {
@@ -68,16 +68,16 @@ impl View {
         self.entries.get(place(from)..place(up_to)).unwrap_or(&[])
     }
 
-    /// Cuts from `from` on.
+    /// Removes the entries at and after `from`.
     pub fn truncate(&mut self, from: Index) {
         if let Some(place) = self.place(from) {
             self.entries.truncate(place);
         }
     }
 
-    /// Reads what the log holds beyond what is known; returns how many entries are new.
+    /// Reads the log's new entries, and returns their number.
     pub fn refresh(&mut self, log: &Log<SimDisk>) -> Result<usize, String> {
-        // Retention, or a new start.
+        // Follow a trim or a reset.
         let (start, _) = log.start();
         if start.index > self.last().index {
             *self = Self { life: self.life, elected: self.elected, ..Self::new(self.life, start) };
@@ -112,10 +112,10 @@ impl View {
     }
 }
 
-/// All replicas' views.
+/// The view of each open replica, by node and group.
 pub type Views = BTreeMap<(NodeId, GroupId), View>;
 
-/// Boils whole entries, back to back, down.
+/// Summarises a sequence of complete, encoded entries.
 pub fn digests(bytes: &[u8]) -> Result<Vec<Digest>, String> {
     let mut rest = bytes;
     let mut digests = Vec::new();
@@ -129,7 +129,7 @@ pub fn digests(bytes: &[u8]) -> Result<Vec<Digest>, String> {
     Ok(digests)
 }
 
-/// Boils one entry down.
+/// Verifies and summarises one encoded entry.
 pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
     EntryHeader::verify(entry).map_err(|error| error.to_string())?;
     let payload = &entry[HEADER_BYTES..];
@@ -159,13 +159,13 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
     Ok(Digest { header, bytes: hash(entry), content, producer, records, rule, told })
 }
 
-/// Stands for what a producer sent: the batch without what the leader stamps.
+/// Hashes a batch without the fields that the leader sets, so that the result matches the producer's original.
 #[must_use]
 pub fn content_of(batch: &[u8]) -> u64 {
     hash(batch.get(STAMP_BYTES..).unwrap_or(&[]))
 }
 
-/// The batches that a consumer gets.
+/// Verifies and summarises the batches of a fetch response.
 pub fn served(fetched: &FetchedBatches) -> Result<Vec<ServedBatch>, String> {
     let mut served = Vec::new();
     for part in &fetched.batches {
@@ -186,7 +186,7 @@ pub fn served(fetched: &FetchedBatches) -> Result<Vec<ServedBatch>, String> {
     Ok(served)
 }
 
-/// The records of a batch, with their offsets.
+/// Returns the offset and hashes of each record in a batch.
 pub fn records(batch: &Bytes) -> Result<Vec<(Offset, RecordFact)>, String> {
     let view = BatchView::open(batch).map_err(|error| error.to_string())?;
     let boiled = |record: Result<batch::Record<'_>, _>| {
@@ -196,7 +196,7 @@ pub fn records(batch: &Bytes) -> Result<Vec<(Offset, RecordFact)>, String> {
     view.records().map(boiled).collect()
 }
 
-/// Every record that a log holds.
+/// Returns every record of a log, by offset.
 pub fn held(log: &Log<SimDisk>) -> Result<BTreeMap<Offset, RecordFact>, String> {
     let mut held = BTreeMap::new();
     for entry in log.replay(Index::ZERO) {
@@ -208,7 +208,7 @@ pub fn held(log: &Log<SimDisk>) -> Result<BTreeMap<Offset, RecordFact>, String> 
     Ok(held)
 }
 
-/// A quick hash of bytes: eight at a time.
+/// Computes a fast, non-cryptographic hash, eight bytes at a time.
 #[must_use]
 pub fn hash(bytes: &[u8]) -> u64 {
     let mut hash = mix(bytes.len() as u64 ^ 0x9e37_79b9_7f4a_7c15);
