@@ -9,7 +9,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use raftline_proto::batch::{self, Builder, Codec};
 use raftline_proto::entry::{self, EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Term};
-use raftline_proto::limits::BATCH_UNPACKED_BYTES_MAX;
+use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
 use raftline_proto::time::Timestamp;
 use std::hint::black_box;
 
@@ -111,7 +111,7 @@ fn validation(criterion: &mut Criterion) {
                     let client = black_box(&client);
                     batch::validate(client).expect("a built batch is valid");
                     if batch::is_compressed(client) {
-                        let scanned = batch::scan(client, BATCH_UNPACKED_BYTES_MAX, &mut |_, _| Ok(()));
+                        let scanned = batch::scan(client, BATCH_DECOMPRESSED_BYTES_MAX, &mut |_, _| Ok(()));
                         scanned.result.expect("its records are valid");
                     }
                 });

@@ -23,12 +23,12 @@ const OPTIONS: LogOptions = LogOptions { segment_bytes: 8 << 20, segment_ms: i64
 const CODECS: [(&str, Codec); 2] = [("none", Codec::None), ("lz4", Codec::Lz4)];
 
 /// A fully fsynced log of keyed records. It lives in the build directory, which is on a real disk.
-struct Keyed {
+struct KeyedLog {
     root: tempfile::TempDir,
     log: Log<RealDisk>,
 }
 
-impl Keyed {
+impl KeyedLog {
     fn new(batches: &[Bytes]) -> Self {
         let root =
             tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the build directory is writable");
@@ -105,23 +105,23 @@ fn time(measured: impl FnOnce()) -> Duration {
 }
 
 /// The durations of a compaction's two phases.
-struct Took {
+struct Timings {
     job: Duration,
     adoption: Duration,
 }
 
 /// Compacts a log. Returns the durations and the number of bytes kept.
-fn compacted(keyed: &mut Keyed) -> (Took, u64) {
+fn run_compaction(keyed: &mut KeyedLog) -> (Timings, u64) {
     let through = keyed.log.last().index;
     let rule = CompactionRule { through, tombstones_before: Offset::ZERO, memory_bytes_max: 64 << 20 };
     let job = keyed.log.compaction(rule).expect("it is durable").expect("there is work");
     let (mut done, mut kept) = (None, 0);
     let job = time(|| done = Some(job.run().expect("the disk works")));
     let adoption = time(|| {
-        let facts = keyed.log.adopt(done.take().expect("it ran")).expect("nothing else changed it");
+        let facts = keyed.log.install_all(done.take().expect("it ran")).expect("nothing else changed it");
         kept = facts.clean_bytes;
     });
-    (Took { job, adoption }, kept)
+    (Timings { job, adoption }, kept)
 }
 
 fn compact(criterion: &mut Criterion) {
@@ -130,19 +130,20 @@ fn compact(criterion: &mut Criterion) {
     for (name, codec) in CODECS {
         let batches = batches(codec);
         group.throughput(Throughput::Bytes(batches.iter().map(|batch| batch.len() as u64).sum()));
-        let kept = compacted(&mut Keyed::new(&batches)).1;
+        let kept = run_compaction(&mut KeyedLog::new(&batches)).1;
         group.bench_function(BenchmarkId::new("job", name), |bencher| {
-            bencher
-                .iter_custom(|rounds| (0..rounds).map(|_| compacted(&mut Keyed::new(&batches)).0.job).sum());
+            bencher.iter_custom(|rounds| {
+                (0..rounds).map(|_| run_compaction(&mut KeyedLog::new(&batches)).0.job).sum()
+            });
         });
         group.bench_function(BenchmarkId::new("raw", name), |bencher| {
-            let keyed = Keyed::new(&batches);
+            let keyed = KeyedLog::new(&batches);
             let (files, beside) = (keyed.files(), keyed.root.path().join("raw"));
             bencher.iter_custom(|rounds| (0..rounds).map(|_| time(|| copy_raw(&files, kept, &beside))).sum());
         });
         group.bench_function(BenchmarkId::new("adopt", name), |bencher| {
             bencher.iter_custom(|rounds| {
-                (0..rounds).map(|_| compacted(&mut Keyed::new(&batches)).0.adoption).sum()
+                (0..rounds).map(|_| run_compaction(&mut KeyedLog::new(&batches)).0.adoption).sum()
             });
         });
     }

@@ -51,10 +51,11 @@ fn log(commits: u32) -> Vec<Bytes> {
 }
 
 /// Replays `log` into a new coordinator and fetches one offset. Returns the offset and the loaded runtime.
-fn take_over(log: &[Bytes]) -> (i64, Runtime<Groups>) {
+fn load_coordinator(log: &[Bytes]) -> (i64, Runtime<Groups>) {
     let mut actions = Vec::new();
     let machine = Groups::new(GroupsConfig::default());
-    let mut runtime = Runtime::new(machine, Term(2), GroupsConfig::default().pace(), NOW, &mut actions);
+    let mut runtime =
+        Runtime::new(machine, Term(2), GroupsConfig::default().runtime_config(), NOW, &mut actions);
     runtime.topics_changed(NOW, BTreeMap::new(), &mut actions);
     let state = LogState { leads_in: Some(Term(2)), is_committed: true, end: Offset(u64::MAX) };
     runtime.state(NOW, state, &mut actions).expect("it leads");
@@ -70,7 +71,13 @@ fn take_over(log: &[Bytes]) -> (i64, Runtime<Groups>) {
     let partition = TopicPartition { topic: "topic-3".to_owned(), partition: 7 };
     let group = "application-0".to_owned();
     let fetch = OffsetFetch { group, member_id: None, member_epoch: -1, partitions: Some(vec![partition]) };
-    runtime.asked(NOW, RequestId(1), GroupRequest::OffsetFetch(fetch), Freshness::AsKnown, &mut actions);
+    runtime.handle_request(
+        NOW,
+        RequestId(1),
+        GroupRequest::OffsetFetch(fetch),
+        Freshness::Local,
+        &mut actions,
+    );
     match actions.first() {
         Some(Action::Respond { answer: Ok(GroupResponse::Offsets(offsets)), .. }) => {
             (offsets[0].offset, runtime)
@@ -97,9 +104,9 @@ fn groups(criterion: &mut Criterion) {
             bencher.iter(|| walk(black_box(&log)));
         });
         group.bench_function(BenchmarkId::new("take over", commits), |bencher| {
-            bencher.iter_with_large_drop(|| take_over(black_box(&log)));
+            bencher.iter_with_large_drop(|| load_coordinator(black_box(&log)));
         });
-        assert!(take_over(&log).0 >= 0, "it was committed");
+        assert!(load_coordinator(&log).0 >= 0, "it was committed");
     }
     group.finish();
 }

@@ -60,13 +60,13 @@ fn sync(log: &mut Log<RealDisk>) {
 }
 
 /// Does the background work of a broker: preallocation and retention.
-fn tend(log: &mut Log<RealDisk>) {
+fn maintain(log: &mut Log<RealDisk>) {
     if let Some(allocation) = log.allocation_wanted() {
         let result = allocation.run();
         log.allocated(allocation, result);
     }
     let up_to = log.durable().index;
-    if let Some(outlived) = log.outlived(None, Some(KEPT_BYTES), up_to) {
+    if let Some(outlived) = log.expired_prefix(None, Some(KEPT_BYTES), up_to) {
         log.trim(outlived.below, up_to).expect("the disk works");
     }
 }
@@ -126,14 +126,14 @@ fn append_and_sync(criterion: &mut Criterion) {
             bencher.iter_custom(|rounds| {
                 timed(rounds, &mut pair, raw, |pair| {
                     log(pair);
-                    tend(&mut pair.1);
+                    maintain(&mut pair.1);
                 })
             });
         });
         group.bench_function(BenchmarkId::new("log", name), |bencher| {
             bencher.iter_custom(|rounds| {
                 timed(rounds, &mut pair, log, |pair| {
-                    tend(&mut pair.1);
+                    maintain(&mut pair.1);
                     raw(pair);
                 })
             });
@@ -159,7 +159,7 @@ fn append_alone(criterion: &mut Criterion) {
                         unsynced = 0;
                         sync(log);
                     }
-                    tend(log);
+                    maintain(log);
                 })
             });
         });

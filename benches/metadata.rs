@@ -14,7 +14,7 @@ use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_raft::types::LogStart;
 use raftline_shard::config::{Timings, TopicDefaults};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
-use raftline_shard::types::{CoordinatorCommand, Effect, Event, OpenedGroup, RequestId};
+use raftline_shard::types::{ControllerCommand, Effect, Event, OpenedGroup, RequestId};
 use raftline_shard::{Shard, ShardConfig};
 use std::collections::BTreeMap;
 
@@ -79,9 +79,9 @@ impl Broker {
         }
     }
 
-    fn command(&mut self, command: CoordinatorCommand) {
+    fn command(&mut self, command: ControllerCommand) {
         let deadline = Monotonic(u64::MAX);
-        self.turn([Event::Coordinate { request: RequestId(1), command, deadline }]);
+        self.turn([Event::ControllerCommand { request: RequestId(1), command, deadline }]);
     }
 }
 
@@ -164,12 +164,12 @@ fn changes(criterion: &mut Criterion) {
     for topics in [0, 1_000, 10_000] {
         let mut broker = Broker::with_topics(topics);
         group.bench_function(BenchmarkId::new("producer ids", topics), |bencher| {
-            bencher.iter(|| broker.command(CoordinatorCommand::AllocateProducerIds));
+            bencher.iter(|| broker.command(ControllerCommand::AllocateProducerIds));
         });
         let id = TopicId(7);
         group.bench_function(BenchmarkId::new("a topic created and deleted", topics), |bencher| {
             bencher.iter(|| {
-                broker.command(CoordinatorCommand::CreateTopic {
+                broker.command(ControllerCommand::CreateTopic {
                     id,
                     name: "made".into(),
                     partitions: None,
@@ -178,10 +178,10 @@ fn changes(criterion: &mut Criterion) {
                     assignment: vec![vec![NodeId(2)]; 6],
                 });
                 assert_eq!(broker.shards[1].image().topics.len() as u64, topics + 1);
-                broker.command(CoordinatorCommand::DeleteTopic { name: "made".into(), id: Some(id) });
+                broker.command(ControllerCommand::DeleteTopic { name: "made".into(), id: Some(id) });
             });
         });
-        broker.command(CoordinatorCommand::CreateTopic {
+        broker.command(ControllerCommand::CreateTopic {
             id,
             name: "altered".into(),
             partitions: None,
@@ -194,7 +194,7 @@ fn changes(criterion: &mut Criterion) {
             bencher.iter(|| {
                 ms += 1;
                 let configs = [("retention.ms".into(), Some(ms.to_string()))].into();
-                broker.command(CoordinatorCommand::AlterTopic { name: "altered".into(), configs });
+                broker.command(ControllerCommand::AlterTopic { name: "altered".into(), configs });
             });
         });
         let altered =

@@ -23,7 +23,7 @@ const LOG_MAX: usize = 1 << 18;
 const LEADER: usize = 0;
 
 /// A message in flight between two replicas.
-struct Wire {
+struct InFlightMessage {
     from: NodeId,
     to: usize,
     message: Message,
@@ -35,7 +35,7 @@ struct Group {
     replicas: Vec<Raft>,
     /// The leader's log, starting at index 1.
     log: Vec<Entry>,
-    wires: VecDeque<Wire>,
+    in_flight: VecDeque<InFlightMessage>,
     outputs: Vec<Output>,
 }
 
@@ -47,18 +47,18 @@ impl Group {
             Raft::new(config, Recovered::default(), Monotonic::ZERO)
         };
         let replicas = (1..=3).map(replica).collect();
-        let mut group = Self { replicas, log: Vec::new(), wires: VecDeque::new(), outputs: Vec::new() };
+        let mut group = Self { replicas, log: Vec::new(), in_flight: VecDeque::new(), outputs: Vec::new() };
         for at in 0..3 {
-            for node in (1..=3).map(NodeId).filter(|node| name(at) != *node) {
-                group.tell(at, Input::PeerUp { node });
+            for node in (1..=3).map(NodeId).filter(|node| node_at(at) != *node) {
+                group.step(at, Input::PeerUp { node });
             }
         }
         let now = group.replicas[LEADER].deadline().expect("it waits for a leader");
         let mut outputs = Vec::new();
         group.replicas[LEADER].step(now, Input::Tick, &mut outputs);
         group.outputs = outputs;
-        group.carry_out(LEADER);
-        group.settle();
+        group.process_outputs(LEADER);
+        group.deliver_all();
         assert_eq!(group.replicas[LEADER].role(), Role::Leader, "the bench measures a leader");
         group
     }
@@ -70,54 +70,54 @@ impl Group {
             let result = self.replicas[LEADER].propose(Monotonic::ZERO, ENTRY_BYTES, None, &mut outputs);
             result.expect("the leader has room");
             self.outputs = outputs;
-            self.carry_out(LEADER);
+            self.process_outputs(LEADER);
         }
         self.end_turn(LEADER);
-        self.settle();
+        self.deliver_all();
         let last = self.replicas[LEADER].last().index;
         assert!(self.replicas.iter().all(|replica| replica.commit() == last), "not committed everywhere");
     }
 
-    fn settle(&mut self) {
-        while let Some(Wire { from, to, message, entries }) = self.wires.pop_front() {
+    fn deliver_all(&mut self) {
+        while let Some(InFlightMessage { from, to, message, entries }) = self.in_flight.pop_front() {
             let mut outputs = std::mem::take(&mut self.outputs);
             let input = Input::Message { from, message, entries: &entries };
             self.replicas[to].step(Monotonic::ZERO, input, &mut outputs);
             self.outputs = outputs;
-            self.carry_out(to);
+            self.process_outputs(to);
             self.end_turn(to);
         }
     }
 
-    fn tell(&mut self, at: usize, input: Input<'_>) {
+    fn step(&mut self, at: usize, input: Input<'_>) {
         let mut outputs = std::mem::take(&mut self.outputs);
         self.replicas[at].step(Monotonic::ZERO, input, &mut outputs);
         self.outputs = outputs;
-        self.carry_out(at);
+        self.process_outputs(at);
     }
 
     /// Reports one fsync for all of the turn's appends, then flushes the replica.
     fn end_turn(&mut self, at: usize) {
         let last = self.replicas[at].last();
         if self.replicas[at].durable() < last.index {
-            self.tell(at, Input::LogDurable { last });
+            self.step(at, Input::LogDurable { last });
         }
         let mut outputs = std::mem::take(&mut self.outputs);
         self.replicas[at].flush(Monotonic::ZERO, &mut outputs);
         self.outputs = outputs;
-        self.carry_out(at);
+        self.process_outputs(at);
     }
 
-    fn carry_out(&mut self, at: usize) {
+    fn process_outputs(&mut self, at: usize) {
         let mut outputs = std::mem::take(&mut self.outputs);
         for output in outputs.drain(..) {
             match output {
-                Output::SaveHardState(hard_state) => self.tell(at, Input::HardStateDurable { hard_state }),
+                Output::SaveHardState(hard_state) => self.step(at, Input::HardStateDurable { hard_state }),
                 Output::Append(entry) => self.log.push(entry),
                 Output::Send { to, message } | Output::SendUnhurried { to, message } => {
-                    self.wires.push_back(Wire {
-                        from: name(at),
-                        to: place(to),
+                    self.in_flight.push_back(InFlightMessage {
+                        from: node_at(at),
+                        to: slot_of(to),
                         message,
                         entries: Vec::new(),
                     });
@@ -126,9 +126,14 @@ impl Group {
                     let entries = self.log[offset(from)..offset(up_to)].to_vec();
                     let bytes = entries.iter().map(|entry| entry.entry_bytes).sum();
                     let message = Message::Append { term, previous, commit, ack, round };
-                    self.wires.push_back(Wire { from: name(at), to: place(to), message, entries });
+                    self.in_flight.push_back(InFlightMessage {
+                        from: node_at(at),
+                        to: slot_of(to),
+                        message,
+                        entries,
+                    });
                     let outcome = ReplicateOutcome::Sent;
-                    self.tell(at, Input::Replicated(Replicated { to, term, from, up_to, bytes, outcome }));
+                    self.step(at, Input::Replicated(Replicated { to, term, from, up_to, bytes, outcome }));
                 }
                 Output::Accept { .. }
                 | Output::Truncate { .. }
@@ -145,11 +150,11 @@ impl Group {
     }
 }
 
-fn name(at: usize) -> NodeId {
+fn node_at(at: usize) -> NodeId {
     NodeId(u32::try_from(at + 1).expect("three replicas"))
 }
 
-fn place(node: NodeId) -> usize {
+fn slot_of(node: NodeId) -> usize {
     usize::try_from(node.get()).expect("three replicas") - 1
 }
 
@@ -158,7 +163,7 @@ fn offset(index: Index) -> usize {
 }
 
 /// Queues the same messages without Raft: an append, a commit notice and their replies, for each of two followers.
-fn queues(wires: &mut VecDeque<Wire>, count: u64) {
+fn queues(wires: &mut VecDeque<InFlightMessage>, count: u64) {
     let term = raftline_proto::ids::Term(1);
     let previous = raftline_proto::ids::EntryId::ZERO;
     let entries: Vec<Entry> = (1..=count)
@@ -183,10 +188,30 @@ fn queues(wires: &mut VecDeque<Wire>, count: u64) {
             joining: false,
         };
         let reply = || Message::AppendReply { term, result, round: Round(0) };
-        wires.push_back(Wire { from: name(LEADER), to, message: append(), entries: entries.clone() });
-        wires.push_back(Wire { from: name(to), to: LEADER, message: reply(), entries: Vec::new() });
-        wires.push_back(Wire { from: name(LEADER), to, message: append(), entries: Vec::new() });
-        wires.push_back(Wire { from: name(to), to: LEADER, message: reply(), entries: Vec::new() });
+        wires.push_back(InFlightMessage {
+            from: node_at(LEADER),
+            to,
+            message: append(),
+            entries: entries.clone(),
+        });
+        wires.push_back(InFlightMessage {
+            from: node_at(to),
+            to: LEADER,
+            message: reply(),
+            entries: Vec::new(),
+        });
+        wires.push_back(InFlightMessage {
+            from: node_at(LEADER),
+            to,
+            message: append(),
+            entries: Vec::new(),
+        });
+        wires.push_back(InFlightMessage {
+            from: node_at(to),
+            to: LEADER,
+            message: reply(),
+            entries: Vec::new(),
+        });
     }
     while let Some(wire) = wires.pop_front() {
         black_box((wire.from, wire.to, wire.message, wire.entries.len()));

@@ -25,7 +25,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .partitioner(urgent_last)
         .compression(Compression::Zstd)
         .compression_level(19)
-        .interceptor(SaysWhence);
+        .interceptor(ServiceHeader);
     client.producer(config).send(Record::to("tickets").key("urgent").value("help")).await?.await?;
 
     let mut consumer = client.consumer(ConsumerConfig::default());
@@ -36,9 +36,9 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     Ok(client.admin().delete_topic("tickets").await?)
 }
 
-struct SaysWhence;
+struct ServiceHeader;
 
-impl ProducerInterceptor for SaysWhence {
+impl ProducerInterceptor for ServiceHeader {
     fn on_send(&self, record: &mut Record) {
         record.headers.push(raftline_client::Header { name: "service".into(), value: Some("desk".into()) });
     }

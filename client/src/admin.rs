@@ -12,10 +12,10 @@ mod overview;
 mod schemas;
 mod topics;
 
-use crate::clock::{self, shown};
-use crate::cluster::{Backoff, Cluster, NO_LEADER, left, refusal};
+use crate::clock::{self, format_duration};
+use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal, time_left};
 use crate::config::MissingTopic;
-use crate::connection::{Stub, Use, describe_status, final_refusal};
+use crate::connection::{Purpose, Stub, describe_status, final_refusal};
 use crate::descriptions::{ClusterMetadata, NodeStatus, Spent};
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::METADATA_ATTEMPT_TIMEOUT;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use groups::{GroupDescription, GroupPartition};
-pub(crate) use groups::{by_topic, each};
+pub(crate) use groups::{by_topic, flatten_partitions};
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
 pub use topics::NewTopic;
@@ -81,10 +81,10 @@ replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, De
     ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply);
 
 /// The broker that receives a request first.
-enum Whom<'a> {
-    Coordinator,
+enum Recipient<'a> {
+    Controller,
     /// Any broker, which forwards the request if necessary.
-    Anyone,
+    AnyBroker,
     /// Only this broker.
     Node(NodeId),
     Leader {
@@ -107,10 +107,10 @@ impl Admin {
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);
         loop {
-            match self.cluster.ask_metadata(topics.clone()).await {
+            match self.cluster.fetch_metadata(topics.clone()).await {
                 Ok(reply) => return Ok(reply.convert()),
-                Err(tried) => match left(deadline) {
-                    Some(left) => tokio::time::sleep(backoff.pause().min(left)).await,
+                Err(tried) => match time_left(deadline) {
+                    Some(left) => tokio::time::sleep(backoff.next_delay().min(left)).await,
                     None => {
                         return Err(AdminError::TimedOut {
                             question: "describe the cluster".into(),
@@ -159,7 +159,7 @@ impl Admin {
         };
         let question = format!("offset of topic `{topic}` partition {partition}");
         let reply = self
-            .ask_within(waited, &question, Whom::Leader { topic, partition }, |mut stub| {
+            .request_within(waited, &question, Recipient::Leader { topic, partition }, |mut stub| {
                 let request = request.clone();
                 async move { stub.list_offset(request).await }
             })
@@ -179,7 +179,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let to_node = to.map(NodeId::get);
         let question = format!("transfer the leadership of topic `{topic}` partition {partition}");
-        self.ask(&question, Whom::Leader { topic, partition }, |mut stub| {
+        self.request(&question, Recipient::Leader { topic, partition }, |mut stub| {
             let request = api::TransferRequest { topic: topic.to_owned(), partition: partition.0, to_node };
             async move { stub.transfer(request).await }
         })
@@ -193,7 +193,8 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn node_status(&self, node: NodeId) -> Result<NodeStatus, AdminError> {
-        self.ask_status(node, api::NodeStatusRequest { groups: Vec::new(), without_safe_to_stop: true }).await
+        self.request_status(node, api::NodeStatusRequest { groups: Vec::new(), without_safe_to_stop: true })
+            .await
     }
 
     /// Like [`Admin::node_status`], but the broker also queries its peers to determine whether it is safe to stop.
@@ -201,7 +202,7 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn node_health(&self, node: NodeId) -> Result<NodeStatus, AdminError> {
-        self.ask_status(node, api::NodeStatusRequest::default()).await
+        self.request_status(node, api::NodeStatusRequest::default()).await
     }
 
     /// Returns a broker's resource usage since it started, or `None` if its version does not report it.
@@ -211,21 +212,21 @@ impl Admin {
     pub async fn node_spent(&self, node: NodeId) -> Result<Option<Spent>, AdminError> {
         // Request only group 0, because an empty list would return every group.
         let request = api::NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
-        Ok(self.ask_status(node, request).await?.spent)
+        Ok(self.request_status(node, request).await?.spent)
     }
 
-    async fn ask_status(
+    async fn request_status(
         &self,
         node: NodeId,
         request: api::NodeStatusRequest,
     ) -> Result<NodeStatus, AdminError> {
-        self.ask_once(node, |mut stub| async move { stub.node_status(request).await })
+        self.request_once(node, |mut stub| async move { stub.node_status(request).await })
             .await
             .map(Convert::convert)
     }
 
     /// Sends a request to one broker without retries, so that the caller learns promptly that the broker is down.
-    async fn ask_once<R, F: Future<Output = Result<tonic::Response<R>, tonic::Status>>>(
+    async fn request_once<R, F: Future<Output = Result<tonic::Response<R>, tonic::Status>>>(
         &self,
         node: NodeId,
         call: impl FnOnce(Stub) -> F,
@@ -233,10 +234,10 @@ impl Admin {
         let waited = METADATA_ATTEMPT_TIMEOUT.min(self.cluster.config.request_timeout);
         match tokio::time::timeout(waited, call(self.node_stub(node, waited).await?)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) => Err(unanswered(node, &status)),
+            Ok(Err(status)) => Err(node_error(node, &status)),
             Err(_) => Err(AdminError::NodeSilent {
                 node: node.get(),
-                reason: format!("no response within {}", shown(waited)),
+                reason: format!("no response within {}", format_duration(waited)),
             }),
         }
     }
@@ -249,7 +250,7 @@ impl Admin {
     pub async fn finalize_upgrade(&self, to: Option<u32>) -> Result<u32, AdminError> {
         let request = api::FinalizeUpgradeRequest { feature_level: to.unwrap_or(0) };
         let reply = self
-            .ask("finalize the upgrade", Whom::Coordinator, |mut stub| async move {
+            .request("finalize the upgrade", Recipient::Controller, |mut stub| async move {
                 stub.finalize_upgrade(request).await
             })
             .await?;
@@ -262,20 +263,20 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn trust_clock(&self, node: NodeId) -> Result<Timestamp, AdminError> {
-        let asked =
-            self.ask_once(node, |mut stub| async move { stub.trust_clock(api::TrustClockRequest {}).await });
+        let asked = self
+            .request_once(node, |mut stub| async move { stub.trust_clock(api::TrustClockRequest {}).await });
         Ok(Timestamp(asked.await?.wall_time_ms))
     }
 
     /// Returns the stub for a broker. Refreshes the metadata if the broker is unknown, since it may have just joined.
     async fn node_stub(&self, node: NodeId, at_most: Duration) -> Result<Stub, AdminError> {
-        if let Some(stub) = self.cluster.node_stub(Use::Requests, node) {
+        if let Some(stub) = self.cluster.node_stub(Purpose::Requests, node) {
             return Ok(stub);
         }
         let refreshed = self.cluster.refresh(self.cluster.view().version, MissingTopic::Refuse);
         // If the refresh fails, the lookup below reports the broker as unknown.
         let _ = tokio::time::timeout(at_most, refreshed).await;
-        self.cluster.node_stub(Use::Requests, node).ok_or_else(|| {
+        self.cluster.node_stub(Purpose::Requests, node).ok_or_else(|| {
             let known = self.cluster.view().brokers.keys().map(|node| node.get()).collect();
             AdminError::UnknownNode { asked: node.get(), known }
         })
@@ -283,25 +284,25 @@ impl Admin {
 
     /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or reaches the request
     /// timeout.
-    async fn ask<R, F>(
+    async fn request<R, F>(
         &self,
         question: &str,
-        whom: Whom<'_>,
+        whom: Recipient<'_>,
         call: impl Fn(Stub) -> F,
     ) -> Result<R, AdminError>
     where
         R: Reply,
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
     {
-        self.ask_within(self.cluster.config.request_timeout, question, whom, call).await
+        self.request_within(self.cluster.config.request_timeout, question, whom, call).await
     }
 
-    /// Like `ask`, with `waited` as the timeout.
-    async fn ask_within<R, F>(
+    /// Like `request`, with `waited` as the timeout.
+    async fn request_within<R, F>(
         &self,
         waited: Duration,
         question: &str,
-        whom: Whom<'_>,
+        whom: Recipient<'_>,
         call: impl Fn(Stub) -> F,
     ) -> Result<R, AdminError>
     where
@@ -314,11 +315,11 @@ impl Admin {
         let mut hint = None;
         let mut was_refused = false;
         let mut silent: Option<String> = None;
-        if let Whom::Leader { topic, .. } = whom {
-            self.cluster.note_interest(topic);
+        if let Recipient::Leader { topic, .. } = whom {
+            self.cluster.track_topic(topic);
         }
         loop {
-            let Some(left) = left(deadline) else {
+            let Some(left) = time_left(deadline) else {
                 let (question, may_be_done) = (question.to_owned(), R::CHANGES_STATE);
                 return Err(AdminError::TimedOut { question, waited, last_failure, may_be_done });
             };
@@ -356,22 +357,22 @@ impl Admin {
                 }
             }
             if hint.is_none() {
-                tokio::time::sleep(backoff.pause().min(left)).await;
+                tokio::time::sleep(backoff.next_delay().min(left)).await;
                 let seen = self.cluster.view().version;
                 if let Err(tried) = self.cluster.refresh(seen, MissingTopic::Refuse).await {
                     last_failure = format!("no broker answered: {tried}");
                 }
-                self.refuse_unknown(&whom)?;
+                self.check_partition_exists(&whom)?;
             } else {
-                tokio::time::sleep(backoff.pause().min(left) / 4).await;
+                tokio::time::sleep(backoff.next_delay().min(left) / 4).await;
             }
         }
     }
 
     /// Fails if the target partition does not exist or is not authorised, because waiting for its leader would be
     /// futile.
-    fn refuse_unknown(&self, whom: &Whom<'_>) -> Result<(), AdminError> {
-        let Whom::Leader { topic, partition } = whom else { return Ok(()) };
+    fn check_partition_exists(&self, whom: &Recipient<'_>) -> Result<(), AdminError> {
+        let Recipient::Leader { topic, partition } = whom else { return Ok(()) };
         let view = self.cluster.view();
         if let Some(refusal) = view.denial(topic) {
             return Err(refusal.into());
@@ -394,7 +395,7 @@ impl Admin {
     /// Waits for the response. Returns `None` if the broker stops responding and another broker can take the request.
     async fn unless_silent<T>(
         &self,
-        whom: &Whom<'_>,
+        whom: &Recipient<'_>,
         address: &str,
         call: impl Future<Output = T>,
     ) -> Option<T> {
@@ -402,7 +403,7 @@ impl Admin {
         loop {
             let seen = self.cluster.view().version;
             let look_again = async {
-                self.cluster.silence(address).await;
+                self.cluster.wait_until_unresponsive(address).await;
                 // If the refresh fails, the target stays the same.
                 let _ = self.cluster.refresh(seen, MissingTopic::Refuse).await;
             };
@@ -418,31 +419,36 @@ impl Admin {
 
     /// Chooses the broker for the next attempt: the hinted one, or else the one in the cached metadata. Requests that
     /// any broker can forward or redirect fall back to a random broker, with the `silent` one last.
-    fn target(&self, whom: &Whom<'_>, hint: Option<NodeId>, silent: Option<&str>) -> Option<(String, Stub)> {
+    fn target(
+        &self,
+        whom: &Recipient<'_>,
+        hint: Option<NodeId>,
+        silent: Option<&str>,
+    ) -> Option<(String, Stub)> {
         let view = self.cluster.view();
-        let node = hint.filter(|_| !matches!(whom, Whom::Node(_))).or_else(|| match whom {
-            Whom::Coordinator => view.coordinator,
-            Whom::Anyone => None,
-            Whom::Node(node) => Some(*node),
-            Whom::Leader { topic, partition } => view.leader(topic, partition.0).map(|(node, _)| node),
+        let node = hint.filter(|_| !matches!(whom, Recipient::Node(_))).or_else(|| match whom {
+            Recipient::Controller => view.controller,
+            Recipient::AnyBroker => None,
+            Recipient::Node(node) => Some(*node),
+            Recipient::Leader { topic, partition } => view.leader(topic, partition.0).map(|(node, _)| node),
         });
         let known = node.and_then(|node| view.brokers.get(&node).cloned());
         let address = match whom {
-            Whom::Leader { .. } | Whom::Node(_) => known?,
-            Whom::Coordinator | Whom::Anyone => known.or_else(|| {
+            Recipient::Leader { .. } | Recipient::Node(_) => known?,
+            Recipient::Controller | Recipient::AnyBroker => known.or_else(|| {
                 let mut candidates = self.cluster.candidates(None);
                 candidates.sort_by_key(|address| Some(address.as_str()) == silent);
                 candidates.into_iter().next()
             })?,
         };
-        let stub = self.cluster.connections.stub(Use::Requests, &address).ok()?;
+        let stub = self.cluster.connections.stub(Purpose::Requests, &address).ok()?;
         Some((address, stub))
     }
 }
 
 /// Converts a failed call into an error. An authorisation failure stays distinct, so that callers do not consider the
 /// broker lost.
-fn unanswered(node: NodeId, status: &tonic::Status) -> AdminError {
+fn node_error(node: NodeId, status: &tonic::Status) -> AdminError {
     let denial = final_refusal(status).filter(|refusal| refusal.code == ErrorCode::NotAuthorized);
     denial.map_or_else(
         || AdminError::NodeSilent { node: node.get(), reason: describe_status(status) },

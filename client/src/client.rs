@@ -1,15 +1,15 @@
 //! The crate's entry point: a connection to a cluster, which creates producers, consumers and admin clients.
 
 use crate::admin::Admin;
-use crate::clock::{self, shown};
-use crate::cluster::{Backoff, Cluster, left};
+use crate::clock::{self, format_duration};
+use crate::cluster::{Backoff, Cluster, time_left};
 use crate::config::{ClientConfig, ConsumerConfig, GroupConsumerConfig, MissingTopic, ProducerConfig};
 use crate::connection::NOT_AUTHENTICATED;
 use crate::consumer::Consumer;
 use crate::error::{Attempt, Attempts, ConnectError};
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Producer;
-use raftline_proto::WRONG_DOOR;
+use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
 use std::sync::Arc;
 
 /// A connection to a cluster. Cheap to clone; all clones share connections and metadata.
@@ -47,21 +47,22 @@ impl Client {
         let cluster = Arc::new(Cluster::new(brokers.into_iter().map(Into::into).collect(), config)?);
         let silent = |address: &String| Attempt {
             address: address.clone(),
-            reason: format!("no answer within {}", shown(waited)),
+            reason: format!("no answer within {}", format_duration(waited)),
         };
         let mut tried = Attempts(cluster.bootstrap.iter().map(silent).collect());
-        while let Some(time) = left(deadline) {
+        while let Some(time) = time_left(deadline) {
             match tokio::time::timeout(time, cluster.refresh(0, MissingTopic::Refuse)).await {
                 Ok(Ok(_)) => return Ok(Self { cluster }),
                 Ok(Err(attempts)) => {
                     tried = attempts;
-                    if tried.0.iter().all(|attempt| attempt.reason.starts_with(WRONG_DOOR)) {
+                    if tried.0.iter().all(|attempt| attempt.reason.starts_with(PROTOCOL_MISMATCH_PREFIX)) {
                         return Err(ConnectError::WrongPort { tried });
                     }
                     if tried.0.iter().all(|attempt| attempt.reason.starts_with(NOT_AUTHENTICATED)) {
                         return Err(ConnectError::NotAuthenticated { tried });
                     }
-                    tokio::time::sleep(backoff.pause().min(left(deadline).unwrap_or_default())).await;
+                    tokio::time::sleep(backoff.next_delay().min(time_left(deadline).unwrap_or_default()))
+                        .await;
                 }
                 Err(_) => break,
             }

@@ -17,7 +17,7 @@ pub(crate) fn wall() -> Timestamp {
 }
 
 /// Formats a duration, rounded to a tenth of a second, or to a millisecond if it is below one second.
-pub(crate) fn shown(span: Duration) -> String {
+pub(crate) fn format_duration(span: Duration) -> String {
     let unit = if span < Duration::from_secs(1) { 1 } else { 100 };
     let units = (span.as_millis() + unit / 2) / unit;
     format!("{:?}", Duration::from_millis(u64::try_from(units * unit).unwrap_or(u64::MAX)))
@@ -30,6 +30,6 @@ mod tests {
     #[test]
     fn durations_are_rounded() {
         let spans = [0.0, 0.0004, 0.2713, 2.792_813_3, 4.998_4, 15.0, 30.26].map(Duration::from_secs_f64);
-        assert_eq!(spans.map(shown), ["0ns", "0ns", "271ms", "2.8s", "5s", "15s", "30.3s"]);
+        assert_eq!(spans.map(format_duration), ["0ns", "0ns", "271ms", "2.8s", "5s", "15s", "30.3s"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::clock;
 use crate::config::{ClientConfig, MissingTopic};
-use crate::connection::{Connections, Stub, Use};
+use crate::connection::{Connections, Purpose, Stub};
 use crate::error::{Attempts, ConnectError, ErrorCode, Refusal};
 use crate::limits::MESSAGE_BYTES_DEFAULT;
 use crate::wire::Convert;
@@ -24,7 +24,7 @@ pub(crate) struct View {
     pub(crate) topics: BTreeMap<String, Arc<TopicView>>,
     /// The errors returned for requested topics.
     pub(crate) refused: BTreeMap<String, Refusal>,
-    pub(crate) coordinator: Option<NodeId>,
+    pub(crate) controller: Option<NodeId>,
 }
 
 impl View {
@@ -68,7 +68,7 @@ pub(crate) struct Cluster {
     pub(crate) bootstrap: Vec<String>,
     view: RwLock<Arc<View>>,
     /// The topics in use. Every refresh requests all of them, so that one refresh serves all callers.
-    interest: RwLock<BTreeSet<String>>,
+    topics_in_use: RwLock<BTreeSet<String>>,
     /// Locked during a refresh. Holds the address that responded last, which is tried first.
     refreshing: tokio::sync::Mutex<Option<String>>,
 }
@@ -80,14 +80,14 @@ impl Cluster {
         }
         let connections = Connections::new(&config);
         for address in &bootstrap {
-            connections.stub(Use::Requests, address)?;
+            connections.stub(Purpose::Requests, address)?;
         }
         Ok(Self {
             connections,
             config,
             bootstrap,
             view: RwLock::default(),
-            interest: RwLock::default(),
+            topics_in_use: RwLock::default(),
             refreshing: tokio::sync::Mutex::default(),
         })
     }
@@ -97,9 +97,9 @@ impl Cluster {
     }
 
     /// Includes `topic` in all later refreshes.
-    pub(crate) fn note_interest(&self, topic: &str) {
-        if !self.interest.read().contains(topic) {
-            self.interest.write().insert(topic.to_owned());
+    pub(crate) fn track_topic(&self, topic: &str) {
+        if !self.topics_in_use.read().contains(topic) {
+            self.topics_in_use.write().insert(topic.to_owned());
         }
     }
 
@@ -119,12 +119,12 @@ impl Cluster {
         if view.version > seen {
             return Ok(view);
         }
-        let topics: Vec<String> = self.interest.read().iter().cloned().collect();
+        let topics: Vec<String> = self.topics_in_use.read().iter().cloned().collect();
         // An empty list would request all topics. To get only the brokers, request a topic that cannot exist.
         let topics = if topics.is_empty() { vec![NO_TOPIC.to_owned()] } else { topics };
         let request =
             api::MetadataRequest { topics, auto_create: missing == MissingTopic::Create, consistency: 0 };
-        let (reply, address) = self.ask_metadata_of(request, preferred.as_deref()).await?;
+        let (reply, address) = self.fetch_merged_metadata(request, preferred.as_deref()).await?;
         *preferred = Some(address);
         let next = Arc::new(merge(&view, reply));
         *self.view.write() = next.clone();
@@ -132,15 +132,15 @@ impl Cluster {
     }
 
     /// Fetches the brokers and the named topics (all if empty) without updating the view.
-    pub(crate) async fn ask_metadata(
+    pub(crate) async fn fetch_metadata(
         self: &Arc<Self>,
         topics: Vec<String>,
     ) -> Result<api::MetadataReply, Attempts> {
         let request = api::MetadataRequest { topics, auto_create: false, consistency: 0 };
-        Ok(self.ask_metadata_of(request, None).await?.0)
+        Ok(self.fetch_merged_metadata(request, None).await?.0)
     }
 
-    pub(crate) fn node_stub(&self, purpose: Use, node: NodeId) -> Option<Stub> {
+    pub(crate) fn node_stub(&self, purpose: Purpose, node: NodeId) -> Option<Stub> {
         let view = self.view();
         self.connections.stub(purpose, view.brokers.get(&node)?).ok()
     }
@@ -178,7 +178,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         version: old.version + 1,
         down,
         brokers: reply.brokers.into_iter().map(|broker| (NodeId(broker.node), broker.grpc_address)).collect(),
-        coordinator: reply.coordinator_node.map(NodeId),
+        controller: reply.coordinator_node.map(NodeId),
         ..View::default()
     };
     if next.brokers.is_empty() {
@@ -234,7 +234,7 @@ impl Backoff {
     }
 
     /// Returns the next delay.
-    pub(crate) fn pause(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let pause = self.next;
         self.next = (self.next * 2).min(self.max);
         pause.mul_f64(1.0 - rand::random::<f64>() / 3.0)
@@ -247,7 +247,7 @@ impl Backoff {
 }
 
 /// Returns the time until `deadline`, or `None` once it has passed.
-pub(crate) fn left(deadline: tokio::time::Instant) -> Option<Duration> {
+pub(crate) fn time_left(deadline: tokio::time::Instant) -> Option<Duration> {
     deadline.checked_duration_since(clock::monotonic()).filter(|left| !left.is_zero())
 }
 
@@ -310,10 +310,10 @@ mod tests {
         let config = ClientConfig::default();
         let mut backoff = Backoff::new(&config);
         for _ in 0..20 {
-            assert!(backoff.pause() <= config.backoff_max);
+            assert!(backoff.next_delay() <= config.backoff_max);
         }
-        assert!(backoff.pause() > config.backoff_max / 2);
+        assert!(backoff.next_delay() > config.backoff_max / 2);
         backoff.reset();
-        assert!(backoff.pause() <= config.backoff_min);
+        assert!(backoff.next_delay() <= config.backoff_min);
     }
 }

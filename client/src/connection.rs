@@ -10,7 +10,7 @@ use crate::limits::{
 use crate::session::Session;
 use crate::wire::ErrorCode;
 use parking_lot::Mutex;
-use raftline_proto::WRONG_DOOR;
+use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::collections::HashMap;
@@ -22,7 +22,7 @@ pub(crate) type Stub = BrokerClient<Session>;
 
 /// The purpose of a connection, which determines its flow-control windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Use {
+pub(crate) enum Purpose {
     /// Produce and admin requests. The windows are large, because their responses never accumulate.
     Requests,
     /// The nth connection for subscriptions. The windows are small, because brokers fill them even if the consumer does
@@ -32,7 +32,7 @@ pub(crate) enum Use {
 
 /// A subscription's reserved slot on a connection. Dropping it frees the slot.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct SubscriptionSlot {
     _taken: Arc<()>,
 }
 
@@ -40,18 +40,18 @@ pub(crate) struct Seat {
 #[derive(Debug)]
 pub(crate) struct Connections {
     config: ClientConfig,
-    channels: Mutex<HashMap<(Use, String), Session>>,
-    /// For each address, one `Arc` per connection. Its reference count tracks the connection's [`Seat`]s.
-    seats: Mutex<HashMap<String, Vec<Arc<()>>>>,
+    channels: Mutex<HashMap<(Purpose, String), Session>>,
+    /// For each address, one `Arc` per connection. Its reference count tracks the connection's [`SubscriptionSlot`]s.
+    slots: Mutex<HashMap<String, Vec<Arc<()>>>>,
 }
 
 impl Connections {
     pub(crate) fn new(config: &ClientConfig) -> Self {
-        Self { config: config.clone(), channels: Mutex::default(), seats: Mutex::default() }
+        Self { config: config.clone(), channels: Mutex::default(), slots: Mutex::default() }
     }
 
     /// Returns the stub for `address` (`host:port`). The connection opens on the first call.
-    pub(crate) fn stub(&self, purpose: Use, address: &str) -> Result<Stub, ConnectError> {
+    pub(crate) fn stub(&self, purpose: Purpose, address: &str) -> Result<Stub, ConnectError> {
         let mut channels = self.channels.lock();
         let key = (purpose, address.to_owned());
         let channel = match channels.get(&key) {
@@ -69,29 +69,35 @@ impl Connections {
 
     /// Reserves a subscription slot, on a new connection if the others are full. A stream beyond a connection's limit
     /// would wait forever without an error.
-    pub(crate) fn seat(&self, address: &str) -> Result<(Stub, Seat), ConnectError> {
-        let mut seats = self.seats.lock();
+    pub(crate) fn reserve_subscription(
+        &self,
+        address: &str,
+    ) -> Result<(Stub, SubscriptionSlot), ConnectError> {
+        let mut seats = self.slots.lock();
         let connections = seats.entry(address.to_owned()).or_default();
         let with_room =
             connections.iter().position(|taken| Arc::strong_count(taken) <= SUBSCRIPTIONS_PER_CONNECTION);
         let nth = with_room.unwrap_or(connections.len());
         connections.resize_with(connections.len().max(nth + 1), Arc::default);
-        Ok((self.stub(Use::Subscriptions(nth), address)?, Seat { _taken: Arc::clone(&connections[nth]) }))
+        Ok((
+            self.stub(Purpose::Subscriptions(nth), address)?,
+            SubscriptionSlot { _taken: Arc::clone(&connections[nth]) },
+        ))
     }
 
-    fn endpoint(&self, purpose: Use, address: &str) -> Result<Endpoint, ConnectError> {
+    fn endpoint(&self, purpose: Purpose, address: &str) -> Result<Endpoint, ConnectError> {
         let invalid = |reason: String| ConnectError::InvalidAddress { address: address.to_owned(), reason };
         let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("the port is missing".into()))?;
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(invalid("expected a host, a colon and a port number".into()));
         }
         let (stream_window, connection_window) = match purpose {
-            Use::Requests => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
-            Use::Subscriptions(_) => (SUBSCRIPTION_WINDOW_BYTES, CONSUMER_WINDOW_BYTES),
+            Purpose::Requests => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
+            Purpose::Subscriptions(_) => (SUBSCRIPTION_WINDOW_BYTES, CONSUMER_WINDOW_BYTES),
         };
         let (interval, timeout) = match purpose {
-            Use::Requests => (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT),
-            Use::Subscriptions(_) => (CONSUMER_KEEP_ALIVE, CONSUMER_KEEP_ALIVE),
+            Purpose::Requests => (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT),
+            Purpose::Subscriptions(_) => (CONSUMER_KEEP_ALIVE, CONSUMER_KEEP_ALIVE),
         };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| invalid(error.to_string()))?
@@ -131,7 +137,7 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
         source = error.source();
     }
     // Two libraries wrap the broker's message in their own text.
-    if let Some(at) = text.find(WRONG_DOOR) {
+    if let Some(at) = text.find(PROTOCOL_MISMATCH_PREFIX) {
         return text[at..].trim_end_matches(['"', ')']).to_owned();
     }
     if status.code() == tonic::Code::Unauthenticated {
@@ -147,7 +153,7 @@ mod tests {
     #[tokio::test]
     async fn subscriptions_open_another_connection_only_when_all_are_full() {
         let connections = Connections::new(&ClientConfig::default());
-        let seat = || connections.seat("127.0.0.1:9192").expect("an address");
+        let seat = || connections.reserve_subscription("127.0.0.1:9192").expect("an address");
         let count = || connections.channels.lock().len();
         let mut held: Vec<_> = (0..2 * SUBSCRIPTIONS_PER_CONNECTION).map(|_| seat()).collect();
         assert_eq!(count(), 2);
@@ -162,9 +168,9 @@ mod tests {
     async fn invalid_address_is_named_in_the_error() {
         let connections = Connections::new(&ClientConfig::default());
         for address in ["localhost", ":9192", "host:port", "host:70000", "ho st:1"] {
-            let error = connections.stub(Use::Requests, address).expect_err(address);
+            let error = connections.stub(Purpose::Requests, address).expect_err(address);
             assert!(error.to_string().contains(address), "{error}");
         }
-        assert!(connections.stub(Use::Requests, "127.0.0.1:9192").is_ok());
+        assert!(connections.stub(Purpose::Requests, "127.0.0.1:9192").is_ok());
     }
 }

@@ -9,7 +9,7 @@ mod chunk;
 mod subscription;
 
 use crate::clock;
-use crate::cluster::{Backoff, Cluster, left};
+use crate::cluster::{Backoff, Cluster, time_left};
 use crate::config::{ConsumerConfig, MissingTopic};
 use crate::error::ConsumeError;
 use crate::limits::CHUNKS_AHEAD_MAX;
@@ -172,7 +172,7 @@ impl Consumer {
         start: StartAt,
     ) -> Result<u32, ConsumeError> {
         let topic = topic.into();
-        self.cluster.note_interest(&topic);
+        self.cluster.track_topic(&topic);
         let deadline = clock::monotonic() + self.config.unknown_timeout;
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut view = self.cluster.view();
@@ -181,7 +181,7 @@ impl Consumer {
             if let Some(known) = view.topics.get(&*topic) {
                 break u32::try_from(known.partitions.len()).expect("partition numbers have 32 bits");
             }
-            if left(deadline).is_none() {
+            if time_left(deadline).is_none() {
                 let waited = self.config.unknown_timeout;
                 let partition = PartitionIndex(0);
                 return Err(ConsumeError::UnknownPartition { topic: topic.to_string(), partition, waited });
@@ -194,11 +194,11 @@ impl Consumer {
                 });
             }
             if view.refused.contains_key(&*topic) {
-                tokio::time::sleep(backoff.pause()).await;
+                tokio::time::sleep(backoff.next_delay()).await;
             }
             match self.cluster.refresh(view.version, MissingTopic::Refuse).await {
                 Ok(newer) => view = newer,
-                Err(_) => tokio::time::sleep(backoff.pause()).await,
+                Err(_) => tokio::time::sleep(backoff.next_delay()).await,
             }
         };
         for partition in 0..partitions {
@@ -326,7 +326,7 @@ impl Consumer {
             }
             let message =
                 ready!(self.messages.poll_recv(context)).expect("the consumer itself holds a sender");
-            self.take(message)?;
+            self.handle_message(message)?;
         }
     }
 
@@ -340,7 +340,7 @@ impl Consumer {
                 return Ok(Some(record));
             }
             match self.messages.try_recv() {
-                Ok(message) => self.take(message)?,
+                Ok(message) => self.handle_message(message)?,
                 Err(_) => return Ok(None),
             }
         }
@@ -399,7 +399,7 @@ impl Consumer {
         record
     }
 
-    fn take(&mut self, message: Message) -> Result<(), ConsumeError> {
+    fn handle_message(&mut self, message: Message) -> Result<(), ConsumeError> {
         match message {
             Message::Chunk(chunk) => {
                 let assigned = self.assigned.get_mut(&(chunk.topic.clone(), chunk.partition));

@@ -1,7 +1,7 @@
 //! The client's errors, with one enum per kind of operation. A message states the request, the cause and the next step.
 //! Each variant also carries those values, so that programs need not parse the message.
 
-use crate::clock::shown;
+use crate::clock::format_duration;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use std::fmt;
 use std::time::Duration;
@@ -130,7 +130,7 @@ pub enum SendError {
         found: usize,
     },
     /// No broker returned metadata for the topic.
-    #[error("cannot fetch metadata for topic `{topic}`: no broker answered for {} ({tried})", shown(*waited))]
+    #[error("cannot fetch metadata for topic `{topic}`: no broker answered for {} ({tried})", format_duration(*waited))]
     Unreachable {
         /// The requested topic.
         topic: String,
@@ -175,7 +175,7 @@ pub enum DeliveryError {
     #[error(
         "no acknowledgement from topic `{topic}` partition {partition} within {}, {outcome}; last failure: \
          {last_failure}",
-        shown(*waited)
+        format_duration(*waited)
     )]
     TimedOut {
         topic: String,
@@ -243,7 +243,7 @@ pub enum ConsumeError {
     /// No broker knows the partition.
     #[error(
         "topic `{topic}` partition {partition} does not exist (retried for {}): create it first",
-        shown(*waited)
+        format_duration(*waited)
     )]
     UnknownPartition {
         topic: String,
@@ -297,7 +297,7 @@ pub enum GroupConsumeError {
         refusal: Refusal,
     },
     /// The consumer could not join within [`crate::GroupConsumerConfig::join_timeout`]. The next call keeps waiting.
-    #[error("group `{group}` has not accepted this consumer within {}: {last_failure}", shown(*waited))]
+    #[error("group `{group}` has not accepted this consumer within {}: {last_failure}", format_duration(*waited))]
     NotJoined {
         group: String,
         /// The time spent retrying.
@@ -345,7 +345,7 @@ pub enum AdminError {
     /// The request did not complete before the timeout.
     #[error(
         "{question}: no answer within {} ({last_failure}); ask again{}",
-        shown(*waited),
+        format_duration(*waited),
         if *may_be_done { ": the change may have been made anyway" } else { "" }
     )]
     TimedOut {

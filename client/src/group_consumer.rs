@@ -6,8 +6,8 @@
 //! no other member owns a partition while one of its records is being processed.
 
 mod acknowledger;
-mod announcement;
 mod membership;
+mod pending_rebalance;
 
 pub use acknowledger::Acknowledger;
 
@@ -18,12 +18,12 @@ use crate::config::{AutoCommit, GroupConsumerConfig, Processed};
 use crate::consumer::Consumer;
 use crate::error::{AdminError, CommitError, ConsumeError, GroupConsumeError};
 use crate::hooks::RebalanceKind;
-use crate::limits::{GROUP_ORDERS_MAX, HOLD_PAUSE};
+use crate::limits::{HOLD_PAUSE, MEMBER_COMMANDS_MAX};
 use crate::record::{ConsumedRecord, TopicPartition};
 use crate::start_at::StartAt;
-use announcement::Announcement;
 use futures_util::{Stream, stream};
-use membership::{MemberCommand, Membership, MembershipNews};
+use membership::{MemberCommand, Membership, MembershipUpdate};
+use pending_rebalance::PendingRebalance;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub struct GroupConsumer {
     config: GroupConsumerConfig,
     admin: Admin,
     consumer: Consumer,
-    told: watch::Receiver<MembershipNews>,
+    updates: watch::Receiver<MembershipUpdate>,
     commands: mpsc::Sender<MemberCommand>,
     membership: JoinHandle<()>,
     /// The round of the last membership update that was applied.
@@ -66,10 +66,10 @@ pub struct GroupConsumer {
     /// The partitions that this member owns.
     reading: BTreeSet<TopicPartition>,
     /// The offset after each record of the last call, in order. They count as processed at the next call.
-    handed_out: Vec<(TopicPartition, Offset)>,
+    returned: Vec<(TopicPartition, Offset)>,
     /// Keeps commits below the first unacknowledged record. Empty unless `Processed::WhenAcknowledged` is set.
     acknowledger: Acknowledger,
-    announcement: Option<Announcement>,
+    rebalance: Option<PendingRebalance>,
     /// The offset after the last processed record, for owned partitions only.
     read: Positions,
     committed: Positions,
@@ -85,23 +85,23 @@ impl GroupConsumer {
         topics: BTreeSet<String>,
         config: GroupConsumerConfig,
     ) -> Self {
-        let (sender, told) = watch::channel(MembershipNews::Nothing);
-        let (commands, inbox) = mpsc::channel(GROUP_ORDERS_MAX);
+        let (sender, told) = watch::channel(MembershipUpdate::Nothing);
+        let (commands, inbox) = mpsc::channel(MEMBER_COMMANDS_MAX);
         let admin = client.admin();
         let membership = Membership::new(admin.clone(), &group, topics, &config, sender, inbox);
         Self {
             group,
             admin,
             consumer: client.consumer(config.consumer.clone()),
-            told,
+            updates: told,
             commands,
             membership: tokio::spawn(membership.run()),
             round: 0,
             has_joined: false,
             reading: BTreeSet::new(),
-            handed_out: Vec::new(),
+            returned: Vec::new(),
             acknowledger: Acknowledger::default(),
-            announcement: None,
+            rebalance: None,
             read: Positions::new(),
             committed: Positions::new(),
             committing: None,
@@ -144,9 +144,9 @@ impl GroupConsumer {
     }
 
     pub(crate) fn batch_from(&mut self, first: ConsumedRecord, records_max: usize) -> Vec<ConsumedRecord> {
-        let more = records_max.saturating_sub(1).min(self.room());
+        let more = records_max.saturating_sub(1).min(self.remaining_capacity());
         let records: Vec<_> = [first].into_iter().chain(self.consumer.read_ahead().take(more)).collect();
-        records[1..].iter().for_each(|record| self.hand_out(record));
+        records[1..].iter().for_each(|record| self.track_returned(record));
         records
     }
 
@@ -176,20 +176,20 @@ impl GroupConsumer {
         let sought = TopicPartition::new(topic, partition);
         let offset = match to {
             StartAt::Offset(asked) => {
-                self.admin.within(std::slice::from_ref(&sought), asked).await.map(|_| asked)
+                self.admin.check_offset_in_range(std::slice::from_ref(&sought), asked).await.map(|_| asked)
             }
             _ => self.admin.offset(topic, partition, to).await,
         };
         let offset =
             offset.map_err(|error| GroupConsumeError::Offsets { group: self.group.clone(), error })?;
         self.consumer.seek(topic, partition, StartAt::Offset(offset))?;
-        self.restart_count(sought, offset);
+        self.reset_position(sought, offset);
         Ok(offset)
     }
 
     /// Sets a partition's position, and forgets the records returned from it so far.
-    fn restart_count(&mut self, sought: TopicPartition, offset: Offset) {
-        self.handed_out.retain(|(partition, _)| *partition != sought);
+    fn reset_position(&mut self, sought: TopicPartition, offset: Offset) {
+        self.returned.retain(|(partition, _)| *partition != sought);
         self.acknowledger.forget(&sought);
         // The result of a pending commit would overwrite the new position in `committed`.
         self.committing = None;
@@ -214,7 +214,7 @@ impl GroupConsumer {
     }
 
     /// Returns how many more records may be returned before `unacknowledged_max` is reached.
-    fn room(&self) -> usize {
+    fn remaining_capacity(&self) -> usize {
         match self.config.processed {
             Processed::WhenNextIsAsked => usize::MAX,
             Processed::WhenAcknowledged => {
@@ -223,11 +223,11 @@ impl GroupConsumer {
         }
     }
 
-    fn hand_out(&mut self, record: &ConsumedRecord) {
+    fn track_returned(&mut self, record: &ConsumedRecord) {
         if self.config.processed == Processed::WhenAcknowledged {
-            self.acknowledger.expect(record);
+            self.acknowledger.track(record);
         }
-        self.handed_out.push((record.topic_partition(), record.offset.next()));
+        self.returned.push((record.topic_partition(), record.offset.next()));
     }
 
     async fn next_before(
@@ -236,47 +236,47 @@ impl GroupConsumer {
     ) -> Result<Option<ConsumedRecord>, GroupConsumeError> {
         self.count_as_read();
         loop {
-            if !self.program_is_done(deadline).await {
+            if !self.wait_for_application(deadline).await {
                 return Ok(None);
             }
-            if let Err(error) = self.conclude().await {
+            if let Err(error) = self.finish_rebalance().await {
                 tracing::warn!(group = self.group, %error, "partitions were released without committing their offsets");
             }
-            self.follow().await?;
-            if self.announcement.is_some() {
+            self.apply_update().await?;
+            if self.rebalance.is_some() {
                 continue;
             }
             self.commit_if_due();
-            let (due, has_room) = (at(self.commit_at), self.room() > 0);
+            let (due, has_room) = (sleep_until(self.commit_at), self.remaining_capacity() > 0);
             tokio::select! {
                 // Check membership updates first, since a prefetched record may belong to a revoked partition.
                 biased;
-                changed = self.told.changed() => {
+                changed = self.updates.changed() => {
                     changed.map_err(|_| GroupConsumeError::Stopped { group: self.group.clone() })?;
                 }
                 () = due => {}
                 () = self.acknowledger.fewer_than(self.config.unacknowledged_max.max(1)), if !has_room => {}
                 record = self.consumer.next(), if has_room => match record {
                     Ok(record) => {
-                        self.hand_out(&record);
+                        self.track_returned(&record);
                         return Ok(Some(record));
                     }
                     Err(ConsumeError::TopicReplaced { topic, partition }) => self.start_over(&topic, partition),
                     Err(error) => return Err(error.into()),
                 },
-                () = at(deadline) => return Ok(None),
+                () = sleep_until(deadline) => return Ok(None),
             }
         }
     }
 
     /// Waits until a pending rebalance's hook and acknowledgements complete or time out. Returns false if `deadline`
     /// comes first.
-    async fn program_is_done(&mut self, deadline: Option<Instant>) -> bool {
-        let Some(announcement) = &mut self.announcement else { return true };
+    async fn wait_for_application(&mut self, deadline: Option<Instant>) -> bool {
+        let Some(announcement) = &mut self.rebalance else { return true };
         tokio::select! {
             biased;
             () = announcement.wait(&self.acknowledger) => true,
-            () = at(deadline) => false,
+            () = sleep_until(deadline) => false,
         }
     }
 
@@ -318,11 +318,11 @@ impl GroupConsumer {
     /// The final commit failed. The consumer still leaves the group.
     pub async fn close(mut self) -> Result<(), CommitError> {
         self.count_as_read();
-        self.program_is_done(None).await;
-        let earlier = self.conclude().await;
-        self.announce(RebalanceKind::Revoking, self.reading.clone());
-        self.program_is_done(None).await;
-        let committed = earlier.and(self.conclude().await);
+        self.wait_for_application(None).await;
+        let earlier = self.finish_rebalance().await;
+        self.start_rebalance(RebalanceKind::Revoking, self.reading.clone());
+        self.wait_for_application(None).await;
+        let committed = earlier.and(self.finish_rebalance().await);
         drop(self.commands);
         // The task leaves the group and ends. An error means that the runtime is shutting down.
         let _ = self.membership.await;
@@ -334,55 +334,55 @@ impl GroupConsumer {
     /// # Errors
     /// As [`GroupConsumer::close`].
     pub async fn close_without_last(mut self) -> Result<(), CommitError> {
-        self.handed_out.clear();
+        self.returned.clear();
         self.close().await
     }
 
     fn count_as_read(&mut self) {
-        self.read.extend(self.handed_out.drain(..));
+        self.read.extend(self.returned.drain(..));
     }
 
     /// Applies the latest membership update, and stops early if that starts a rebalance. Calling it again continues the
     /// work, also after a cancellation.
-    async fn follow(&mut self) -> Result<(), GroupConsumeError> {
-        let told = self.told.borrow_and_update().clone();
+    async fn apply_update(&mut self) -> Result<(), GroupConsumeError> {
+        let told = self.updates.borrow_and_update().clone();
         match told {
-            MembershipNews::Nothing => {}
-            MembershipNews::Refused(_) | MembershipNews::Lost { .. } if !self.reading.is_empty() => {
-                self.announce(RebalanceKind::Lost, self.reading.clone());
+            MembershipUpdate::Nothing => {}
+            MembershipUpdate::Refused(_) | MembershipUpdate::Lost { .. } if !self.reading.is_empty() => {
+                self.start_rebalance(RebalanceKind::Lost, self.reading.clone());
             }
-            MembershipNews::Refused(refusal) => {
+            MembershipUpdate::Refused(refusal) => {
                 // This error repeats on every call, so slow down a caller that only logs it.
                 tokio::time::sleep(HOLD_PAUSE).await;
                 return Err(GroupConsumeError::Refused { group: self.group.clone(), refusal });
             }
-            MembershipNews::NotJoined { round, waited, last_failure } if round != self.round => {
+            MembershipUpdate::NotJoined { round, waited, last_failure } if round != self.round => {
                 self.round = round;
                 return Err(GroupConsumeError::NotJoined { group: self.group.clone(), waited, last_failure });
             }
-            MembershipNews::Lost { round } if round != self.round => self.own(round).await,
-            MembershipNews::Assigned { round, partitions } if round != self.round => {
+            MembershipUpdate::Lost { round } if round != self.round => self.report_owned(round).await,
+            MembershipUpdate::Assigned { round, partitions } if round != self.round => {
                 let revoked: BTreeSet<_> = self.reading.difference(&partitions).cloned().collect();
                 if !revoked.is_empty() {
-                    self.announce(RebalanceKind::Revoking, revoked);
+                    self.start_rebalance(RebalanceKind::Revoking, revoked);
                     return Ok(());
                 }
                 // Release the revoked partitions before the slow lookup of the new offsets.
-                self.own(self.round).await;
+                self.report_owned(self.round).await;
                 let added = partitions.difference(&self.reading).cloned().collect();
-                self.begin(added).await?;
+                self.start_reading(added).await?;
                 self.has_joined = true;
-                self.own(round).await;
+                self.report_owned(round).await;
             }
-            MembershipNews::Lost { .. }
-            | MembershipNews::Assigned { .. }
-            | MembershipNews::NotJoined { .. } => {}
+            MembershipUpdate::Lost { .. }
+            | MembershipUpdate::Assigned { .. }
+            | MembershipUpdate::NotJoined { .. } => {}
         }
         Ok(())
     }
 
-    /// Stops reading revoked or lost partitions, and starts the hook. [`Self::conclude`] must be called afterwards.
-    fn announce(&mut self, kind: RebalanceKind, partitions: BTreeSet<TopicPartition>) {
+    /// Stops reading revoked or lost partitions, and starts the hook. [`Self::finish_rebalance`] must be called afterwards.
+    fn start_rebalance(&mut self, kind: RebalanceKind, partitions: BTreeSet<TopicPartition>) {
         if partitions.is_empty() {
             return;
         }
@@ -393,20 +393,20 @@ impl GroupConsumer {
             self.forget(&partitions);
         }
         crate::meters::rebalanced(&self.group, kind);
-        self.announcement = Some(Announcement::begin(&self.config, kind, partitions));
+        self.rebalance = Some(PendingRebalance::begin(&self.config, kind, partitions));
     }
 
     /// Completes a rebalance after its hook. Commits revoked partitions before they are released, so that the next
     /// owner resumes there.
-    async fn conclude(&mut self) -> Result<(), CommitError> {
-        let Some(announcement) = &self.announcement else { return Ok(()) };
+    async fn finish_rebalance(&mut self) -> Result<(), CommitError> {
+        let Some(announcement) = &self.rebalance else { return Ok(()) };
         let (kind, moved, set) =
             (announcement.kind, announcement.partitions.clone(), announcement.positions.borrow().clone());
         for (partition, offset) in set.iter().filter(|(partition, _)| moved.contains(partition)) {
             if kind == RebalanceKind::Assigned {
                 self.consumer.assign(partition.topic.clone(), partition.partition, StartAt::Offset(*offset));
             }
-            self.restart_count(partition.clone(), *offset);
+            self.reset_position(partition.clone(), *offset);
         }
         let mut committed = Ok(());
         if kind == RebalanceKind::Revoking {
@@ -415,13 +415,13 @@ impl GroupConsumer {
                 self.commit_now(|it| moved.contains(it) && (commits_all || set.contains_key(it))).await;
             self.forget(&moved);
         }
-        self.announcement = None;
+        self.rebalance = None;
         committed
     }
 
     /// Starts reading new partitions at their committed offsets, or else at the configured start. That start is
     /// committed too, so `StartAt::End` means the end at the time when the group first got the partition.
-    async fn begin(&mut self, added: BTreeSet<TopicPartition>) -> Result<(), GroupConsumeError> {
+    async fn start_reading(&mut self, added: BTreeSet<TopicPartition>) -> Result<(), GroupConsumeError> {
         if added.is_empty() {
             return Ok(());
         }
@@ -446,7 +446,7 @@ impl GroupConsumer {
             self.consumer.assign(partition.topic.clone(), partition.partition, StartAt::Offset(offset));
             self.reading.insert(partition);
         }
-        self.announce(RebalanceKind::Assigned, added.into_iter().collect());
+        self.start_rebalance(RebalanceKind::Assigned, added.into_iter().collect());
         Ok(())
     }
 
@@ -479,8 +479,8 @@ impl GroupConsumer {
     }
 
     /// Reports the owned partitions to the membership task, in response to `round`.
-    async fn own(&mut self, round: u64) {
-        let command = MemberCommand::Own { round, partitions: self.reading.clone() };
+    async fn report_owned(&mut self, round: u64) {
+        let command = MemberCommand::ReportOwned { round, partitions: self.reading.clone() };
         // If the task has ended, `next` reports that.
         let _ = self.commands.send(command).await;
         self.round = round;
@@ -506,7 +506,7 @@ impl GroupConsumer {
         if offsets.is_empty() {
             return;
         }
-        let (command, answer) = self.commit_of(&offsets);
+        let (command, answer) = self.commit_command(&offsets);
         if self.commands.try_send(command).is_ok() {
             self.committing = Some((offsets, answer));
         }
@@ -520,14 +520,17 @@ impl GroupConsumer {
             return Ok(());
         }
         let stopped = || CommitError::Stopped { group: self.group.clone() };
-        let (command, answer) = self.commit_of(&offsets);
+        let (command, answer) = self.commit_command(&offsets);
         self.commands.send(command).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
         self.committed.extend(offsets);
         Ok(())
     }
 
-    fn commit_of(&self, offsets: &Positions) -> (MemberCommand, oneshot::Receiver<Result<(), CommitError>>) {
+    fn commit_command(
+        &self,
+        offsets: &Positions,
+    ) -> (MemberCommand, oneshot::Receiver<Result<(), CommitError>>) {
         let (done, answer) = oneshot::channel();
         let raft_groups =
             offsets.keys().filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?))).collect();
@@ -536,14 +539,14 @@ impl GroupConsumer {
 
     fn uncommitted(&self, of: impl Fn(&TopicPartition) -> bool) -> Positions {
         let processed = self.read.iter().filter(|(partition, _)| of(partition)).map(|(partition, next)| {
-            let open = self.acknowledger.first_open(partition);
+            let open = self.acknowledger.first_unacknowledged(partition);
             (partition.clone(), open.map_or(*next, |open| open.min(*next)))
         });
         processed.filter(|(partition, next)| self.committed.get(partition) != Some(next)).collect()
     }
 }
 
-async fn at(moment: Option<Instant>) {
+async fn sleep_until(moment: Option<Instant>) {
     match moment {
         Some(moment) => tokio::time::sleep_until(moment).await,
         None => std::future::pending().await,

@@ -50,7 +50,6 @@ macro_rules! setters {
 }
 
 mod admin;
-mod ask;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod client;
@@ -60,6 +59,7 @@ mod config;
 mod connection;
 mod consumer;
 pub mod descriptions;
+mod discovery;
 mod error;
 mod group_consumer;
 mod hooks;

@@ -37,31 +37,31 @@ pub(crate) const CONSUMER_KEEP_ALIVE: Duration = Duration::from_secs(1);
 pub(crate) const METADATA_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for one broker before also querying the next.
-pub(crate) const METADATA_PATIENCE: Duration = Duration::from_millis(200);
+pub(crate) const METADATA_HEDGE_DELAY: Duration = Duration::from_millis(200);
 
 /// The time after which an unresponsive broker is abandoned, if there is another one to try.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(800);
 
 /// How long an overview waits for slow brokers while some leaders are unconfirmed.
-pub(crate) const OVERVIEW_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a group description waits for one partition's offsets before omitting them.
-pub(crate) const OFFSET_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const OFFSET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of concurrent offset lookups.
-pub(crate) const OFFSETS_ASKED_AT_ONCE: usize = 16;
+pub(crate) const OFFSET_LOOKUPS_MAX: usize = 16;
 
 /// The brokers' limit on partitions in one offset commit or fetch.
 pub(crate) const OFFSETS_PER_REQUEST: usize = 10_000;
 
 /// How long a group member retries one heartbeat or commit before checking whether its session has expired.
-pub(crate) const GROUP_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a member tries to leave its group. If that fails, its session expires later.
-pub(crate) const LEAVE_PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The capacity of the queue from a group consumer to its membership task.
-pub(crate) const GROUP_ORDERS_MAX: usize = 16;
+pub(crate) const MEMBER_COMMANDS_MAX: usize = 16;
 
 /// Kafka's limit on an idempotent producer's batches in flight: brokers remember the last five.
 pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 5;

@@ -43,12 +43,12 @@ pub fn murmur2(data: &[u8]) -> u32 {
 /// The partitioner for keyless records. It stays on one partition for `STICKY_BYTES`, which yields a few full batches
 /// instead of many small ones (KIP-794).
 #[derive(Debug, Default)]
-pub(crate) struct StickyTurns {
+pub(crate) struct StickyPartitioner {
     current: AtomicU32,
     given_bytes: AtomicUsize,
 }
 
-impl StickyTurns {
+impl StickyPartitioner {
     /// Starts at `partition`. Callers choose it at random, so that short-lived producers spread their records.
     pub(crate) fn starting_at(partition: u32) -> Self {
         Self { current: AtomicU32::new(partition), given_bytes: AtomicUsize::new(0) }
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn sticky_partitioner_switches_after_enough_bytes() {
-        let turns = StickyTurns::default();
+        let turns = StickyPartitioner::default();
         let first = turns.next(STICKY_BYTES, 3, |_| true);
         let second = turns.next(1, 3, |_| true);
         let still = turns.next(STICKY_BYTES, 3, |_| true);
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn sticky_partitioner_skips_partitions_without_a_leader() {
-        let turns = StickyTurns::default();
+        let turns = StickyPartitioner::default();
         assert_eq!(turns.next(1, 3, |partition| partition == 2), PartitionIndex(2));
         assert_eq!(turns.next(1, 3, |_| false), PartitionIndex(0), "rotates even if none has a leader");
     }

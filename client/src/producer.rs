@@ -4,8 +4,8 @@
 
 mod backlog;
 mod batch;
-mod identify;
 mod lane;
+mod producer_id;
 mod queue;
 mod sender;
 mod stalls;
@@ -16,14 +16,14 @@ pub(crate) use batch::OpenBatch;
 pub use ticket::Ticket;
 
 use crate::clock;
-use crate::cluster::{Backoff, Cluster, TopicView, View, left};
+use crate::cluster::{Backoff, Cluster, TopicView, View, time_left};
 use crate::config::{MissingTopic, ProducerConfig};
 use crate::error::{Attempts, DeliveryError, ErrorCode, SendError};
 use crate::limits::{BATCHES_IN_FLIGHT_MAX, RECORD_OVERHEAD_BYTES};
-use crate::partitioner::{StickyTurns, partition_of_key};
+use crate::partitioner::{StickyPartitioner, partition_of_key};
 use crate::record::Record;
 use parking_lot::{Mutex, RwLock};
-use queue::{Queue, Terms, Wake};
+use queue::{PushParams, Queue, Wake};
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX};
 use sender::{Event, Sender};
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 struct Topic {
     partitions: Vec<Arc<Queue>>,
-    turns: StickyTurns,
+    sticky: StickyPartitioner,
     message_bytes_max: usize,
 }
 
@@ -141,7 +141,7 @@ impl Producer {
             Err(_) => shared.budget.acquire_many(permits).await.map_err(|_| SendError::Closed)?.forget(),
         }
         let queue = &topic.partitions[topic.choose(&record, record_bytes)];
-        let terms = Terms {
+        let terms = PushParams {
             durability: record.durability.unwrap_or(shared.config.durability),
             config: &shared.config,
             batch_bytes: shared.config.batch_bytes.min(topic.message_bytes_max),
@@ -187,7 +187,7 @@ impl Producer {
     /// Fetches the metadata of a topic on its first use, and creates its queues.
     async fn find_topic(&self, name: &Arc<str>) -> Result<Arc<Topic>, SendError> {
         let (cluster, shared) = (&self.handle.cluster, &self.handle.shared);
-        cluster.note_interest(name);
+        cluster.track_topic(name);
         let began = clock::monotonic();
         let mut backoff = Backoff::new(&cluster.config);
         let mut view = cluster.view();
@@ -200,24 +200,24 @@ impl Producer {
             let waited = cluster.config.request_timeout;
             let limit = match view.refused.get(&**name).filter(|_| failure.is_none()) {
                 // A broker that auto-creates topics does so before it responds, so this error is real even then.
-                Some(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition => MISSING_TOPIC_PATIENCE,
-                Some(refusal) if !is_passing(refusal.code) => {
+                Some(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition => MISSING_TOPIC_TIMEOUT,
+                Some(refusal) if !is_transient(refusal.code) => {
                     return Err(SendError::Refused { topic: name.to_string(), refusal: refusal.clone() });
                 }
                 _ => waited,
             };
-            if left(began + limit).is_none() {
+            if time_left(began + limit).is_none() {
                 let topic = name.to_string();
                 return Err(match (failure, view.refused.get(&**name)) {
                     (Some(tried), _) => SendError::Unreachable { topic, waited, tried },
-                    (None, Some(refusal)) if is_passing(refusal.code) => {
+                    (None, Some(refusal)) if is_transient(refusal.code) => {
                         SendError::Refused { topic, refusal: refusal.clone() }
                     }
                     (None, _) => SendError::UnknownTopic { topic },
                 });
             }
             if view.refused.contains_key(&**name) || failure.is_some() {
-                tokio::time::sleep(backoff.pause()).await;
+                tokio::time::sleep(backoff.next_delay()).await;
             }
             match cluster.refresh(view.version, shared.config.missing_topic).await {
                 Ok(newer) => (view, failure) = (newer, None),
@@ -280,8 +280,9 @@ impl Shared {
             queues.push(queue.clone());
             partitions.push(queue);
         }
-        let turns = StickyTurns::starting_at(rand::random_range(0..u32::try_from(count.max(1)).unwrap_or(1)));
-        topics.insert(name.clone(), Arc::new(Topic { partitions, turns, message_bytes_max }));
+        let turns =
+            StickyPartitioner::starting_at(rand::random_range(0..u32::try_from(count.max(1)).unwrap_or(1)));
+        topics.insert(name.clone(), Arc::new(Topic { partitions, sticky: turns, message_bytes_max }));
     }
 }
 
@@ -296,14 +297,14 @@ impl Topic {
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) => partition,
             (None, Some(key)) => partition_of_key(key, self.partition_count()),
-            (None, None) => self.turns.next(record_bytes, self.partition_count(), usable),
+            (None, None) => self.sticky.next(record_bytes, self.partition_count(), usable),
         };
         partition.0 as usize
     }
 }
 
 /// Returns true if a retry may succeed after this error.
-fn is_passing(code: ErrorCode) -> bool {
+fn is_transient(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::Busy
@@ -316,7 +317,7 @@ fn is_passing(code: ErrorCode) -> bool {
 }
 
 /// How long a topic may be unknown before a send fails. A new topic takes a moment to reach all brokers.
-const MISSING_TOPIC_PATIENCE: Duration = Duration::from_secs(1);
+const MISSING_TOPIC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns an upper bound on the record's encoded size. Fails if the record is too large or has too many headers.
 fn check_size(record: &Record, bytes_max: usize) -> Result<usize, SendError> {

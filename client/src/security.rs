@@ -44,7 +44,7 @@ impl TlsConfig {
             (Arc::clone(&self.0), endpoint.uri().authority().map(ToString::to_string).unwrap_or_default());
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let (config, address) = (Arc::clone(&config), address.clone());
-            async move { connect(&address, config).await.map(TokioIo::new).map_err(explained) }
+            async move { connect(&address, config).await.map(TokioIo::new).map_err(explain_tls_error) }
         }))
     }
 }
@@ -198,9 +198,9 @@ fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
     Ok(value)
 }
 
-fn explained(error: io::Error) -> io::Error {
+fn explain_tls_error(error: io::Error) -> io::Error {
     match error.kind() {
-        _ if raftline_security::tls::is_unspoken(&error) => io::Error::other(
+        _ if raftline_security::tls::is_plaintext_listener(&error) => io::Error::other(
             "the broker does not answer in TLS: its listener may be plaintext, or may accept no more connections \
              from this host",
         ),

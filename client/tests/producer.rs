@@ -46,7 +46,7 @@ async fn check_faults(faults: impl IntoIterator<Item = Fault>) -> Mock {
     let producer = mock.client().await.producer(small());
     let mut tickets = send(&producer, 0..1).await;
     producer.flush().await.expect("stored");
-    mock.order(faults);
+    mock.inject(faults);
     tickets.extend(send(&producer, 1..400).await);
     check_all_stored_once(&mock, tickets).await;
     mock
@@ -90,7 +90,7 @@ async fn first_batch_is_sent_alone() {
     // A broker accepts any sequence number from an unknown producer. If a second batch were in flight, it would be
     // stored before the first.
     let mock = Mock::start(1, 1).await;
-    mock.order([Fault::Refuse(api::ErrorCode::Busy)]);
+    mock.inject([Fault::Refuse(api::ErrorCode::Busy)]);
     let producer = mock.client().await.producer(small());
     let tickets = send(&producer, 0..400).await;
     check_all_stored_once(&mock, tickets).await;
@@ -102,7 +102,7 @@ async fn switches_from_a_silent_broker_to_the_new_leader() {
     let producer = mock.client().await.producer(small());
     let mut tickets = send(&producer, 0..1).await;
     producer.flush().await.expect("stored");
-    mock.order([Fault::Silent]);
+    mock.inject([Fault::Silent]);
     tickets.extend(send(&producer, 1..2).await);
     mock.lead(0, 2);
     tickets.extend(send(&producer, 2..100).await);
@@ -127,7 +127,7 @@ async fn permanently_rejected_batch_does_not_fail_later_batches() {
     let mock = Mock::start(1, 1).await;
     let producer = mock.client().await.producer(small());
     send(&producer, 0..1).await.pop().expect("one").await.expect("stored");
-    mock.order([Fault::Refuse(api::ErrorCode::BatchTooLarge)]);
+    mock.inject([Fault::Refuse(api::ErrorCode::BatchTooLarge)]);
     let tickets = send(&producer, 1..200).await;
     let mut refused = Vec::new();
     let mut stored = vec!["0".to_owned()];
@@ -152,7 +152,7 @@ async fn send_waits_at_the_in_flight_limit() {
     let mock = Mock::start(1, 1).await;
     let config = ProducerConfig::default().in_flight_bytes(1000);
     let producer = mock.client().await.producer(config);
-    mock.order([Fault::Hold]);
+    mock.inject([Fault::Hold]);
     let big = || record(0).value(vec![0; 800]);
     let first = producer.send(big()).await.expect("taken");
     let second = producer.send(big());
@@ -201,7 +201,7 @@ async fn delivery_timeout_reports_whether_the_record_may_be_stored() {
     let mock = Mock::start(1, 1).await;
     let config = small().delivery_timeout(Duration::from_millis(300));
     let producer = mock.client().await.producer(config);
-    mock.order([Fault::Silent]);
+    mock.inject([Fault::Silent]);
     let unknown = producer.send(record(0)).await.expect("taken").await.expect_err("no answer");
     assert_eq!(unknown.outcome(), Outcome::Unknown);
     mock.lead(0, 0);
@@ -216,10 +216,10 @@ async fn delivery_timeout_reports_whether_the_record_may_be_stored() {
 async fn without_idempotence_an_unknown_outcome_is_final() {
     let mock = Mock::start(1, 1).await;
     let producer = mock.client().await.producer(small().idempotence(Idempotence::Off));
-    mock.order([Fault::BreakAfter]);
+    mock.inject([Fault::BreakAfter]);
     let error = producer.send(record(0)).await.expect("taken").await.expect_err("no answer");
     assert!(matches!(error, DeliveryError::OutcomeUnknown { .. }), "{error}");
-    mock.order([Fault::Refuse(api::ErrorCode::Busy)]);
+    mock.inject([Fault::Refuse(api::ErrorCode::Busy)]);
     producer.send(record(1)).await.expect("taken").await.expect("a rejected batch is retried");
     assert_eq!(mock.values(0), ["0", "1"]);
 }

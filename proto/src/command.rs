@@ -102,7 +102,7 @@ impl Command {
                     TrimReason::Age => Some(REASON_AGE),
                     TrimReason::Size => Some(REASON_SIZE),
                 };
-                writer.u8(reason.map_or(TAG_TRIM_TO, |_| TAG_OUTLIVED));
+                writer.u8(reason.map_or(TAG_TRIM_TO, |_| TAG_TRIM_BY_RETENTION));
                 writer.u64(offset.0);
                 if let Some(reason) = reason {
                     writer.u8(reason);
@@ -132,7 +132,7 @@ impl Command {
         }
         match reader.u8() {
             Ok(TAG_PRODUCERS) => true,
-            Ok(TAG_TRIM_TO | TAG_OUTLIVED) => reader.u64() == Ok(next_offset.0),
+            Ok(TAG_TRIM_TO | TAG_TRIM_BY_RETENTION) => reader.u64() == Ok(next_offset.0),
             Ok(_) | Err(_) => false,
         }
     }
@@ -155,7 +155,7 @@ impl Command {
                 start_offset: Offset(reader.u64()?),
             },
             TAG_TRIM_TO => Self::TrimTo { offset: Offset(reader.u64()?), reason: TrimReason::Asked },
-            TAG_OUTLIVED => {
+            TAG_TRIM_BY_RETENTION => {
                 let offset = Offset(reader.u64()?);
                 let reason = match reader.u8()? {
                     REASON_AGE => TrimReason::Age,
@@ -188,7 +188,7 @@ pub const PREFIX_BYTES: usize = 11;
 const TAG_COMPACT: u8 = 1;
 const TAG_TRIM_TO: u8 = 2;
 const TAG_PRODUCERS: u8 = 3;
-const TAG_OUTLIVED: u8 = 4;
+const TAG_TRIM_BY_RETENTION: u8 = 4;
 const TAG_MACHINE_SNAPSHOT: u8 = 5;
 
 const REASON_AGE: u8 = 1;

@@ -29,7 +29,7 @@ use alloc::vec::Vec;
 pub mod gap;
 mod info;
 
-pub use info::{begins_whole, decode_run};
+pub use info::{decode_run, starts_with_intact_entry};
 
 /// The header of a log entry, as it is stored and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

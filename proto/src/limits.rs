@@ -11,7 +11,7 @@ pub const BATCH_BYTES_MAX: u32 = ENTRY_PAYLOAD_BYTES_MAX;
 pub const BATCH_RECORDS_MAX: u32 = 1 << 20;
 
 /// The maximum decompressed size of a batch: 64 MiB.
-pub const BATCH_UNPACKED_BYTES_MAX: usize = 64 << 20;
+pub const BATCH_DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum headers of one record.
 pub const RECORD_HEADERS_MAX: u32 = 1 << 12;

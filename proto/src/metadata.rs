@@ -237,19 +237,19 @@ impl PartitionRecord {
 
     /// Returns the adding replicas as shown to operators: [`Self::adding`], and the brokers that a paused reassignment
     /// awaits.
-    pub fn told_as_adding(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub fn reported_adding(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_held_up = self.stand_ins().next().is_some();
         self.adding().chain(self.awaited().filter(move |_| is_held_up))
     }
 
     /// Returns the removing replicas as shown to operators: [`Self::removing`], and the stand-ins.
-    pub fn told_as_removing(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub fn reported_removing(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.removing().iter().copied().chain(self.stand_ins())
     }
 
     /// Returns whether the group has settled without the broker's lost replica, so that the broker may get a new one.
     #[must_use]
-    pub fn takes_back(&self, node: NodeId) -> bool {
+    pub fn may_rebuild_on(&self, node: NodeId) -> bool {
         !self.is_moving() && self.awaited().any(|awaited| awaited == node)
     }
 

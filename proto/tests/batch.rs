@@ -4,7 +4,7 @@
 mod common;
 
 use bytes::Bytes;
-use common::{CODECS, OwnedRecord, build, crc32c_dumb};
+use common::{CODECS, OwnedRecord, build, crc32c_naive};
 use raftline_proto::batch::{
     self, BatchError, BatchHeader, BatchView, Builder, Codec, HEADER_BYTES, Header, RecordError, STAMP_BYTES,
 };
@@ -45,7 +45,7 @@ fn by_hand() -> Bytes {
 
 /// Corrects the checksum of altered bytes, so that only the alteration can cause an error.
 fn seal(mut bytes: Vec<u8>) -> Bytes {
-    let crc = crc32c_dumb(&bytes[21..]);
+    let crc = crc32c_naive(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes.into()
 }
@@ -65,7 +65,7 @@ fn one(codec: Codec, value: &[u8]) -> Bytes {
 #[test]
 fn the_checksum_is_crc32c() {
     // The check value of the CRC catalogue.
-    assert_eq!(crc32c_dumb(b"123456789"), 0xe306_9283);
+    assert_eq!(crc32c_naive(b"123456789"), 0xe306_9283);
     assert_eq!(crc32c::crc32c(b"123456789"), 0xe306_9283);
 }
 
@@ -231,7 +231,7 @@ fn each_invalid_header_field_has_its_own_error() {
 
     let mut flipped = bytes.to_vec();
     flipped[62] ^= 1;
-    let (stored, computed) = (crc32c_dumb(&bytes[21..]), crc32c_dumb(&flipped[21..]));
+    let (stored, computed) = (crc32c_naive(&bytes[21..]), crc32c_naive(&flipped[21..]));
     assert_eq!(refused(flipped.into()), BatchError::Crc { stored, computed });
 }
 

@@ -5,8 +5,8 @@ mod common;
 
 use bytes::Bytes;
 use common::{
-    batch, build, codec, command, config, crc32c_dumb, membership, metadata, producer, record, snapshot_part,
-    varint_dumb,
+    batch, build, codec, command, config, crc32c_naive, membership, metadata, producer, record,
+    snapshot_part, varint_naive,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -23,7 +23,7 @@ use raftline_proto::payload;
 use raftline_proto::snapshot::{self, SnapshotPart};
 
 /// Encodes an entry header field by field, following the documented layout.
-fn entry_header_dumb(header: &EntryHeader) -> Vec<u8> {
+fn entry_header_naive(header: &EntryHeader) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.extend(b"RL");
     bytes.push(1);
@@ -47,7 +47,7 @@ fn entry_header_dumb(header: &EntryHeader) -> Vec<u8> {
 }
 
 /// Computes CRC-32 bit by bit from its polynomial.
-fn crc32_dumb(bytes: &[u8]) -> u32 {
+fn crc32_naive(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| crc >> 1 ^ if crc & 1 == 1 { 0xedb8_8320 } else { 0 })
     })
@@ -97,7 +97,7 @@ proptest! {
             writer.varint(value);
             writer.varlong(wide);
             let bytes = writer.into_bytes();
-            prop_assert_eq!(&bytes, &[varint_dumb(value.into()), varint_dumb(wide.into())].concat());
+            prop_assert_eq!(&bytes, &[varint_naive(value.into()), varint_naive(wide.into())].concat());
             let mut reader = Reader::new(&bytes);
             prop_assert_eq!(reader.varint(), Ok(value));
             prop_assert_eq!(reader.varlong(), Ok(wide));
@@ -138,9 +138,9 @@ proptest! {
         // The payload may be split at any point.
         let (first, second) = payload.split_at(cut.index(payload.len() + 1));
         let bytes = [&header.encode(&[first, second])[..], &payload].concat();
-        let dumb = [entry_header_dumb(&header), payload.clone()].concat();
+        let dumb = [entry_header_naive(&header), payload.clone()].concat();
         prop_assert_eq!(&bytes[4..], &dumb[..]);
-        prop_assert_eq!(bytes[..4].to_vec(), crc32_dumb(&dumb).to_le_bytes().to_vec());
+        prop_assert_eq!(bytes[..4].to_vec(), crc32_naive(&dumb).to_le_bytes().to_vec());
         prop_assert_eq!(EntryHeader::decode(&bytes), Ok(header));
         prop_assert_eq!(EntryHeader::verify(&bytes), Ok(header));
     }
@@ -158,7 +158,7 @@ proptest! {
         prop_assert_eq!(info.producer, producer);
         prop_assert_eq!(Some(info.max_timestamp.0), records.iter().map(|record| record.timestamp).max());
         prop_assert_eq!(info.base_timestamp.0, records[0].timestamp);
-        prop_assert_eq!(batch::check_crc(&bytes).unwrap().crc, crc32c_dumb(&bytes[21..]));
+        prop_assert_eq!(batch::check_crc(&bytes).unwrap().crc, crc32c_naive(&bytes[21..]));
 
         let stored: Bytes = batch::stamped(&bytes, Offset(base_offset), Term(3)).concat().into();
         let view = BatchView::open(&stored).unwrap();

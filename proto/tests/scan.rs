@@ -5,7 +5,7 @@ use bytes::Bytes;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
 use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec, HEADER_BYTES, RecordError};
-use raftline_proto::limits::BATCH_UNPACKED_BYTES_MAX;
+use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
 use raftline_proto::time::Timestamp;
 use std::io::Write;
 
@@ -40,7 +40,7 @@ fn lz4(info: FrameInfo, records: &[u8]) -> Vec<u8> {
 
 fn value_sizes(batch: &[u8]) -> Result<Vec<usize>, BatchError> {
     let mut sizes = Vec::new();
-    let scanned = batch::scan(batch, BATCH_UNPACKED_BYTES_MAX, &mut |at, record| {
+    let scanned = batch::scan(batch, BATCH_DECOMPRESSED_BYTES_MAX, &mut |at, record| {
         assert_eq!(at as usize, sizes.len());
         sizes.push(record.value.map_or(0, <[u8]>::len));
         Ok(())

@@ -4,10 +4,10 @@
 //! candidate's own, is durable before it is sent or counted.
 //!
 //! Liveness: a voter without evidence of a live leader runs an election timer. A follower that rejects a campaign
-//! because of its leader also starts a timer ([`Raft::doubt`]). A leader that sees such a campaign contacts all peers.
+//! because of its leader also starts a timer ([`Raft::challenge_leader`]). A leader that sees such a campaign contacts all peers.
 
 use crate::config::{FirstCampaign, PreVote};
-use crate::follower::Following;
+use crate::follower::FollowerState;
 use crate::raft::{ElectionTimer, Grant, Raft, RoleState};
 use crate::types::{Alarm, Message, Output};
 use alloc::vec::Vec;
@@ -48,8 +48,8 @@ impl Ballot {
 impl Raft {
     /// Handles the expiry of the wait for a leader or for votes.
     pub(crate) fn on_election_timeout(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        if self.owes_notice() {
-            self.tell_stepped_down(self.hard_state.term, outputs);
+        if self.must_announce_step_down() {
+            self.broadcast_stepped_down(self.hard_state.term, outputs);
             self.arm_election(now);
             return;
         }
@@ -71,7 +71,7 @@ impl Raft {
         }
         match self.config.pre_vote {
             // A candidate whose round timed out also repeats the pre-vote, because it may be isolated by now.
-            PreVote::On => self.ask_beforehand(now, outputs),
+            PreVote::On => self.start_pre_vote(now, outputs),
             PreVote::Off if self.may_elect(now, self.log.last()) => {
                 self.campaign(now, Transfer::None, outputs)
             }
@@ -91,7 +91,7 @@ impl Raft {
         outputs.push(Output::Alarm(Alarm::NoTermLeft { term: self.hard_state.term }));
     }
 
-    fn ask_beforehand(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
+    fn start_pre_vote(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let mut ballot = Ballot::new(Transfer::None);
         ballot.add(self.config.node);
         self.leader = None;
@@ -156,7 +156,7 @@ impl Raft {
                 self.count_votes(now, outputs);
             }
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Leader(_) => {
-                self.tell_grant(outputs)
+                self.send_vote_grant(outputs)
             }
         }
     }
@@ -164,11 +164,11 @@ impl Raft {
     fn count_votes(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let RoleState::Candidate(ballot) = &self.state else { return };
         if self.log.membership().is_majority(|voter| ballot.granted.contains(&voter)) {
-            self.lead(now, outputs);
+            self.become_leader(now, outputs);
         }
     }
 
-    fn tell_grant(&mut self, outputs: &mut Vec<Output>) {
+    fn send_vote_grant(&mut self, outputs: &mut Vec<Output>) {
         if let (Grant::Due, Some(to)) = (self.grant, self.hard_state.voted_for) {
             self.grant = Grant::None;
             let message = Message::VoteReply { term: self.hard_state.term, granted: true };
@@ -185,10 +185,10 @@ impl Raft {
         last: EntryId,
         outputs: &mut Vec<Output>,
     ) {
-        self.hear_of_ambition(now, from, term, outputs);
-        self.hear_of_successor(now, last, outputs);
-        self.hear_end(now, from, last);
-        let believed = self.believed_leader(now);
+        self.forget_campaigning_leader(now, from, term, outputs);
+        self.forget_superseded_leader(now, last, outputs);
+        self.note_log_end(now, from, last);
+        let believed = self.live_leader(now);
         let granted = believed.is_none()
             && term > self.hard_state.term
             && last >= self.log.last()
@@ -199,7 +199,7 @@ impl Raft {
         let message = Message::PreVoteReply { term: told, granted, leader: believed };
         outputs.push(Output::Send { to: from, message });
         if believed.is_some() {
-            self.doubt(now, from);
+            self.challenge_leader(now, from);
         }
     }
 
@@ -239,9 +239,9 @@ impl Raft {
             self.refuse_vote(from, outputs);
             return;
         }
-        self.hear_of_ambition(now, from, term, outputs);
-        self.hear_of_successor(now, last, outputs);
-        self.hear_end(now, from, last);
+        self.forget_campaigning_leader(now, from, term, outputs);
+        self.forget_superseded_leader(now, last, outputs);
+        self.note_log_end(now, from, last);
         if self.hard_state.joining {
             return;
         }
@@ -249,8 +249,8 @@ impl Raft {
             // While a leader is alive, neither grant the vote nor adopt the term: a node that cannot hear the leader
             // would depose it repeatedly. If that node is a member, the leader learns the higher term from its append
             // replies and steps down once, so the node is not locked out.
-            if term > self.hard_state.term && self.believed_leader(now).is_some() {
-                self.doubt(now, from);
+            if term > self.hard_state.term && self.live_leader(now).is_some() {
+                self.challenge_leader(now, from);
                 return;
             }
             if now < self.grants_from || !self.may_elect(now, last) {
@@ -270,7 +270,7 @@ impl Raft {
         self.grant = Grant::Due;
         if self.is_saved() {
             // The same candidate asked again, so the first reply was lost.
-            self.tell_grant(outputs);
+            self.send_vote_grant(outputs);
         } else {
             // The grant is sent once the vote is durable. Otherwise:
             // 1. We grant A our vote in term 5.
@@ -327,7 +327,13 @@ impl Raft {
     /// Forgets the leader if it campaigns for a newer term, which shows that it lost leadership without our noticing.
     ///
     /// Only a newer term proves this: the request that won the *current* term may arrive late or twice.
-    fn hear_of_ambition(&mut self, now: Monotonic, from: NodeId, term: Term, outputs: &mut Vec<Output>) {
+    fn forget_campaigning_leader(
+        &mut self,
+        now: Monotonic,
+        from: NodeId,
+        term: Term,
+        outputs: &mut Vec<Output>,
+    ) {
         if self.leader == Some(from) && term > self.hard_state.term && from != self.config.node {
             self.forget_leader(now, outputs);
         }
@@ -336,7 +342,7 @@ impl Raft {
     /// Forgets the leader if a candidate's log has an entry of a later term, which proves that it had a successor. A
     /// replica that considers itself a learner has no timer to detect this, yet it may have become a voter that every
     /// election needs.
-    fn hear_of_successor(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
+    fn forget_superseded_leader(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
         if last.term > self.hard_state.term && self.leader.is_some_and(|leader| leader != self.config.node) {
             self.forget_leader(now, outputs);
         }
@@ -344,7 +350,7 @@ impl Raft {
 
     /// Returns the leader if it is considered alive: it is this replica, its node is up, or it made contact within the
     /// minimum election timeout.
-    pub(crate) fn believed_leader(&self, now: Monotonic) -> Option<NodeId> {
+    pub(crate) fn live_leader(&self, now: Monotonic) -> Option<NodeId> {
         let fresh = self.election.is_none_or(|timer| now < timer.since + self.config.election_timeout_min);
         self.leader.filter(|_| fresh)
     }
@@ -357,13 +363,13 @@ impl Raft {
     /// 3. A restarted follower campaigns, and the others reject it forever.
     ///
     /// A follower therefore starts its election timer, and a leader contacts its peers immediately.
-    fn doubt(&mut self, now: Monotonic, from: NodeId) {
+    fn challenge_leader(&mut self, now: Monotonic, from: NodeId) {
         if !self.membership().contains(from) {
             // Campaigns of a removed node must not disturb the group.
             return;
         }
         match &mut self.state {
-            RoleState::Leader(leading) => leading.show_itself(from),
+            RoleState::Leader(leading) => leading.assert_leadership(from),
             RoleState::Follower(_) if self.election.is_none() => self.arm_election(now),
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
         }
@@ -386,7 +392,7 @@ impl Raft {
             self.grant = Grant::None;
             self.term_leader = None;
         }
-        self.state = RoleState::Follower(Following::new(self.commit));
+        self.state = RoleState::Follower(FollowerState::new(self.commit));
         self.leader = leader;
         if leader.is_some() {
             self.term_leader = leader;
@@ -395,7 +401,7 @@ impl Raft {
         // The term is saved at the end of the step, together with any vote granted in that step.
         self.announce(outputs);
         if let Some(term) = led {
-            self.tell_stepped_down(term, outputs);
+            self.broadcast_stepped_down(term, outputs);
         }
     }
 
@@ -404,7 +410,7 @@ impl Raft {
     /// All followers see the failure at the same moment, and two that campaign within one fsync of each other split the
     /// vote (section 9.2 of Ongaro's thesis). Each therefore draws its timeout from its own slice of the range, with
     /// equally wide gaps between the slices.
-    pub(crate) fn await_turn(&mut self, now: Monotonic, down: NodeId) {
+    pub(crate) fn arm_staggered_election(&mut self, now: Monotonic, down: NodeId) {
         let heirs: Vec<NodeId> = self.membership().data_voters().filter(|voter| *voter != down).collect();
         let place = heirs.iter().position(|voter| *voter == self.config.node);
         let (Some(place), None) = (place, self.election) else { return };

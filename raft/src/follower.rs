@@ -11,7 +11,7 @@ use raftline_proto::time::Monotonic;
 ///
 /// Invariants: `verified <= log.last().index`, and all entries through `verified` match the leader's log.
 #[derive(Debug)]
-pub(crate) struct Following {
+pub(crate) struct FollowerState {
     /// The last index at which our log is known to match the leader's.
     verified: Index,
     /// The highest commit index that the leader has sent.
@@ -20,16 +20,16 @@ pub(crate) struct Following {
     /// lost, so no later commit relies on them.
     first_commit: Option<Index>,
     /// The durable index in the last acknowledgement.
-    told: Index,
+    durable_reported: Index,
     /// The latest leadership confirmation round received from the leader.
     round: Round,
     /// The round in the last acknowledgement.
-    round_told: Round,
+    round_reported: Round,
     /// The urgency of the acknowledgement to send at the end of the batch, if one is due.
     answer: Option<Urgency>,
 }
 
-impl Following {
+impl FollowerState {
     /// Creates the state for a new term or leader. Committed entries are in every later leader's log (Leader
     /// Completeness), so they count as verified. Later entries do not.
     pub(crate) const fn new(commit: Index) -> Self {
@@ -37,20 +37,20 @@ impl Following {
             verified: commit,
             leader_commit: Index::ZERO,
             first_commit: None,
-            told: Index::ZERO,
+            durable_reported: Index::ZERO,
             round: Round(0),
-            round_told: Round(0),
+            round_reported: Round(0),
             answer: None,
         }
     }
 
-    fn hear_commit(&mut self, commit: Index) {
+    fn note_leader_commit(&mut self, commit: Index) {
         self.leader_commit = self.leader_commit.max(commit);
         self.first_commit.get_or_insert(commit);
     }
 
     /// Schedules an acknowledgement even if no index has changed.
-    pub(crate) fn tell_again(&mut self) {
+    pub(crate) fn schedule_reply(&mut self) {
         self.answer = Some(Urgency::Now);
     }
 
@@ -81,7 +81,7 @@ pub(crate) struct Append<'a> {
 impl Raft {
     /// Handles AppendEntries, which carries entries, probes the log, or announces the commit index.
     pub(crate) fn on_append(&mut self, now: Monotonic, append: &Append<'_>, outputs: &mut Vec<Output>) {
-        if !self.hear_leader(now, append.from, append.term, append.previous.index, outputs) {
+        if !self.follow_leader(now, append.from, append.term, append.previous.index, outputs) {
             return;
         }
         if let Some(entry) = malformed(append) {
@@ -108,7 +108,7 @@ impl Raft {
     }
 
     /// Follows `from` as the leader of `term`. Returns false if the term is stale or already has another leader.
-    fn hear_leader(
+    fn follow_leader(
         &mut self,
         now: Monotonic,
         from: NodeId,
@@ -127,8 +127,8 @@ impl Raft {
             outputs.push(Output::Alarm(Alarm::TwoLeaders { term, known, other: from }));
             return false;
         }
-        if let Some(torn) = &mut self.waits_torn {
-            torn.hear_leader(now);
+        if let Some(torn) = &mut self.torn_wait {
+            torn.restart(now);
         }
         let follows = matches!(self.state, RoleState::Follower(_));
         if term > self.hard_state.term || !follows {
@@ -199,8 +199,8 @@ impl Raft {
         // Appends of one term may be reordered, and an older one verifies fewer entries.
         following.verified = following.verified.max(through);
         let is_notice = append.entries.is_empty() && append.commit > following.leader_commit;
-        following.hear_commit(append.commit);
-        if append.ack == AckWanted::Memory || following.round > following.round_told {
+        following.note_leader_commit(append.commit);
+        if append.ack == AckWanted::Memory || following.round > following.round_reported {
             following.answer = Some(Urgency::Now);
         } else if fresh.is_empty() {
             let urgency = if is_notice { Urgency::Unhurried } else { Urgency::Now };
@@ -244,7 +244,7 @@ impl Raft {
     pub(crate) fn advance_follower_commit(&mut self, outputs: &mut Vec<Output>) {
         let durable = self.log.durable();
         let RoleState::Follower(following) = &mut self.state else { return };
-        if following.verified.min(durable) > following.told {
+        if following.verified.min(durable) > following.durable_reported {
             following.answer = Some(Urgency::Now);
         }
         let through = following.leader_commit.min(following.verified).min(durable);
@@ -255,7 +255,7 @@ impl Raft {
             self.hard_state.joining &= following.first_commit > Some(through);
             if holds_all {
                 // We also hold every entry that this replica acknowledged before its tail was torn.
-                self.waits_torn = None;
+                self.torn_wait = None;
             }
         }
         self.advance_commit(through, outputs);
@@ -272,7 +272,7 @@ impl Raft {
         commit: Index,
         outputs: &mut Vec<Output>,
     ) {
-        if !self.hear_leader(now, from, term, start.previous.index, outputs) {
+        if !self.follow_leader(now, from, term, start.previous.index, outputs) {
             return;
         }
         let first = start.previous;
@@ -295,7 +295,7 @@ impl Raft {
             unreachable!("accepting a leader makes this replica a follower")
         };
         following.verified = following.verified.max(first.index);
-        following.hear_commit(commit);
+        following.note_leader_commit(commit);
         following.answer = Some(Urgency::Now);
         self.advance_follower_commit(outputs);
     }
@@ -340,8 +340,8 @@ impl Raft {
         let received = following.verified;
         // Durable entries after `verified` may be from an older leader, so the current leader must not count them.
         let durable = durable.min(received);
-        following.told = durable;
-        following.round_told = following.round;
+        following.durable_reported = durable;
+        following.round_reported = following.round;
         // Report having joined only once that is durable, because a crash would otherwise undo it.
         let joining = self.saved.joining || self.hard_state.joining;
         let message = self.reply(AppendResult::Matched { durable, received, commit: self.commit, joining });

@@ -1,8 +1,8 @@
 //! The leader role: proposals, replication, commit, and stepping down (check-quorum).
 
 use crate::election::Transfer;
-use crate::follower::Following;
-use crate::leading::{Leading, Quorum};
+use crate::follower::FollowerState;
+use crate::leader_state::{LeaderState, Quorum};
 use crate::progress::{Phase, ProbeContent, Sent};
 use crate::quorum;
 use crate::raft::{Raft, RoleState};
@@ -36,8 +36,8 @@ impl Raft {
         if let Some(hand_over) = leading.hand_over {
             return Err(ProposeError::Transferring { to: hand_over.to });
         }
-        let membership = membership.map(|target| self.first_step(target)).transpose()?;
-        if !leading.has_room(entry_bytes, &self.config) {
+        let membership = membership.map(|target| self.next_membership(target)).transpose()?;
+        if !leading.has_capacity(entry_bytes, &self.config) {
             return Err(ProposeError::Busy);
         }
         Ok(self.append_own(now, entry_bytes, membership, outputs))
@@ -54,7 +54,7 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.state else {
             return Err(ProposeError::NotLeader { leader: self.leader });
         };
-        let round = leading.ask_all();
+        let round = leading.request_confirmation();
         if round <= leading.confirmed {
             // A sole voter already confirmed this round earlier in the batch. Report it again for this caller.
             outputs.push(Output::Confirmed { through: round });
@@ -110,15 +110,15 @@ impl Raft {
     }
 
     /// Becomes the leader of the current term after winning the election.
-    pub(crate) fn lead(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
+    pub(crate) fn become_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         assert!(matches!(self.state, RoleState::Candidate(_)), "only a candidate can become the leader");
         assert!(self.is_saved(), "the winner's own vote must be durable");
         let own = self.config.node;
-        let mut leading = Leading::new(self.log.last().index.next(), self.commit);
-        leading.adopt(self.log.membership(), own, &self.log, &self.up);
+        let mut leading = LeaderState::new(self.log.last().index.next(), self.commit);
+        leading.apply_membership(self.log.membership(), own, &self.log, &self.up);
         leading.check_quorum(now, self.log.membership(), &self.config);
         self.state = RoleState::Leader(leading.into());
-        self.waits_torn = None;
+        self.torn_wait = None;
         self.leader = Some(own);
         self.term_leader = Some(own);
         self.election = None;
@@ -136,11 +136,11 @@ impl Raft {
     pub(crate) fn step_down(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         assert!(matches!(self.state, RoleState::Leader(_)), "only a leader steps down");
         self.keep_vouched();
-        self.state = RoleState::Follower(Following::new(self.commit));
+        self.state = RoleState::Follower(FollowerState::new(self.commit));
         self.leader = None;
         self.arm_election(now);
         self.announce(outputs);
-        self.tell_stepped_down(self.hard_state.term, outputs);
+        self.broadcast_stepped_down(self.hard_state.term, outputs);
     }
 
     /// Saves the committed index that each peer has acknowledged, for the next time this replica leads.
@@ -159,7 +159,7 @@ impl Raft {
     }
 
     /// Announces the step-down to all peers, because the followers of an idle leader run no election timer.
-    pub(crate) fn tell_stepped_down(&self, term: Term, outputs: &mut Vec<Output>) {
+    pub(crate) fn broadcast_stepped_down(&self, term: Term, outputs: &mut Vec<Output>) {
         for to in self.others() {
             outputs.push(Output::Send { to, message: Message::SteppedDown { term } });
         }
@@ -180,7 +180,7 @@ impl Raft {
         if quorum == Quorum::Lost {
             self.step_down(now, outputs);
         }
-        self.make_way(now, outputs);
+        self.transfer_if_not_voter(now, outputs);
     }
 
     /// Handles a follower's reply to an append.
@@ -221,7 +221,7 @@ impl Raft {
             return;
         };
         let Some(progress) = leading.progress_mut(from) else { return };
-        progress.heard();
+        progress.note_reply();
         progress.joined |= matches!(result, AppendResult::Matched { joining: false, .. });
         progress.confirmed = progress.confirmed.max(round);
         self.advance_confirmed(outputs);
@@ -279,7 +279,7 @@ impl Raft {
             outputs.push(Output::Send { to: from, message: Message::Vouched { term, entry } });
             return;
         }
-        if !progress.rejects_fresh(previous) {
+        if !progress.is_fresh_rejection(previous) {
             return;
         }
         progress.count_error();
@@ -329,7 +329,7 @@ impl Raft {
         if in_term(durable) {
             leading.agreed = durable;
         }
-        let durable = self.held_with_records(durable);
+        let durable = self.cap_at_data_voters(durable);
         let RoleState::Leader(leading) = &mut self.state else { return };
         let commit = if durable > self.commit && in_term(durable) { durable } else { self.commit };
         let received = if in_term(received) { received.max(commit) } else { commit };
@@ -368,7 +368,7 @@ impl Raft {
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else { return };
         leading.held = last;
-        let round = leading.round_leaves(now);
+        let round = leading.mark_round_sent(now);
         for progress in &mut leading.peers {
             let limit = witnessed.filter(|_| self.log.membership().witnesses.contains(&progress.node));
             let last = limit.map_or(last, |limit| limit.max(Index(progress.next.get() - 1)));

@@ -21,7 +21,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    pub(crate) fn round_leaves(&mut self, round: Round, now: Monotonic) {
+    pub(crate) fn note_round_sent(&mut self, round: Round, now: Monotonic) {
         self.timed.get_or_insert((round, now));
     }
 

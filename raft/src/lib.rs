@@ -12,7 +12,7 @@
 //! [`Input::HardStateDurable`](types::Input::HardStateDurable).
 //!
 //! Reading order: [`types`] (inputs, outputs, messages), [`config`], `raft` (state, input dispatch, timers),
-//! `election`, `leader` with `leading`, `progress` and `quorum`, `follower`, `transfer`, `membership`, `log` with
+//! `election`, `leader` with `leader_state`, `progress` and `quorum`, `follower`, `transfer`, `membership`, `log` with
 //! `term_map`, `views`, [`limits`].
 #![no_std]
 #![forbid(unsafe_code)]
@@ -27,7 +27,7 @@ pub mod types;
 mod election;
 mod follower;
 mod leader;
-mod leading;
+mod leader_state;
 mod lease;
 mod log;
 mod membership;
@@ -36,7 +36,7 @@ mod quorum;
 mod raft;
 mod random;
 mod term_map;
-mod torn;
+mod torn_tail;
 mod transfer;
 mod views;
 mod witness;

@@ -107,7 +107,7 @@ impl Raft {
     }
 
     /// Returns the next membership to append on the way to `target`.
-    pub(crate) fn first_step(&self, target: Membership) -> Result<Membership, ProposeError> {
+    pub(crate) fn next_membership(&self, target: Membership) -> Result<Membership, ProposeError> {
         let current = self.membership();
         let target = Membership { outgoing: Vec::new(), ..target };
         if current.is_joint() {
@@ -129,7 +129,7 @@ impl Raft {
         if self.log.membership_index() > self.commit {
             return;
         }
-        if !self.is_voter() && !self.owes_notice() {
+        if !self.is_voter() && !self.must_announce_step_down() {
             self.election = None;
         }
         if !self.knows_commit() {
@@ -141,14 +141,14 @@ impl Raft {
             let settled = Membership { outgoing: Vec::new(), ..membership.clone() };
             self.append_own(now, HEADER_BYTES as u64, Some(settled), outputs);
         } else {
-            self.make_way(now, outputs);
+            self.transfer_if_not_voter(now, outputs);
         }
     }
 
     /// Starts a leadership transfer if this leader is no longer a voter. It keeps leading and retries until a transfer
     /// succeeds. If it stepped down instead and the announcement were lost, no follower would campaign, because its
     /// node is up.
-    pub(crate) fn make_way(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
+    pub(crate) fn transfer_if_not_voter(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if matches!(self.state, RoleState::Leader(_)) && !self.is_voter() {
             self.on_transfer(now, None, outputs);
         }

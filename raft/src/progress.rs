@@ -27,21 +27,21 @@ pub(crate) struct Progress {
     /// Whether the peer has reported that it finished joining, and so may count as a voter.
     pub(crate) joined: bool,
     /// Our last index and the time at the start of the current catch-up round.
-    mark: Option<(Index, Monotonic)>,
+    catch_up_mark: Option<(Index, Monotonic)>,
     /// The next entry to send.
     pub(crate) next: Index,
     /// Whether the peer is being probed or streamed to.
     pub(crate) phase: Phase,
-    /// One past the last entry sent before the stream was last interrupted. See [`Self::rejects_fresh`].
+    /// One past the last entry sent before the stream was last interrupted. See [`Self::is_fresh_rejection`].
     broken_at: Index,
     /// The entry before `next` when the last resend timeout queried the stream.
     asked: Option<Index>,
     /// Whether an empty append is due in any case, to assert leadership or to query the peer's log.
-    pub(crate) notice: BareAppend,
+    pub(crate) notice: EmptyAppend,
     /// The latest round that the peer acknowledged. It still followed us after that round began.
     pub(crate) confirmed: Round,
     /// The round that the peer must acknowledge, even if it holds all entries.
-    wanted: Round,
+    wanted_round: Round,
     /// The last round handed to the transport for this peer.
     sent_round: Round,
     /// The last commit index handed to the transport for this peer.
@@ -98,7 +98,7 @@ pub(crate) enum Sent {
 
 /// Whether an append without entries must be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BareAppend {
+pub(crate) enum EmptyAppend {
     Due,
     None,
 }
@@ -129,14 +129,14 @@ impl Progress {
             received: Index::ZERO,
             commit: Index::ZERO,
             joined: false,
-            mark: None,
+            catch_up_mark: None,
             next,
             phase: Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No },
             broken_at: Index::ZERO,
             asked: None,
-            notice: BareAppend::None,
+            notice: EmptyAppend::None,
             confirmed: Round(0),
-            wanted: Round(0),
+            wanted_round: Round(0),
             sent_round: Round(0),
             sent_commit: Index::ZERO,
             ordered: None,
@@ -153,10 +153,10 @@ impl Progress {
     /// Returns whether the peer could vote without delaying commits. It must have joined, be up, and hold our whole log
     /// as of some moment at most `within` ago (section 4.2.1 of Ongaro's thesis, with back-to-back rounds).
     pub(crate) fn keeps_up(&mut self, now: Monotonic, last: Index, within: Duration) -> bool {
-        let (end, since) = *self.mark.get_or_insert((last, now));
+        let (end, since) = *self.catch_up_mark.get_or_insert((last, now));
         let holds_mark = self.matched >= end;
         if holds_mark {
-            self.mark = Some((last, now));
+            self.catch_up_mark = Some((last, now));
         }
         self.alive && self.joined && (self.matched >= last || holds_mark && now <= since + within)
     }
@@ -167,12 +167,12 @@ impl Progress {
     }
 
     /// Returns whether the peer has acknowledged all entries, the commit index and the wanted round.
-    pub(crate) fn at_rest(&self, last: Index, commit: Index) -> bool {
+    pub(crate) fn is_idle(&self, last: Index, commit: Index) -> bool {
         self.phase == Phase::Stream
             && self.joined
             && self.matched == last
             && self.commit >= commit
-            && self.confirmed >= self.wanted
+            && self.confirmed >= self.wanted_round
     }
 
     /// Returns whether the peer has not replied to any append for `span`.
@@ -203,7 +203,7 @@ impl Progress {
         assert!(order.from <= order.up_to, "an append ends before it begins");
         assert!(order.up_to <= last.next(), "an append extends past the end of the log");
         self.ordered = Some(order);
-        self.notice = BareAppend::None;
+        self.notice = EmptyAppend::None;
         Some(order)
     }
 
@@ -216,8 +216,8 @@ impl Progress {
         let next = self.next;
         let bare = NextAppend { from: next, up_to: next, bytes_max: 0, commit, round, urgency: Urgency::Now };
         let notice = match self.notice {
-            BareAppend::Due => Some(bare),
-            BareAppend::None => None,
+            EmptyAppend::Due => Some(bare),
+            EmptyAppend::None => None,
         };
         if !self.alive || self.busy_until.is_some() {
             return notice;
@@ -233,7 +233,7 @@ impl Progress {
                 let window = config.in_flight_bytes_max.saturating_sub(self.in_flight_bytes);
                 if next <= last && window > 0 && self.in_flight.len() < config.in_flight_messages_max {
                     Some(NextAppend { up_to: last.next(), bytes_max: window, ..bare })
-                } else if self.sent_round < self.wanted {
+                } else if self.sent_round < self.wanted_round {
                     Some(bare)
                 } else if self.sent_commit < commit {
                     notice.or(Some(NextAppend { urgency: Urgency::Unhurried, ..bare }))
@@ -299,8 +299,8 @@ impl Progress {
     }
 
     /// Requires the peer to acknowledge the confirmation round `round`.
-    pub(crate) fn ask(&mut self, round: Round) {
-        self.wanted = round;
+    pub(crate) fn require_round(&mut self, round: Round) {
+        self.wanted_round = round;
     }
 
     pub(crate) fn count_error(&mut self) {
@@ -308,13 +308,13 @@ impl Progress {
     }
 
     /// Records that the peer sent a reply of any kind.
-    pub(crate) fn heard(&mut self) {
+    pub(crate) fn note_reply(&mut self) {
         self.asked_since = None;
-        self.not_busy();
+        self.clear_backoff();
     }
 
     /// Clears the backoff for a full queue, so that the next append is tried immediately.
-    fn not_busy(&mut self) {
+    fn clear_backoff(&mut self) {
         self.busy_until = None;
         self.busy_wait = None;
     }
@@ -356,7 +356,7 @@ impl Progress {
 
     /// Updates the resend timer: restarts it after progress, and stops it if the peer is idle.
     pub(crate) fn rearm(&mut self, moved: bool, last: Index, commit: Index, now: Monotonic, config: &Config) {
-        if self.at_rest(last, commit) {
+        if self.is_idle(last, commit) {
             self.in_flight.shrink_to_fit();
             self.errors = 0;
             self.resend_at = None;
@@ -374,7 +374,7 @@ impl Progress {
     ///
     /// A rejection therefore interrupts the stream only if its entry was first sent after the last interruption. If a
     /// resent entry is lost too, the next resend timeout detects it.
-    pub(crate) fn rejects_fresh(&self, previous: Index) -> bool {
+    pub(crate) fn is_fresh_rejection(&self, previous: Index) -> bool {
         match self.phase {
             Phase::Probe { .. } => previous.next() == self.next,
             // The peer may have lost entries that it held only in memory.
@@ -408,10 +408,10 @@ impl Progress {
     /// An entry may be lost, or the fsync or the link may be slow. In the last two cases, resending would make things
     /// worse: a link that needs longer than the resend interval per entry would carry the same window again and again.
     /// The stream therefore continues and the query follows it. A peer that lacks an entry rejects the query.
-    pub(crate) fn ask_again(&mut self, now: Monotonic, config: &Config) {
+    pub(crate) fn on_resend_timeout(&mut self, now: Monotonic, config: &Config) {
         match self.phase {
             Phase::Stream => {
-                self.notice = BareAppend::Due;
+                self.notice = EmptyAppend::Due;
                 self.asked = Some(Index(self.next.get() - 1));
             }
             Phase::Probe { .. } => {
@@ -429,7 +429,7 @@ impl Progress {
         self.received = self.matched;
         self.commit = Index::ZERO;
         self.asked_since = None;
-        self.not_busy();
+        self.clear_backoff();
         self.resend_at = Some(now + config.resend);
     }
 
@@ -437,12 +437,12 @@ impl Progress {
     pub(crate) fn pause(&mut self) {
         self.alive = false;
         self.resend_at = None;
-        self.not_busy();
+        self.clear_backoff();
         self.asked_since = None;
     }
 
     /// Runs the peer's resend and busy timers if they have expired.
-    pub(crate) fn due(&mut self, now: Monotonic, config: &Config) {
+    pub(crate) fn tick(&mut self, now: Monotonic, config: &Config) {
         if !self.alive {
             return;
         }
@@ -452,7 +452,7 @@ impl Progress {
         self.busy_until = None;
         if self.resend_at.is_some_and(|at| at <= now) {
             self.count_error();
-            self.ask_again(now, config);
+            self.on_resend_timeout(now, config);
         }
     }
 }
@@ -468,7 +468,7 @@ mod tests {
         let mut progress = Progress::new(NodeId(2), true, Index(1));
         progress.reset(Monotonic::ZERO, Index::ZERO, &config);
         for waits in 1..=3 {
-            progress.due(Monotonic::ZERO + config.resend * waits, &config);
+            progress.tick(Monotonic::ZERO + config.resend * waits, &config);
         }
         for (matched, errors) in [(Index::ZERO, 3), (Index(1), 0)] {
             progress.acknowledged(matched, matched, Index::ZERO, Index::ZERO);

@@ -4,12 +4,12 @@
 
 use crate::config::{Config, FirstCampaign};
 use crate::election::Ballot;
-use crate::follower::Following;
-use crate::leading::{Leading, Quorum};
+use crate::follower::FollowerState;
+use crate::leader_state::{LeaderState, Quorum};
 use crate::limits;
 use crate::log::LogView;
 use crate::random::Random;
-use crate::torn::Torn;
+use crate::torn_tail::TornTailWait;
 use crate::types::{AckWanted, Input, LogStart, Message, Output, Recovered, Role};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -54,7 +54,7 @@ pub struct Raft {
     /// See [`Recovered::torn`].
     pub(crate) torn: bool,
     /// Set after a torn tail, until this replica again holds every entry that it may have acknowledged.
-    pub(crate) waits_torn: Option<Box<Torn>>,
+    pub(crate) torn_wait: Option<Box<TornTailWait>>,
     /// The next retry delay of a new group's preferred leader.
     pub(crate) first_wait: Duration,
     /// The committed index that each peer had acknowledged as durable when this replica last led. Committed entries are
@@ -68,13 +68,13 @@ pub struct Raft {
 #[derive(Debug)]
 pub(crate) enum RoleState {
     /// Follows a leader, or waits for one.
-    Follower(Following),
+    Follower(FollowerState),
     /// Collects pre-votes for the next term.
     PreCandidate(Ballot),
     /// Collects votes in this term.
     Candidate(Ballot),
     /// Leads this term.
-    Leader(Box<Leading>),
+    Leader(Box<LeaderState>),
 }
 
 /// The timer that starts an election.
@@ -124,7 +124,7 @@ impl Raft {
         let grants_from = if brand_new { now } else { now + config.election_timeout_min };
         let rng = Random::new(config.seed);
         let mut raft = Self {
-            state: RoleState::Follower(Following::new(commit)),
+            state: RoleState::Follower(FollowerState::new(commit)),
             announced: (Role::Follower, hard_state.term, None),
             rng,
             log,
@@ -140,7 +140,7 @@ impl Raft {
             up: Vec::new(),
             ack_wanted: AckWanted::Durable,
             torn,
-            waits_torn: torn.then(|| Box::new(Torn::new(now))),
+            torn_wait: torn.then(|| Box::new(TornTailWait::new(now))),
             first_wait: limits::FIRST_WAIT,
             vouched: BTreeMap::new(),
             config,
@@ -259,14 +259,14 @@ impl Raft {
 
     /// Returns whether this replica led the term, stepped down and cannot campaign. It then repeats the announcement
     /// until there is a new leader, because followers that missed it would wait for as long as its node is up.
-    pub(crate) fn owes_notice(&self) -> bool {
+    pub(crate) fn must_announce_step_down(&self) -> bool {
         let has_led = self.term_leader == Some(self.config.node) && self.leader.is_none();
         has_led && !self.is_voter() && matches!(self.state, RoleState::Follower(_))
     }
 
     /// Restarts the election timer with a random timeout, or clears it if this replica needs none.
     pub(crate) fn arm_election(&mut self, now: Monotonic) {
-        self.election = if self.is_voter() || self.owes_notice() {
+        self.election = if self.is_voter() || self.must_announce_step_down() {
             let span = self.rng.span(self.config.election_timeout_min, self.config.election_timeout_max);
             Some(ElectionTimer { since: now, deadline: now + span })
         } else {
@@ -302,14 +302,14 @@ impl Raft {
         outputs.push(Output::MembershipChanged(self.membership().clone()));
         match &mut self.state {
             RoleState::Leader(leading) => {
-                leading.adopt(self.log.membership(), self.config.node, &self.log, &self.up);
+                leading.apply_membership(self.log.membership(), self.config.node, &self.log, &self.up);
                 leading.check_quorum(now, self.log.membership(), &self.config);
                 // The replies received so far may now form a majority.
                 self.advance_confirmed(outputs);
             }
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
                 let waits = self.leader.is_none_or(|leader| !self.is_up(leader));
-                if !self.is_voter() && !self.owes_notice() {
+                if !self.is_voter() && !self.must_announce_step_down() {
                     self.election = None;
                 } else if waits && self.election.is_none() {
                     self.arm_election(now);
@@ -341,7 +341,7 @@ impl Raft {
             && self.saved.joining
             && !hard_state.joining
         {
-            following.tell_again();
+            following.schedule_reply();
         }
         self.saved = hard_state;
         if self.is_saved() {
@@ -403,7 +403,7 @@ impl Raft {
         }
         if let Err(place) = self.up.binary_search(&node) {
             self.up.insert(place, node);
-            self.hear_back(now, node);
+            self.note_peer_up(now, node);
         }
         match &mut self.state {
             RoleState::Leader(leading) => {
@@ -430,7 +430,7 @@ impl Raft {
             }
             RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
         }
-        self.make_way(now, outputs);
+        self.transfer_if_not_voter(now, outputs);
     }
 
     fn on_peer_down(&mut self, now: Monotonic, node: NodeId, outputs: &mut Vec<Output>) {
@@ -445,7 +445,7 @@ impl Raft {
                 }
             }
             RoleState::Follower(_) if self.leader == Some(node) => {
-                self.await_turn(now, node);
+                self.arm_staggered_election(now, node);
                 self.forget_leader(now, outputs);
             }
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}

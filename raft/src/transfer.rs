@@ -10,7 +10,7 @@ use raftline_proto::time::Monotonic;
 
 /// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HandOver {
+pub(crate) struct LeadershipTransfer {
     pub(crate) to: NodeId,
     /// When the transfer is abandoned.
     pub(crate) deadline: Monotonic,
@@ -54,7 +54,7 @@ impl Raft {
         };
         if let Some(target) = target.map(|progress| progress.node) {
             let deadline = now + self.config.election_timeout_max;
-            leading.hand_over = Some(HandOver { to: target, deadline, asked: false });
+            leading.hand_over = Some(LeadershipTransfer { to: target, deadline, asked: false });
             self.advance_transfer(outputs);
         }
     }
@@ -66,7 +66,7 @@ impl Raft {
         let Some(hand_over) = leading.hand_over else { return };
         let has_all = leading.progress(hand_over.to).is_some_and(|progress| progress.matched == last);
         if has_all && !hand_over.asked {
-            leading.hand_over = Some(HandOver { asked: true, ..hand_over });
+            leading.hand_over = Some(LeadershipTransfer { asked: true, ..hand_over });
             leading.lease.forfeit();
             let message = Message::TimeoutNow { term: self.hard_state.term };
             outputs.push(Output::Send { to: hand_over.to, message });

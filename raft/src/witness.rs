@@ -30,7 +30,7 @@ impl Raft {
     }
 
     /// Applies rule 1: caps `agreed`, the index that a majority holds, at the index that all data voters hold.
-    pub(crate) fn held_with_records(&self, agreed: Index) -> Index {
+    pub(crate) fn cap_at_data_voters(&self, agreed: Index) -> Index {
         let held = self.held_by_data_voters(self.membership()).map_or(agreed, |held| held.min(agreed));
         let before = self.log.membership_before().filter(|_| held < self.log.membership_index());
         before.and_then(|before| self.held_by_data_voters(before)).map_or(held, |before| before.min(held))
@@ -43,7 +43,7 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.state else { return None };
         leading.lag.take_if(|lag| held.is_none_or(|held| held >= lag.index));
         let held = held.filter(|held| *held < last)?;
-        let deadline = Some(now + self.config.election_timeout_max * PATIENCE_TIMEOUTS);
+        let deadline = Some(now + self.config.election_timeout_max * LAG_TIMEOUTS_MAX);
         let lag = leading.lag.get_or_insert(Lag { index: last, deadline });
         lag.deadline.take_if(|deadline| *deadline <= now);
         let (Lag { index, deadline: None }, agreed) = (*lag, leading.agreed) else { return Some(held) };
@@ -90,4 +90,4 @@ fn step_without(current: &Membership, node: NodeId) -> Membership {
 }
 
 /// How many maximum election timeouts the leader waits for a lagging data voter: 4.5 s by default.
-const PATIENCE_TIMEOUTS: u32 = 5;
+const LAG_TIMEOUTS_MAX: u32 = 5;

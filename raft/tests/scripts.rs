@@ -103,14 +103,14 @@ fn every_script_is_safe_and_recovers_under_every_disk_fault() {
                 for fault in DiskFault::ALL {
                     let run = std::panic::catch_unwind(|| {
                         let mut stage = played(at);
-                        stage.strike(node, fault);
+                        stage.inject_fault(node, fault);
                         for (nth, command) in commands[at..].iter().enumerate() {
                             if nth == FAULT_COMMANDS {
-                                stage.relieve(node);
+                                stage.clear_fault(node);
                             }
                             stage.command(command);
                         }
-                        stage.assert_comes_right();
+                        stage.assert_recovers();
                     });
                     assert!(run.is_ok(), "{}: {fault:?} on node {node} after command {at}", path.display());
                     *runs.entry((fault, leads)).or_insert(0) += 1;

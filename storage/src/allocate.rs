@@ -15,25 +15,25 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// A preallocation job. Run it on any thread, then return it with [`crate::Log::allocated`].
 pub struct Allocation<D: Disk> {
-    pub(crate) work: Work<D>,
+    pub(crate) work: AllocationWork<D>,
     sync_failed: AtomicBool,
 }
 
 /// The space that an allocation job provides.
-pub(crate) enum Work<D: Disk> {
+pub(crate) enum AllocationWork<D: Disk> {
     /// Extends a segment file ahead of the writes.
-    Grow { file: Arc<D::File>, progress: Arc<Progress>, made: Made },
+    Grow { file: Arc<D::File>, progress: Arc<FillProgress>, made: AllocationMode },
     /// Creates the blank file for the next segment.
-    Begin { disk: D, path: PathBuf, blank: BlankFile, made: Made },
+    CreateBlank { disk: D, path: PathBuf, blank: BlankFile, made: AllocationMode },
     /// Extends a segment file for entries that are waiting. A running filler continues from `up_to`.
-    Reserve { file: Arc<D::File>, progress: Arc<Progress>, up_to: u64 },
+    Reserve { file: Arc<D::File>, progress: Arc<FillProgress>, up_to: u64 },
     /// Extends the next segment's blank file for entries that are waiting.
-    Widen { file: Arc<D::File>, blank: BlankFile, bytes: u64 },
+    GrowBlank { file: Arc<D::File>, blank: BlankFile, bytes: u64 },
 }
 
 /// How disk space is preallocated.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Made {
+pub(crate) enum AllocationMode {
     /// Filled with zeros and fsynced, which suits small writes.
     Filled,
     /// Only reserved with `fallocate`, which suits large writes.
@@ -48,16 +48,16 @@ pub(crate) struct BlankFile {
 }
 
 /// The preallocation state of one segment, shared by the filler and the log.
-pub(crate) struct Progress {
+pub(crate) struct FillProgress {
     pub(crate) sequence: u64,
-    mark: Mutex<Mark>,
-    /// A copy of [`Mark::filled`] that can be read without the lock.
-    seen: AtomicU64,
+    mark: Mutex<FillMark>,
+    /// A copy of [`FillMark::filled`] that can be read without the lock.
+    filled_hint: AtomicU64,
     /// Set once the log will not write to this file again.
     abandoned: AtomicBool,
 }
 
-struct Mark {
+struct FillMark {
     /// The file is allocated up to this byte.
     filled: u64,
     /// Where the filler will stop.
@@ -77,7 +77,7 @@ pub(crate) const STEP_BYTES_MAX: u64 = 4 << 20;
 pub(crate) const BLANK_BYTES_MAX: u64 = MESSAGE_BYTES_MAX as u64 + STEP_BYTES_MAX;
 
 impl<D: Disk> Allocation<D> {
-    pub(crate) const fn new(work: Work<D>) -> Self {
+    pub(crate) const fn new(work: AllocationWork<D>) -> Self {
         Self { work, sync_failed: AtomicBool::new(false) }
     }
 
@@ -88,33 +88,35 @@ impl<D: Disk> Allocation<D> {
     /// Any I/O error, including `StorageFull`. The space allocated so far remains usable.
     pub fn run(&self) -> io::Result<()> {
         match &self.work {
-            Work::Begin { disk, path, blank, made } => make_file(disk, path, blank.bytes, *made).map(drop),
-            Work::Grow { file, progress, made: Made::Reserved } => {
+            AllocationWork::CreateBlank { disk, path, blank, made } => {
+                create_blank_file(disk, path, blank.bytes, *made).map(drop)
+            }
+            AllocationWork::Grow { file, progress, made: AllocationMode::Reserved } => {
                 progress.fill_chunk(u64::MAX, |from, up_to| file.reserve(from, up_to)).map(drop)
             }
-            Work::Grow { file, progress, made: Made::Filled } => {
+            AllocationWork::Grow { file, progress, made: AllocationMode::Filled } => {
                 while progress.fill_chunk(CHUNK_BYTES, |from, up_to| file.allocate(from, up_to))? {
                     file.sync_data().inspect_err(|_| self.sync_failed.store(true, Ordering::Relaxed))?;
                 }
                 Ok(())
             }
-            Work::Reserve { file, progress, up_to, .. } => {
+            AllocationWork::Reserve { file, progress, up_to, .. } => {
                 progress.reserve_through(*up_to, |from, up_to| file.reserve(from, up_to))
             }
-            Work::Widen { file, blank, bytes } => file.reserve(blank.bytes, *bytes),
+            AllocationWork::GrowBlank { file, blank, bytes } => file.reserve(blank.bytes, *bytes),
         }
     }
 
     /// Returns whether this is slow background work that no write is waiting for.
     #[must_use]
     pub const fn can_wait(&self) -> bool {
-        matches!(&self.work, Work::Grow { made: Made::Filled, .. })
+        matches!(&self.work, AllocationWork::Grow { made: AllocationMode::Filled, .. })
     }
 
     /// Returns whether entries are waiting for this allocation.
     #[must_use]
     pub const fn is_awaited(&self) -> bool {
-        matches!(&self.work, Work::Reserve { .. } | Work::Widen { .. })
+        matches!(&self.work, AllocationWork::Reserve { .. } | AllocationWork::GrowBlank { .. })
     }
 
     /// Returns whether an fsync failed, which may also have lost entries. If so, stop the process.
@@ -124,20 +126,20 @@ impl<D: Disk> Allocation<D> {
     }
 }
 
-impl Progress {
+impl FillProgress {
     pub(crate) fn new(sequence: u64, from: u64, up_to: u64) -> Arc<Self> {
-        let mark = Mark { filled: from, up_to, stopped: false };
+        let mark = FillMark { filled: from, up_to, stopped: false };
         Arc::new(Self {
             sequence,
             mark: Mutex::new(mark),
-            seen: AtomicU64::new(from),
+            filled_hint: AtomicU64::new(from),
             abandoned: AtomicBool::new(false),
         })
     }
 
     /// Returns a lower bound on the allocated length, without blocking.
-    pub(crate) fn seen(&self) -> u64 {
-        self.seen.load(Ordering::Acquire)
+    pub(crate) fn filled_hint(&self) -> u64 {
+        self.filled_hint.load(Ordering::Acquire)
     }
 
     /// Returns the allocated length, after waiting for the chunk in progress.
@@ -185,18 +187,23 @@ impl Progress {
         Ok(())
     }
 
-    fn fill_to(&self, mark: &mut Mark, filled: u64) {
+    fn fill_to(&self, mark: &mut FillMark, filled: u64) {
         mark.filled = filled;
-        self.seen.store(filled, Ordering::Release);
+        self.filled_hint.store(filled, Ordering::Release);
     }
 }
 
 /// Creates a segment file of `bytes` zeros, and removes it again on failure.
-pub(crate) fn make_file<D: Disk>(disk: &D, path: &Path, bytes: u64, made: Made) -> io::Result<Arc<D::File>> {
+pub(crate) fn create_blank_file<D: Disk>(
+    disk: &D,
+    path: &Path,
+    bytes: u64,
+    made: AllocationMode,
+) -> io::Result<Arc<D::File>> {
     let file = disk.create(path)?;
     let sized = match made {
-        Made::Filled => file.allocate(0, bytes),
-        Made::Reserved => file.reserve(0, bytes),
+        AllocationMode::Filled => file.allocate(0, bytes),
+        AllocationMode::Reserved => file.reserve(0, bytes),
     };
     if let Err(error) = sized {
         // Best effort: recovery ignores and removes a segment without a header.
@@ -237,17 +244,17 @@ mod tests {
 
     #[test]
     fn stopped_filler_allocates_nothing_more() {
-        let progress = Progress::new(1, 0, 3 * CHUNK_BYTES);
+        let progress = FillProgress::new(1, 0, 3 * CHUNK_BYTES);
         assert!(progress.fill_chunk(CHUNK_BYTES, |_, _| Ok(())).unwrap());
         assert_eq!(progress.stop(), CHUNK_BYTES);
         assert!(!progress.fill_chunk(CHUNK_BYTES, |_, _| panic!("filled after the stop")).unwrap());
         progress.reserve_through(4 * CHUNK_BYTES, |_, _| panic!("reserved space after the stop")).unwrap();
-        assert_eq!((progress.filled(), progress.seen()), (CHUNK_BYTES, CHUNK_BYTES));
+        assert_eq!((progress.filled(), progress.filled_hint()), (CHUNK_BYTES, CHUNK_BYTES));
     }
 
     #[test]
     fn filler_resumes_after_space_reserved_ahead_of_it() {
-        let progress = Progress::new(1, 0, 3 * CHUNK_BYTES);
+        let progress = FillProgress::new(1, 0, 3 * CHUNK_BYTES);
         let made = std::cell::RefCell::new(Vec::new());
         let make = |from: u64, up_to: u64| {
             made.borrow_mut().push((from / CHUNK_BYTES, up_to / CHUNK_BYTES));

@@ -20,24 +20,24 @@ impl BytesInMemory {
     pub(crate) fn hold(&self, bytes: Vec<u8>) -> Bytes {
         let count = bytes.len() as u64;
         self.bytes.fetch_add(count, Ordering::Relaxed);
-        Bytes::from_owner(Holding { bytes, count, held: self.clone() })
+        Bytes::from_owner(CountedBytes { bytes, count, held: self.clone() })
     }
 }
 
 /// The owner behind a [`Bytes`].
-struct Holding {
+struct CountedBytes {
     bytes: Vec<u8>,
     count: u64,
     held: BytesInMemory,
 }
 
-impl AsRef<[u8]> for Holding {
+impl AsRef<[u8]> for CountedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Drop for Holding {
+impl Drop for CountedBytes {
     fn drop(&mut self) {
         self.held.bytes.fetch_sub(self.count, Ordering::Relaxed);
     }

@@ -1,19 +1,19 @@
 //! Log compaction, which keeps only the last record of each key up to a compaction point (docs/decisions/0007).
 //!
 //! [`Log::compaction`] creates a job for the sealed segments up to that point. [`Compaction::run`] rewrites them into
-//! temporary files on any thread. [`Log::adopt`] installs those files in place of the old segments.
+//! temporary files on any thread. [`Log::install`] installs those files in place of the old segments.
 //!
-//! Reading order: this file, `adopt`, `job` (the passes), `survey` (the scan before a pass), `keys`, `filter` (the
+//! Reading order: this file, `install`, `job` (the passes), `survey` (the scan before a pass), `keys`, `filter` (the
 //! decision for each entry), `compacted_file` (the output files).
 
-mod adopt;
 mod compacted_file;
 mod filter;
+mod install;
 mod job;
 mod keys;
 mod survey;
 
-pub use adopt::Placement;
+pub use install::SegmentInstall;
 
 use crate::disk::Disk;
 use crate::error::{AppendError, CompactionError, Damage};
@@ -44,7 +44,7 @@ pub struct CompactionRule {
 
 /// The sizes and bounds of a log's compacted (clean) and uncompacted (dirty) parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CompactionFacts {
+pub struct CompactionExtent {
     /// The last compaction point, or 0 if there was none or the compacted part has been trimmed.
     pub clean_through: Index,
     /// The offset below which that compaction removed tombstones.
@@ -57,7 +57,7 @@ pub struct CompactionFacts {
     pub dirty_since: Option<Timestamp>,
 }
 
-/// A job that rewrites segments. Run it on any thread, then pass the result to [`Log::adopt`]. Dropping the job or its
+/// A job that rewrites segments. Run it on any thread, then pass the result to [`Log::install`]. Dropping the job or its
 /// result removes its temporary files.
 pub struct Compaction<D: Disk> {
     files: Arc<TempFiles<D>>,
@@ -66,7 +66,7 @@ pub struct Compaction<D: Disk> {
     /// The compaction point and tombstone bound of the previous compaction.
     before: (Index, Offset),
     /// The segments to rewrite, in log order.
-    pieces: Vec<Piece>,
+    pieces: Vec<InputSegment>,
     cancelled: Arc<AtomicBool>,
 }
 
@@ -74,7 +74,7 @@ pub struct Compaction<D: Disk> {
 pub struct Compacted<D: Disk> {
     files: Arc<TempFiles<D>>,
     /// The output segments and their temporary paths, in log order.
-    pieces: VecDeque<(MadeSegment, PathBuf)>,
+    pieces: VecDeque<(OutputSegment, PathBuf)>,
 }
 
 impl<D: Disk> Compacted<D> {
@@ -87,7 +87,7 @@ impl<D: Disk> Compacted<D> {
 }
 
 /// An input of a pass: a segment of the log, or the output of an earlier pass.
-struct Piece {
+struct InputSegment {
     header: SegmentHeader,
     /// The membership block after the header, if any.
     membership: Option<Bytes>,
@@ -113,7 +113,7 @@ struct Replaced {
 }
 
 /// An output segment, with the segments that it replaces.
-struct MadeSegment {
+struct OutputSegment {
     segment: Segment,
     replaced: Vec<Replaced>,
 }
@@ -155,7 +155,7 @@ impl<D: Disk> Log<D> {
         self.compacting = Arc::downgrade(&files);
         let piece = |segment: &Segment| {
             let membership = self.memberships.before(segment.base_index()).cloned();
-            Piece::of(segment, membership, self.files.path(segment.header.sequence))
+            InputSegment::of(segment, membership, self.files.path(segment.header.sequence))
         };
         Ok(Some(Compaction {
             files,
@@ -169,9 +169,9 @@ impl<D: Disk> Log<D> {
 
     /// Returns how much of the log is compacted. The result survives a restart.
     #[must_use]
-    pub fn compaction_facts(&self) -> CompactionFacts {
+    pub fn compaction_extent(&self) -> CompactionExtent {
         let (clean_through, tombstones_before) = self.clean();
-        let mut facts = CompactionFacts { clean_through, tombstones_before, ..CompactionFacts::default() };
+        let mut facts = CompactionExtent { clean_through, tombstones_before, ..CompactionExtent::default() };
         for segment in &self.segments {
             let bytes = segment.end - segment.header.entries_at();
             let clean = if segment.up_to <= clean_through.next() {
@@ -217,7 +217,7 @@ impl<D: Disk> Compaction<D> {
     }
 }
 
-impl Piece {
+impl InputSegment {
     fn of(segment: &Segment, membership: Option<Bytes>, file: PathBuf) -> Self {
         Self {
             header: segment.header,
@@ -235,7 +235,7 @@ impl Piece {
     }
 
     /// Returns the segment and its path, if this is an output of the job.
-    fn into_made(self) -> Option<(MadeSegment, PathBuf)> {
+    fn into_output(self) -> Option<(OutputSegment, PathBuf)> {
         let (index, dirty) = self.made?;
         let segment = Segment {
             header: self.header,
@@ -249,7 +249,7 @@ impl Piece {
             is_snapshot: false,
             has_footer: false,
         };
-        Some((MadeSegment { segment, replaced: self.replaced }, self.file))
+        Some((OutputSegment { segment, replaced: self.replaced }, self.file))
     }
 
     fn changed(&self) -> CompactionError {
@@ -282,7 +282,7 @@ impl<D: Disk> TempFiles<D> {
     /// Creates a temporary file, replacing any leftover of an earlier job.
     fn create(&self, path: &Path) -> io::Result<Arc<D::File>> {
         self.paths.lock().push(path.to_path_buf());
-        create_anew(&self.disk, path)
+        create_replacing(&self.disk, path)
     }
 
     /// Stops tracking a file that was removed or installed.
@@ -306,7 +306,7 @@ impl<D: Disk> Drop for TempFiles<D> {
 }
 
 /// Creates a file, replacing any leftover of a crash with the same name.
-pub(crate) fn create_anew<D: Disk>(disk: &D, path: &Path) -> io::Result<Arc<D::File>> {
+pub(crate) fn create_replacing<D: Disk>(disk: &D, path: &Path) -> io::Result<Arc<D::File>> {
     match disk.remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}

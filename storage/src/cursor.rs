@@ -150,7 +150,7 @@ impl Window {
 }
 
 /// The location and header of one frame.
-pub(crate) struct Step {
+pub(crate) struct FrameLocation {
     pub(crate) nth: usize,
     pub(crate) at: u64,
     /// For a gap, the header of its first entry, with the offset count of the whole gap.
@@ -158,7 +158,7 @@ pub(crate) struct Step {
     pub(crate) gap: Option<Gap>,
 }
 
-impl Step {
+impl FrameLocation {
     pub(crate) fn payload_at(&self) -> u64 {
         self.at + HEADER_BYTES as u64
     }
@@ -192,19 +192,19 @@ impl<D: Disk> EntryCursor<'_, D> {
 
     /// Like [`EntryCursor::frame`], for a peer that verifies checksums itself. Skips the check for a frame whose fsync
     /// has not started, because its checksum was computed or verified a moment ago.
-    pub(crate) fn frame_for_peer(&mut self, step: &Step) -> Result<&Window, ReadError> {
+    pub(crate) fn frame_for_peer(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
         match self.log.segments.get(step.nth) {
             Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => {
-                self.look(segment, step.nth, step.at, step.end()).map(|()| &self.window)
+                self.load_window(segment, step.nth, step.at, step.end()).map(|()| &self.window)
             }
             Some(_) | None => self.frame(step),
         }
     }
 
     /// Verifies the checksum of a frame from [`EntryCursor::next`], and returns a window that holds all its bytes.
-    pub(crate) fn frame(&mut self, step: &Step) -> Result<&Window, ReadError> {
+    pub(crate) fn frame(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
         let Some(segment) = self.log.segments.get(step.nth) else { return Ok(&self.window) };
-        self.look(segment, step.nth, step.at, step.end())?;
+        self.load_window(segment, step.nth, step.at, step.end())?;
         match EntryHeader::verify(self.window.view(step.at, step.end())) {
             Ok(_) => Ok(&self.window),
             Err(error) => Err(self.corrupt(segment, step.at, error.into())),
@@ -212,7 +212,7 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 
     /// Verifies a frame's checksum and returns its payload.
-    pub(crate) fn payload(&mut self, step: &Step) -> Result<Bytes, ReadError> {
+    pub(crate) fn payload(&mut self, step: &FrameLocation) -> Result<Bytes, ReadError> {
         self.frame(step).map(|window| window.slice(step.payload_at(), step.end()))
     }
 
@@ -231,7 +231,7 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 
     /// Reads a new window unless the current one holds these bytes.
-    fn look(&mut self, segment: &Segment, nth: usize, from: u64, up_to: u64) -> Result<(), ReadError> {
+    fn load_window(&mut self, segment: &Segment, nth: usize, from: u64, up_to: u64) -> Result<(), ReadError> {
         if !self.window.holds(nth, from, up_to) {
             let end = segment.end.min(up_to.max(from + self.ahead));
             self.window =
@@ -240,7 +240,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         Ok(())
     }
 
-    pub(crate) fn next(&mut self) -> Result<Option<Step>, ReadError> {
+    pub(crate) fn next(&mut self) -> Result<Option<FrameLocation>, ReadError> {
         loop {
             let Some(segment) = self.log.segments.get(self.nth) else { return Ok(None) };
             if self.at >= segment.end {
@@ -250,7 +250,7 @@ impl<D: Disk> EntryCursor<'_, D> {
             }
             let header = self.read_header(segment)?;
             let gap = self.read_gap(segment, &header)?;
-            let step = Step { nth: self.nth, at: self.at, header, gap };
+            let step = FrameLocation { nth: self.nth, at: self.at, header, gap };
             self.at = step.end();
             self.index = step.up_to();
             self.offset = header.next_offset();
@@ -262,7 +262,7 @@ impl<D: Disk> EntryCursor<'_, D> {
 
     /// Like [`EntryCursor::next`], but stops at the first frame whose base offset is `up_to` or later. A header's
     /// record count can be trusted only after [`EntryCursor::payload`] has verified the checksum.
-    pub(crate) fn next_below(&mut self, up_to: Offset) -> Result<Option<Step>, ReadError> {
+    pub(crate) fn next_below(&mut self, up_to: Offset) -> Result<Option<FrameLocation>, ReadError> {
         Ok(self.next()?.filter(|step| step.header.base_offset < up_to))
     }
 
@@ -280,7 +280,7 @@ impl<D: Disk> EntryCursor<'_, D> {
             let error = EntryError::Truncated { needed: HEADER_BYTES as u64, available: segment.end - at };
             return Err(self.corrupt(segment, at, error.into()));
         }
-        self.look(segment, self.nth, at, end)?;
+        self.load_window(segment, self.nth, at, end)?;
         EntryHeader::decode(self.window.view(at, end))
             .map_err(Damage::from)
             .and_then(|header| self.check(segment, &header).map(|()| header))
@@ -292,7 +292,7 @@ impl<D: Disk> EntryCursor<'_, D> {
             return Ok(None);
         }
         let at = self.at;
-        let payload = self.payload(&Step { nth: self.nth, at, header: *header, gap: None })?;
+        let payload = self.payload(&FrameLocation { nth: self.nth, at, header: *header, gap: None })?;
         gap_in(header, &payload).map_err(|error| self.corrupt(segment, at, error.into()))
     }
 

@@ -51,7 +51,7 @@ impl<D: Disk> Log<D> {
         bytes_max: u64,
     ) -> Option<DeferredRead<EntriesRead>> {
         let nth = self.segment_of(from)?;
-        let mut excerpt = self.excerpt_from(nth, bytes_max);
+        let mut excerpt = self.read_view_from(nth, bytes_max);
         let index = &self.segments[nth].index;
         excerpt.segments[0].index = index.thinned(&[index.by_index(from)]);
         Some(DeferredRead(Box::new(move || {

@@ -13,13 +13,13 @@ use std::sync::Arc;
 pub type DirHold = Arc<dyn Any + Send + Sync>;
 
 /// The error kind used when no file descriptor is left.
-pub(crate) const SHORTAGE: io::ErrorKind = io::ErrorKind::ResourceBusy;
+pub(crate) const OUT_OF_DESCRIPTORS: io::ErrorKind = io::ErrorKind::ResourceBusy;
 
 /// Returns whether an open failed for lack of file descriptors. This is neither a failed fsync nor corruption, and may
 /// be retried.
 #[must_use]
-pub fn is_shortage(error: &io::Error) -> bool {
-    error.kind() == SHORTAGE
+pub fn is_out_of_descriptors(error: &io::Error) -> bool {
+    error.kind() == OUT_OF_DESCRIPTORS
 }
 
 /// Returns whether the device failed to read or write (`EIO`).
@@ -84,7 +84,7 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// that must become durable: a later lack of descriptors would count as a failed fsync.
     ///
     /// # Errors
-    /// [`is_shortage`] if the process has no descriptor left. Nothing has changed, so retry later.
+    /// [`is_out_of_descriptors`] if the process has no descriptor left. Nothing has changed, so retry later.
     fn hold_dir(&self, dir: &Path) -> io::Result<DirHold> {
         let _ = dir;
         Ok(Arc::new(()))
@@ -167,10 +167,10 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Hints that an fsync will follow, so that write-back can start for many files in parallel. Makes nothing durable.
     /// A write-back error is reported by that fsync.
-    fn expect_sync(&self) {}
+    fn start_write_back(&self) {}
 
     /// Hints that the bytes below `up_to` will not be read soon, so their clean pages may leave the page cache.
-    fn expect_no_read(&self, _up_to: u64) {}
+    fn evict_from_cache(&self, _up_to: u64) {}
 
     /// Makes all writes so far and the file's size durable. After one failure, every later call fails too: the kernel
     /// drops pages that it could not write, so a later success would mean nothing.

@@ -12,8 +12,8 @@ use crate::disk::{DirHold, Disk};
 use crate::journal::{REDO_BYTES_MAX, Redo};
 use crate::log::{Durability, Log};
 use crate::segment::SegmentHeader;
-use crate::sync::{SyncPoint, SyncTicket, Unread};
-use crate::trim::Beginning;
+use crate::sync::{Evictable, SyncPoint, SyncTicket};
+use crate::trim::PendingStart;
 use raftline_proto::ids::{EntryId, Position};
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -27,15 +27,15 @@ impl<D: Disk> Log<D> {
     /// Returns a ticket for the fsyncs that make all written entries durable, or `None` if they already are. Several
     /// tickets may be in flight.
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
-        let (through, unread) = (self.end_position(), self.unread());
+        let (through, unread) = (self.end_position(), self.evictable());
         let durability = &mut self.durability;
-        if durability.files.is_empty() && durability.dirs.is_empty() && self.beginning.is_none() {
+        if durability.files.is_empty() && durability.dirs.is_empty() && self.pending_start.is_none() {
             return None;
         }
         durability.note_ticket(through);
         let mut files: Vec<Arc<D::File>> =
             durability.files.iter().map(|(file, _)| Arc::clone(file)).collect();
-        if let Some(Beginning { file, .. }) = &self.beginning
+        if let Some(PendingStart { file, .. }) = &self.pending_start
             && !files.iter().any(|other| Arc::ptr_eq(other, file))
         {
             files.push(Arc::clone(file));
@@ -44,12 +44,12 @@ impl<D: Disk> Log<D> {
         let is_all = |redo: &Redo| {
             (redo.base_position + redo.at, redo.base_position + redo.end()) == (durability.through, through)
         };
-        let is_one_append = files.len() == 1 && durability.dirs.is_empty() && self.beginning.is_none();
+        let is_one_append = files.len() == 1 && durability.dirs.is_empty() && self.pending_start.is_none();
         Some(SyncTicket {
             redo: durability.redo.take().filter(|redo| is_one_append && is_all(redo)),
             disk: self.files.disk.clone(),
             files,
-            unread,
+            evictable: unread,
             _holds: durability.dirs.iter().map(|(_, _, hold)| Arc::clone(hold)).collect(),
             dirs: durability.dirs.iter().map(|(dir, ..)| dir.clone()).collect(),
             through: SyncPoint { position: through, ticket: durability.tickets, is_for_journal: false },
@@ -58,11 +58,11 @@ impl<D: Disk> Log<D> {
 
     /// Returns the bytes that a follower can evict from the page cache, each time its active segment grows by
     /// [`CACHED_BYTES`]. Consumers read from the leader.
-    fn unread(&self) -> Option<Unread<D>> {
+    fn evictable(&self) -> Option<Evictable<D>> {
         let (active, (file, _)) = (self.segments.last()?, self.durability.files.last()?);
         let steps_before = self.durability.ticketed.since(active.header.base_position) / CACHED_BYTES;
         let is_due = self.is_following && steps_before > 1 && active.end / CACHED_BYTES > steps_before;
-        is_due.then(|| Unread { file: Arc::clone(file), up_to: (steps_before - 1) * CACHED_BYTES })
+        is_due.then(|| Evictable { file: Arc::clone(file), up_to: (steps_before - 1) * CACHED_BYTES })
     }
 
     /// Confirms a ticket that ran successfully, and returns the last durable entry of the current log. Also removes the
@@ -91,8 +91,8 @@ impl<D: Disk> Log<D> {
         let files = &self.files;
         durability.dead.retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());
         let last = durability.last;
-        if let Some(beginning) = self.beginning.take_if(|beginning| beginning.after < ticket) {
-            self.begin_with(beginning.sequence);
+        if let Some(beginning) = self.pending_start.take_if(|beginning| beginning.after < ticket) {
+            self.complete_trim(beginning.sequence);
         }
         last
     }

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const PUT_IT_BACK: &str = "Check the disk. A replica is repaired automatically if the other replicas form a majority and its \
+pub const CORRUPTION_ADVICE: &str = "Check the disk. A replica is repaired automatically if the other replicas form a majority and its \
  partition is not being reassigned. If this one stays closed: stop the broker, put the file back as it \
  was, and start it. If most replicas stay closed, see `raftline partition recover`";
 
@@ -24,7 +24,7 @@ pub enum OpenError {
     /// acknowledged.
     #[error(
         "{}: damaged at byte {at} (log position {position}, durable floor {floor}): {reason}. Nothing was cut. \
-         {PUT_IT_BACK}",
+         {CORRUPTION_ADVICE}",
         file.display()
     )]
     Corrupt {
@@ -201,7 +201,7 @@ pub enum CompactionError {
 
 /// The reason why the result of a compaction or repair was not installed.
 #[derive(Debug, thiserror::Error)]
-pub enum AdoptError {
+pub enum InstallError {
     /// A file system operation failed. Some leading outputs may be installed, and the log is intact. Retry later.
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },

@@ -31,7 +31,7 @@ pub(crate) struct OpenFiles<D: Disk> {
     /// The files that the caller must remove, or `None` if they are removed immediately.
     removed: Mutex<Option<Vec<PathBuf>>>,
     /// Unlinked files for the caller to close. Closing them frees their disk space, which may block.
-    nameless: Mutex<Vec<Arc<D::File>>>,
+    unlinked: Mutex<Vec<Arc<D::File>>>,
 }
 
 /// The open file limit per log: enough for the active segment and a few readers.
@@ -45,7 +45,7 @@ impl<D: Disk> OpenFiles<D> {
             open: Mutex::new(Vec::new()),
             pinned: Mutex::new(None),
             removed: Mutex::new(None),
-            nameless: Mutex::new(Vec::new()),
+            unlinked: Mutex::new(Vec::new()),
         }
     }
 
@@ -100,8 +100,8 @@ impl<D: Disk> OpenFiles<D> {
     }
 
     /// Takes the unlinked files, which the caller must close.
-    pub(crate) fn take_nameless(&self) -> Vec<Arc<D::File>> {
-        std::mem::take(&mut *self.nameless.lock())
+    pub(crate) fn take_unlinked(&self) -> Vec<Arc<D::File>> {
+        std::mem::take(&mut *self.unlinked.lock())
     }
 
     /// Keeps using the current file of segment `sequence`, even if it is replaced by a rename.
@@ -120,7 +120,7 @@ impl<D: Disk> OpenFiles<D> {
         if let Some((sequence, file)) = self.pinned.lock().take() {
             self.open.lock().retain(|(held, _)| *held != sequence);
             if self.removed.lock().is_some() {
-                self.nameless.lock().push(file);
+                self.unlinked.lock().push(file);
             }
         }
     }

@@ -8,9 +8,9 @@ use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use crate::index::{SparseIndex, get_timed, put_timed};
 use crate::log::Log;
-use crate::outline::{Outline, Outliner};
 use crate::recover::{Reader, Scanned, scan_entries};
 use crate::segment::{Segment, SegmentHeader, SegmentStart, crc32, u32_at, u64_at};
+use crate::segment_summary::{SegmentSummary, SummaryBuilder};
 use bytes::Bytes;
 use raftline_proto::cursor::{self, Writer};
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
@@ -44,7 +44,7 @@ impl<D: Disk> Log<D> {
         self.segments[nth].has_footer = true;
         let Segment { header, end, .. } = self.segments[nth];
         let drafted = self.drafts.take(&self.segments[nth]).map(|(from, outline)| {
-            (from, Box::new(Scanned { outline, ..self.as_scanned(&self.segments[nth]) }))
+            (from, Box::new(Scanned { summary: outline, ..self.as_scanned(&self.segments[nth]) }))
         });
         Some(FooterJob {
             disk: self.files.disk.clone(),
@@ -66,15 +66,15 @@ impl<D: Disk> Log<D> {
 
     /// Takes the footer's summary of the segment that starts at `from`, as a substitute for [`Log::replay`]. Summaries
     /// exist only for footers used at open, and each is returned once, in log order.
-    pub fn take_outline(&mut self, from: Index) -> Option<Outline> {
-        let (first, _) = self.outlines.front()?.first()?;
-        if first.id.index == from { self.outlines.pop_front() } else { None }
+    pub fn take_summary(&mut self, from: Index) -> Option<SegmentSummary> {
+        let (first, _) = self.summaries.front()?.first()?;
+        if first.id.index == from { self.summaries.pop_front() } else { None }
     }
 
     /// Returns the first index of the next segment summary.
     #[must_use]
-    pub fn next_outline(&self) -> Option<Index> {
-        self.outlines.front()?.first().map(|(first, _)| first.id.index)
+    pub fn next_summary(&self) -> Option<Index> {
+        self.summaries.front()?.first().map(|(first, _)| first.id.index)
     }
 }
 
@@ -92,14 +92,14 @@ impl<D: Disk> FooterJob<D> {
         if found.map(identity) != Ok(identity(self.header)) {
             return Ok(());
         }
-        let mut outliner = Outliner::default();
+        let mut outliner = SummaryBuilder::default();
         let scanned = scan_entries(&mut reader, self.header, None, |frame| outliner.note(frame))?;
         if scanned.end != undrafted || file.len()? < self.end {
             return Ok(());
         }
         let scanned = self.drafted.map_or(scanned, |(_, known)| *known);
-        scanned.outline.iter().for_each(|(header, payload)| outliner.note_entry(*header, [payload, &[]]));
-        append(&*file, &Scanned { outline: outliner.finish(), ..scanned })
+        scanned.summary.iter().for_each(|(header, payload)| outliner.note_entry(*header, [payload, &[]]));
+        append(&*file, &Scanned { summary: outliner.finish(), ..scanned })
     }
 }
 
@@ -166,7 +166,7 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
         writer.u64(start.term.0);
         writer.u64(start.index.0);
     }
-    for (header, payload) in &scanned.outline {
+    for (header, payload) in &scanned.summary {
         // Encode it as an entry with the kept part of the payload, followed by the real payload size.
         let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         writer.bytes(&EntryHeader { payload_bytes, ..*header }.encode(&[payload]));
@@ -202,7 +202,7 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
         if entry.kind == EntryKind::Membership {
             scanned.memberships.push((entry.id.index, payload.clone()));
         }
-        scanned.outline.push((entry, payload));
+        scanned.summary.push((entry, payload));
     }
     Some(scanned)
 }

@@ -71,7 +71,7 @@ impl SparseIndex {
     }
 
     /// Returns the last point at or before file offset `at`.
-    pub(crate) fn by_place(&self, at: u64) -> Option<Point> {
+    pub(crate) fn by_file_offset(&self, at: u64) -> Option<Point> {
         self.last_where(|point| point.at <= at)
     }
 

@@ -39,7 +39,7 @@ pub(crate) const REDO_BYTES_MAX: u64 = 128 << 10;
 
 /// The number of logs in a round at which the journal becomes cheaper. A single log needs one fsync either way, and is
 /// then written only once.
-const LOGS_WORTH_A_LAP: usize = 2;
+const ROUND_LOGS_MIN: usize = 2;
 
 /// The limits at which a lap ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ enum JournalFile<D: Disk> {
     /// No round has needed the file yet, or none since its creation last failed.
     Absent,
     Wanted,
-    BeingMade,
+    Creating,
     /// Creation failed, and is not retried before this time.
     Refused(Monotonic),
     Open(Arc<D::File>),
@@ -163,7 +163,7 @@ impl<D: Disk> SharedJournal<D> {
     /// fsync, and are done when the write is. Only one round may be in flight.
     ///
     /// If the file does not exist, schedules its creation when the round would have benefited and `may_make` allows it.
-    pub fn carry<'t>(
+    pub fn absorb_tickets<'t>(
         &mut self,
         now: Monotonic,
         tickets: impl ExactSizeIterator<Item = &'t mut SyncTicket<D>>,
@@ -173,13 +173,13 @@ impl<D: Disk> SharedJournal<D> {
             self.end_lap();
         }
         let JournalFile::Open(file) = &self.file else {
-            if matches!(self.file, JournalFile::Absent) && tickets.len() >= LOGS_WORTH_A_LAP && may_make() {
+            if matches!(self.file, JournalFile::Absent) && tickets.len() >= ROUND_LOGS_MIN && may_make() {
                 self.file = JournalFile::Wanted;
             }
             return None;
         };
         let mut small: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
-        if small.len() >= LOGS_WORTH_A_LAP {
+        if small.len() >= ROUND_LOGS_MIN {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
             // is behind with a checkpoint.
             small.iter_mut().for_each(|ticket| ticket.through.is_for_journal = true);
@@ -188,7 +188,7 @@ impl<D: Disk> SharedJournal<D> {
         // journaled bytes.
         let half = self.laps.iter().position(Lap::is_open).or_else(|| {
             let empty = self.laps.iter().position(|lap| lap.stage == LapStage::Empty);
-            empty.filter(|_| small.len() >= LOGS_WORTH_A_LAP)
+            empty.filter(|_| small.len() >= ROUND_LOGS_MIN)
         })?;
         let lap = &mut self.laps[half];
         let (mut write, mut is_full) =
@@ -257,8 +257,8 @@ impl<D: Disk> SharedJournal<D> {
         if !matches!(self.file, JournalFile::Wanted) {
             return self.next_checkpoint();
         }
-        self.file = JournalFile::BeingMade;
-        let task = JournalTask::Make {
+        self.file = JournalFile::Creating;
+        let task = JournalTask::Create {
             dir: self.dir.clone(),
             headers: LapHeader::first(self.limits.bytes, self.owner),
         };
@@ -282,8 +282,8 @@ impl<D: Disk> SharedJournal<D> {
     pub fn done(&mut self, now: Monotonic, done: JournalJobDone<D>) -> io::Result<()> {
         let later = now + self.limits.age;
         match done.0? {
-            JobOutcome::Made(file, headers) => self.begin(file, headers),
-            JobOutcome::NotMade => self.file = JournalFile::Refused(later),
+            JobOutcome::Created(file, headers) => self.begin(file, headers),
+            JobOutcome::NotCreated => self.file = JournalFile::Refused(later),
             JobOutcome::Renewed(header) => self.laps[header.half] = Lap::new(header),
             JobOutcome::NotRenewed { half } => self.laps[half].stage = LapStage::Refused(later),
         }

@@ -11,20 +11,17 @@
 //! [`compact`] follows the same pattern: run a job on any thread, then install its result.
 //!
 //! Reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`,
-//! `recover`, [`log`], `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`,
-//! `outline`, `drafts`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `excerpt`, `deferred`, [`scrub`],
+//! `recover`, [`log`], `write_buffer`, `roll`, `allocate`, `reserve`, `files`, `durable`, `truncate`, `trim`, `footer`,
+//! `segment_summary`, `summary_drafts`, `snapshot_repair`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `read_view`, `deferred`, [`scrub`],
 //! `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. `FORMAT.md` has the byte layouts.
 mod allocate;
 mod bytes_in_memory;
 pub mod compact;
 mod cursor;
 mod deferred;
-mod demand;
 pub mod disk;
-mod drafts;
 mod durable;
 pub mod error;
-mod excerpt;
 mod files;
 mod footer;
 mod index;
@@ -33,48 +30,53 @@ mod listing;
 pub mod log;
 mod map;
 mod memberships;
-mod mend;
 mod mounts;
-mod outline;
 pub mod read;
+mod read_view;
 pub mod real;
 mod recover;
 pub mod repair;
+mod reserve;
 mod roll;
 pub mod scrub;
 pub mod segment;
+mod segment_summary;
 pub mod ship;
 pub mod sim;
+mod snapshot_repair;
 pub mod state;
 mod strays;
+mod summary_drafts;
 pub mod sync;
 mod trim;
 mod truncate;
 mod write_buffer;
 
 pub use allocate::Allocation;
-pub use compact::{Compacted, Compaction, CompactionFacts, CompactionRule, Placement};
+pub use compact::{Compacted, Compaction, CompactionExtent, CompactionRule, SegmentInstall};
 pub use deferred::{DeferredRead, SearchKey};
-pub use demand::{Demand, Room};
-pub use disk::{DirHold, Disk, DiskFile, is_bad_sector, is_shortage};
-pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT_IT_BACK, ReadError};
-pub use excerpt::{BegunRead, Excerpt};
+pub use disk::{DirHold, Disk, DiskFile, is_bad_sector, is_out_of_descriptors};
+pub use error::{
+    AppendError, CORRUPTION_ADVICE, CompactionError, Damage, InstallError, OpenError, ReadError,
+};
 pub use files::{OPEN_FILES_MAX, log_dir, logs_dir};
 pub use footer::FooterJob;
 pub use journal::{JournalJob, JournalJobDone, JournalWrite, LapLimits, Overlay, SharedJournal};
-pub use listing::Listing;
+pub use listing::SegmentListing;
 pub use log::{Log, LogOptions};
 pub use map::{lease_file, pages_lost};
-pub use mend::{Mended, mend};
-pub use outline::Outline;
 pub use read::{BatchesRead, EntriesRead, Receiver};
+pub use read_view::{BegunRead, ReadView};
 pub use real::RealDisk;
-pub use recover::{Recovery, SegmentFacts};
+pub use recover::{Recovery, SegmentReport};
+pub use reserve::{SpaceDemand, SpaceStatus};
 pub use scrub::{Scrub, Scrubbed, Suspect};
+pub use segment_summary::SegmentSummary;
 pub use sim::SimDisk;
+pub use snapshot_repair::{SnapshotRepair, repair_with_snapshot};
 pub use state::{
-    FloorsFile, GROUPS_UNKNOWN, GroupState, Lazy, Replacement, StateError, StateFile, StateTicket,
+    FloorsFile, GROUPS_UNKNOWN, GroupState, LazyWrites, StateError, StateFile, StateReplacement, StateTicket,
 };
-pub use strays::put_strays_aside;
+pub use strays::quarantine_strays;
 pub use sync::{SyncPart, SyncPoint, SyncSet, SyncTicket};
-pub use trim::{LetGo, Outlived};
+pub use trim::{ExpiredPrefix, TrimReport};

@@ -12,12 +12,12 @@ use std::path::Path;
 
 /// A recent listing of the segment files of all logs.
 #[derive(Debug, Default)]
-pub struct Listing {
+pub struct SegmentListing {
     /// The sorted segment sequences of each group.
     sequences: BTreeMap<GroupId, Vec<u64>>,
 }
 
-impl Listing {
+impl SegmentListing {
     /// Lists the directories in `groups_dir`. May run on any thread while the logs are in use. An unreadable directory
     /// counts as empty.
     #[must_use]
@@ -47,7 +47,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`ReadError::Unreadable`] for the first missing file.
-    pub fn check_listed(&self, group: GroupId, listing: &Listing) -> Result<(), ReadError> {
+    pub fn check_listed(&self, group: GroupId, listing: &SegmentListing) -> Result<(), ReadError> {
         let listed = listing.sequences.get(&group).map_or(&[][..], Vec::as_slice);
         for segment in self.segments.iter().filter(|it| listed.binary_search(&it.header.sequence).is_err()) {
             let file = self.files.path(segment.header.sequence);

@@ -3,20 +3,20 @@
 //! [`Log::append`] buffers entries, and [`Log::write`] writes them together. Reads see only written entries. Byte
 //! positions only grow, and a written byte never changes: truncation seals the segment and opens a new one.
 
-use crate::allocate::{BlankFile, Progress};
+use crate::allocate::{BlankFile, FillProgress};
 use crate::compact::{self, TempFiles};
 use crate::disk::{DirHold, Disk, DiskFile};
-use crate::drafts::Drafts;
 use crate::error::{AppendError, OpenError};
 use crate::files::OpenFiles;
 use crate::journal::Redo;
 use crate::memberships::Memberships;
-use crate::outline::Outline;
 use crate::recover::{self, Footers, Recovery};
 use crate::roll::{NEW_LOG_DIRS, grow};
 use crate::segment::{Segment, SegmentStart};
-use crate::trim::{Beginning, LetGo};
-use crate::truncate::Owed;
+use crate::segment_summary::SegmentSummary;
+use crate::summary_drafts::SummaryDrafts;
+use crate::trim::{PendingStart, TrimReport};
+use crate::truncate::PendingSegment;
 use crate::write_buffer::WriteBuffer;
 use bytes::Bytes;
 use raftline_proto::entry::EntryHeader;
@@ -52,22 +52,22 @@ pub struct Log<D: Disk> {
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
     /// The footer summaries of the segments that were not scanned at open, until they are taken.
-    pub(crate) outlines: VecDeque<Outline>,
-    pub(crate) drafts: Drafts,
+    pub(crate) summaries: VecDeque<SegmentSummary>,
+    pub(crate) drafts: SummaryDrafts,
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
     /// Set if a truncation or reset had no disk space for its new segment.
-    pub(crate) owed: Option<Box<Owed>>,
+    pub(crate) pending_segment: Option<Box<PendingSegment>>,
     /// The trim that takes effect at the next confirmed fsync.
-    pub(crate) beginning: Option<Beginning<D>>,
+    pub(crate) pending_start: Option<PendingStart<D>>,
     /// The result of recent trims, until the caller takes it.
-    pub(crate) let_go: Option<Box<LetGo>>,
+    pub(crate) trim_report: Option<Box<TrimReport>>,
     /// The preallocation in progress on the last segment.
-    pub(crate) filling: Option<Arc<Progress>>,
+    pub(crate) filling: Option<Arc<FillProgress>>,
     /// The preallocated file of the next segment, if it exists.
     pub(crate) blank: Option<BlankFile>,
     /// Whether another thread is creating or extending that file.
-    pub(crate) making_blank: bool,
+    pub(crate) creating_blank: bool,
     recovery: Recovery,
     pub(crate) read_only: bool,
     /// Whether the last entry came from another replica.
@@ -118,7 +118,7 @@ impl<D: Disk> Log<D> {
     ) -> Result<Self, OpenError> {
         let footers = Footers { below: floor, except: None };
         let (mut log, dead) = Self::scan(disk, dir, group, options, floor, footers)?;
-        log.settle(floor).map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
+        log.resync_above_floor(floor).map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
         let names = match log.files.disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             names => names.map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?,
@@ -127,7 +127,7 @@ impl<D: Disk> Log<D> {
         compact::remove_leftovers(&log.files, &names)
             .map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
         if !dead.is_empty() {
-            log.settle_start().map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
+            log.resync_start().map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
         }
         // Remove dead segments only now that their replacements are durable.
         for sequence in &dead {
@@ -186,9 +186,9 @@ impl<D: Disk> Log<D> {
             next_sequence: recovered.next_sequence,
             terms: recovered.terms,
             memberships: recovered.memberships,
-            outlines: recovered.outlines,
+            summaries: recovered.summaries,
             blank: recovered.blank,
-            recovery: recovered.facts,
+            recovery: recovered.report,
             ..Self::of(group, options, OpenFiles::new(disk, dir.to_path_buf()), start, recovered.segments)
         };
         log.durability.last = log.last();
@@ -220,8 +220,8 @@ impl<D: Disk> Log<D> {
             start,
             terms: Vec::new(),
             memberships: Memberships::default(),
-            outlines: VecDeque::new(),
-            drafts: Drafts::default(),
+            summaries: VecDeque::new(),
+            drafts: SummaryDrafts::default(),
             write_buffer: WriteBuffer::default(),
             durability: Durability {
                 last: EntryId::ZERO,
@@ -236,12 +236,12 @@ impl<D: Disk> Log<D> {
                 redo: None,
                 is_for_journal: false,
             },
-            owed: None,
-            beginning: None,
-            let_go: None,
+            pending_segment: None,
+            pending_start: None,
+            trim_report: None,
             filling: None,
             blank: None,
-            making_blank: false,
+            creating_blank: false,
             recovery: Recovery::default(),
             read_only: false,
             is_following: false,
@@ -252,7 +252,7 @@ impl<D: Disk> Log<D> {
     /// Makes the data found above the floor durable. It may have come from the page cache: its writer may have been
     /// killed before the fsync, or a failed fsync may have marked unwritten pages clean. The bytes are therefore
     /// rewritten and then fsynced. There are usually few, because the floor is recorded about once a second.
-    fn settle(&mut self, floor: Position) -> io::Result<()> {
+    fn resync_above_floor(&mut self, floor: Position) -> io::Result<()> {
         let is_compacted = |segment: &Segment| segment.header.compacted.is_some();
         if self.end_position() <= floor && !self.segments.iter().any(is_compacted) {
             return Ok(());
@@ -267,7 +267,7 @@ impl<D: Disk> Log<D> {
             let mut reader = recover::Reader::new(&*file, segment.end);
             let mut at = from;
             while at < segment.end {
-                let count = (segment.end - at).min(SETTLE_BYTES);
+                let count = (segment.end - at).min(RESYNC_BYTES);
                 let bytes = reader.bytes(at, count)?.ok_or(io::ErrorKind::UnexpectedEof)?;
                 file.write_at(&[IoSlice::new(bytes)], at)?;
                 at += count;
@@ -284,7 +284,7 @@ impl<D: Disk> Log<D> {
     /// 1. Retention sets the flag, the fsync fails, and the process stops.
     /// 2. The next startup trusts the flag and removes the earlier segments.
     /// 3. A power cut clears the flag, so the segment continues after entries that no longer exist.
-    fn settle_start(&mut self) -> io::Result<()> {
+    fn resync_start(&mut self) -> io::Result<()> {
         let Some(header) = self.segments.first().map(|first| first.header) else { return Ok(()) };
         if header.start != SegmentStart::Begins {
             return Ok(());
@@ -416,8 +416,8 @@ impl<D: Disk> Log<D> {
 
     /// Takes the open files that compacted segments have replaced. Drop them on a thread that may block, because
     /// closing one waits until its disk space is freed.
-    pub fn take_nameless(&mut self) -> Vec<Arc<D::File>> {
-        self.files.take_nameless()
+    pub fn take_unlinked(&mut self) -> Vec<Arc<D::File>> {
+        self.files.take_unlinked()
     }
 
     /// Returns the number of open files, at most [`OPEN_FILES_MAX`](crate::OPEN_FILES_MAX).
@@ -432,9 +432,9 @@ impl<D: Disk> Log<D> {
     }
 
     /// Closes the files and maps of an idle log. They are reopened on demand.
-    pub fn rest(&mut self) {
+    pub fn close_idle(&mut self) {
         self.stop_filling();
-        self.drafts = Drafts::default();
+        self.drafts = SummaryDrafts::default();
         self.files.close();
     }
 
@@ -480,7 +480,7 @@ impl<D: Disk> Log<D> {
     /// Usually a full disk. The error names the last entry that the log holds, and the buffer is cleared.
     pub fn write(&mut self) -> Result<(), AppendError> {
         while let Some((bytes, time_max, place)) = self.write_buffer.first() {
-            let written = self.make_room(bytes, time_max, place).and_then(|()| self.write_run());
+            let written = self.roll_if_needed(bytes, time_max, place).and_then(|()| self.write_run());
             if let Err(source) = written {
                 self.write_buffer.clear();
                 return Err(AppendError { last: self.last(), source });
@@ -534,16 +534,16 @@ impl<D: Disk> Log<D> {
 
     /// Returns the position after the last entry. While a new segment is pending, truncated entries still count.
     pub(crate) fn end_position(&self) -> Position {
-        let owed = self.owed.as_ref().map_or(Position::ZERO, |owed| owed.end);
+        let owed = self.pending_segment.as_ref().map_or(Position::ZERO, |owed| owed.end);
         self.segments.last().map_or(Position::ZERO, Segment::end_position).max(owed)
     }
 
     /// Returns the position after all bytes ever written to the log, including dead ones.
     pub(crate) fn written_position(&self) -> Position {
-        let owed = self.owed.as_ref().map_or(Position::ZERO, |owed| owed.written);
+        let owed = self.pending_segment.as_ref().map_or(Position::ZERO, |owed| owed.written);
         self.segments.last().map_or(Position::ZERO, Segment::written_position).max(owed)
     }
 }
 
 /// The chunk size for rewriting data above the floor.
-const SETTLE_BYTES: u64 = 256 << 10;
+const RESYNC_BYTES: u64 = 256 << 10;

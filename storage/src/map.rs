@@ -3,7 +3,7 @@
 //!
 //! Touching a mapped page that is not resident blocks on the disk, and a failed read cannot return an error. The map
 //! therefore serves bytes only if the kernel reports all their pages as resident, and other reads use `pread`. A page
-//! that is lost later, while still borrowed, becomes zeros. See [`Guarded`].
+//! that is lost later, while still borrowed, becomes zeros. See [`SigbusGuard`].
 //!
 //! Changing bytes behind a `&[u8]` is undefined behaviour. The log guarantees that appended bytes never change, and
 //! [`crate::real::RealFile`] asserts that no write touches the range that it has handed out.
@@ -52,7 +52,7 @@ pub fn lease_file(file: &File) -> io::Result<()> {
 /// A shared map of a file's first `len` bytes, which also sees later writes to that range.
 pub(crate) struct Map {
     /// Declared before `raw`, so that it is dropped first.
-    guarded: Guarded,
+    guarded: SigbusGuard,
     /// Accessed only through pointers, so that no reference covers bytes that are still to be written.
     raw: MmapRaw,
 }
@@ -62,7 +62,7 @@ impl Map {
     pub(crate) fn new(file: &File, len: u64) -> io::Result<Arc<Self>> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
         let raw = MmapOptions::new().len(len).map_raw_read_only(file)?;
-        Ok(Arc::new(Self { guarded: Guarded::new(raw.as_ptr(), raw.len())?, raw }))
+        Ok(Arc::new(Self { guarded: SigbusGuard::new(raw.as_ptr(), raw.len())?, raw }))
     }
 
     /// Returns the mapped length in bytes.
@@ -160,9 +160,9 @@ static FREE: Mutex<Option<(Vec<&'static MapSlot>, &'static Row)>> = Mutex::new(N
 /// The handler replaces the page with zeros and counts it. The reader continues and finds a checksum mismatch, which
 /// closes one replica. The file is read with `pread` from then on. A signal for an address outside our maps is left to
 /// the previous handler.
-struct Guarded(&'static MapSlot);
+struct SigbusGuard(&'static MapSlot);
 
-impl Guarded {
+impl SigbusGuard {
     /// Guards `len` bytes at `from`, which must stay mapped until the guard is dropped.
     ///
     /// # Errors
@@ -190,7 +190,7 @@ impl Guarded {
     }
 }
 
-impl Drop for Guarded {
+impl Drop for SigbusGuard {
     fn drop(&mut self) {
         self.0.up_to.store(0, Ordering::Release);
         if let Some((places, _)) = &mut *FREE.lock() {
@@ -222,7 +222,7 @@ extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_vo
     let address = unsafe { (*info).si_addr() }.addr();
     // Installation has not finished. The instruction is retried and raises the signal again.
     let Some(Some((before, page))) = BEFORE.get() else { return };
-    if let Some(place) = place_of(address) {
+    if let Some(place) = slot_of(address) {
         let flags = MapFlags::PRIVATE | MapFlags::FIXED;
         let first = std::ptr::with_exposed_provenance_mut(address / page * page);
         // SAFETY: the page is in a map that is only read through pointers, and that is alive because it was just
@@ -237,7 +237,7 @@ extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_vo
     unsafe { libc::sigaction(libc::SIGBUS, before, null_mut()) };
 }
 
-fn place_of(address: usize) -> Option<&'static MapSlot> {
+fn slot_of(address: usize) -> Option<&'static MapSlot> {
     let mut row = &FIRST;
     loop {
         let has = |place: &&MapSlot| {

@@ -10,9 +10,9 @@
 use crate::cursor::{EntryCursor, Source, Window};
 use crate::disk::Disk;
 use crate::error::ReadError;
-use crate::excerpt::would_wait;
 use crate::index::{Point, batch_time_max};
 use crate::log::Log;
+use crate::read_view::would_wait;
 use bytes::Bytes;
 use raftline_proto::batch::BatchView;
 use raftline_proto::entry::gap::Gap;
@@ -182,12 +182,12 @@ impl<D: Disk> Log<D> {
         up_to: Offset,
         bytes_max: u64,
     ) -> Result<BatchesRead, ReadError> {
-        let Some((nth, point)) = self.place_of(from)? else { return Ok(BatchesRead::default()) };
+        let Some((nth, point)) = self.locate_offset(from)? else { return Ok(BatchesRead::default()) };
         self.cursor_from(nth, point).read_batches((from, up_to), bytes_max)
     }
 
     /// Returns the segment and index point from which a walk reaches `offset`, or `None` if the log has no segment.
-    pub(crate) fn place_of(&self, offset: Offset) -> Result<Option<(usize, Option<Point>)>, ReadError> {
+    pub(crate) fn locate_offset(&self, offset: Offset) -> Result<Option<(usize, Option<Point>)>, ReadError> {
         if offset < self.start.1 {
             return Err(self.trimmed());
         }

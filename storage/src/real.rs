@@ -1,7 +1,7 @@
 //! Implements the disk traits on the operating system's file system.
 
 use crate::bytes_in_memory::BytesInMemory;
-use crate::disk::{BadSector, DirHold, Disk, DiskFile, SHORTAGE, is_bad_sector};
+use crate::disk::{BadSector, DirHold, Disk, DiskFile, OUT_OF_DESCRIPTORS, is_bad_sector};
 use crate::map::{Map, begin_write_back};
 use crate::mounts;
 use bytes::Bytes;
@@ -42,7 +42,7 @@ impl RealDisk {
     pub fn new(data_dir: &Path) -> io::Result<Self> {
         let directory = File::open(data_dir).map_err(|error| named(data_dir, &error))?;
         // On older kernels `syncfs` does not report past errors, so its success proves nothing.
-        let (own, tells) = (mounts::is_dedicated(data_dir), syncfs_tells_errors());
+        let (own, tells) = (mounts::is_dedicated(data_dir), syncfs_reports_errors());
         let own_filesystem = (own && tells).then(|| Arc::new(directory));
         Ok(Self {
             own_filesystem,
@@ -217,7 +217,7 @@ impl RealFile {
     }
 
     /// Reserves a never-written range as unwritten extents, which read as zeros.
-    fn take_room(&self, from: u64, up_to: u64) -> io::Result<Reservation> {
+    fn fallocate(&self, from: u64, up_to: u64) -> io::Result<Reservation> {
         if from >= up_to {
             return Ok(Reservation::Taken);
         }
@@ -289,18 +289,18 @@ impl DiskFile for RealFile {
     fn allocate(&self, from: u64, up_to: u64) -> io::Result<()> {
         // Reserve first, for few extents and a clear disk-full error. Then write zeros, because the first write to an
         // unwritten extent adds a metadata update to the next fsync (docs/benchmarks.md).
-        self.take_room(from, up_to)?;
+        self.fallocate(from, up_to)?;
         self.fill_zeros(from, up_to)
     }
 
     fn reserve(&self, from: u64, up_to: u64) -> io::Result<()> {
-        match self.take_room(from, up_to)? {
+        match self.fallocate(from, up_to)? {
             Reservation::Taken => Ok(()),
             Reservation::NotSupported => self.fill_zeros(from, up_to),
         }
     }
 
-    fn expect_sync(&self) {
+    fn start_write_back(&self) {
         // A sandbox may forbid the call, which is harmless.
         let is_harm = |error: io::Error| {
             !matches!(
@@ -314,7 +314,7 @@ impl DiskFile for RealFile {
         }
     }
 
-    fn expect_no_read(&self, up_to: u64) {
+    fn evict_from_cache(&self, up_to: u64) {
         // A length of zero would apply the advice to the whole file.
         if let Some(bytes) = NonZeroU64::new(up_to) {
             let _ = rustix::fs::fadvise(&self.file, 0, Some(bytes), Advice::DontNeed);
@@ -387,7 +387,7 @@ const PARTS_MAX: usize = 1024;
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Returns whether `syncfs` reports write-back errors, which it does since Linux 5.8.
-fn syncfs_tells_errors() -> bool {
+fn syncfs_reports_errors() -> bool {
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     is_since_5_8(&release)
 }
@@ -404,7 +404,7 @@ fn is_since_5_8(release: &str) -> bool {
 fn named(path: &Path, error: &io::Error) -> io::Error {
     let none_left = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
     let is_short = error.raw_os_error().is_some_and(|code| none_left.contains(&code));
-    let kind = if is_short { SHORTAGE } else { error.kind() };
+    let kind = if is_short { OUT_OF_DESCRIPTORS } else { error.kind() };
     let text = format!("{}: {error}", path.display());
     if is_bad_sector(error) { io::Error::new(kind, BadSector(text)) } else { io::Error::new(kind, text) }
 }
@@ -430,7 +430,7 @@ mod tests {
         file.write_at(&[IoSlice::new(&written)], 0).unwrap();
         file.sync_data().unwrap();
         let read_cold = |_| {
-            file.expect_no_read(1 << 20);
+            file.evict_from_cache(1 << 20);
             file.read(0, 1 << 20).unwrap()
         };
         let held: Vec<_> = (0..(COPIED_BYTES_MAX >> 20) + 8).map(read_cold).collect();

@@ -13,17 +13,18 @@ mod damaged;
 mod scan;
 
 pub(crate) use chain::chain;
-pub(crate) use damaged::{Damaged, find_damaged};
+pub(crate) use damaged::{RedundantDamage, find_damaged};
 pub(crate) use scan::{
-    Expected, Footers, Frame, Reader, Scan, Scanned, gap_in, next_entry, scan_all, scan_entries, truncate,
+    ExpectedEntry, Footers, Frame, Reader, Scan, Scanned, gap_in, next_entry, scan_all, scan_entries,
+    truncate,
 };
 
 use crate::allocate::BlankFile;
 use crate::disk::Disk;
 use crate::error::{Damage, OpenError};
 use crate::memberships::Memberships;
-use crate::outline::Outline;
 use crate::segment::{Segment, SegmentHeader, file_name};
+use crate::segment_summary::SegmentSummary;
 use chain::check_floor;
 use raftline_proto::ids::{EntryId, GroupId, Index, Position};
 use std::collections::VecDeque;
@@ -34,7 +35,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
     /// The segment files found, in order of their sequence.
-    pub segments: Vec<SegmentFacts>,
+    pub segments: Vec<SegmentReport>,
     /// The length of the torn tail that was truncated, up to its last non-zero byte.
     pub bytes_cut: u64,
     /// Whether invalid data followed the last entry: an incomplete write, or corrupt entries.
@@ -47,7 +48,7 @@ pub struct Recovery {
 
 /// The findings for one segment file.
 #[derive(Clone, Debug)]
-pub struct SegmentFacts {
+pub struct SegmentReport {
     pub file: PathBuf,
     pub bytes: u64,
     /// The header, if it is valid.
@@ -70,7 +71,7 @@ pub(crate) struct Recovered {
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
     /// The footer summaries of the segments that were not scanned.
-    pub(crate) outlines: VecDeque<Outline>,
+    pub(crate) summaries: VecDeque<SegmentSummary>,
     /// Sequences of the files that are not part of the log.
     pub(crate) dead: Vec<u64>,
     /// The last file, if it was preallocated and never used.
@@ -79,7 +80,7 @@ pub(crate) struct Recovered {
     pub(crate) next_sequence: u64,
     /// Whether only zeros follow the last entry, so that the last segment can be appended to.
     pub(crate) tail_is_zero: bool,
-    pub(crate) facts: Recovery,
+    pub(crate) report: Recovery,
 }
 
 /// Scans `dir`. A missing directory is an empty log.
@@ -97,19 +98,19 @@ pub(crate) fn recover<D: Disk>(
         segments: Vec::with_capacity(live.len()),
         terms: Vec::new(),
         memberships: Memberships::default(),
-        outlines: VecDeque::new(),
+        summaries: VecDeque::new(),
         dead: Vec::new(),
         blank: None,
         next_sequence: scans.iter().map(last_sequence).max().unwrap_or(0) + 1,
         tail_is_zero: true,
-        facts: Recovery::default(),
+        report: Recovery::default(),
     };
     let is_damaged = |scan: &Scan| scan.state.is_err() && !scan.is_blank && scan.len > 0;
     let behind = scans.iter().skip(live.last().map_or(0, |last| last + 1));
     let damaged_behind = behind.into_iter().any(is_damaged);
     for (nth, scan) in scans.into_iter().enumerate() {
         let path = dir.join(file_name(scan.sequence));
-        recovered.facts.segments.push(facts_of(&scan, &path, live.contains(&nth)));
+        recovered.report.segments.push(report_of(&scan, &path, live.contains(&nth)));
         match scan.state {
             Ok(scanned) if live.contains(&nth) => {
                 push_live(disk, &path, scanned, scan.len, &mut recovered)
@@ -121,7 +122,7 @@ pub(crate) fn recover<D: Disk>(
             Ok(_) | Err(_) => recovered.dead.push(scan.sequence),
         }
     }
-    recovered.facts.torn = damaged_behind || recovered.facts.bytes_cut > 0;
+    recovered.report.torn = damaged_behind || recovered.report.bytes_cut > 0;
     Ok(recovered)
 }
 
@@ -131,9 +132,9 @@ fn last_sequence(scan: &Scan) -> u64 {
     scan.state.as_ref().map_or(scan.sequence, |scanned| scanned.header.last_sequence()).max(scan.sequence)
 }
 
-fn facts_of(scan: &Scan, path: &Path, live: bool) -> SegmentFacts {
+fn report_of(scan: &Scan, path: &Path, live: bool) -> SegmentReport {
     let scanned = scan.state.as_ref();
-    SegmentFacts {
+    SegmentReport {
         file: path.to_path_buf(),
         bytes: scan.len,
         header: scanned.ok().map(|scanned| scanned.header),
@@ -174,8 +175,8 @@ fn push_live<D: Disk>(
     // A compacted segment is never appended to, because its header records where its entries end.
     let is_compacted = scanned.header.compacted.is_some();
     recovered.tail_is_zero = scanned.tail_used == 0 && !is_compacted && !scanned.has_footer;
-    recovered.outlines.extend(Some(scanned.outline).filter(|outline| !outline.is_empty()));
-    recovered.facts.bytes_cut = scanned.tail_used;
+    recovered.summaries.extend(Some(scanned.summary).filter(|outline| !outline.is_empty()));
+    recovered.report.bytes_cut = scanned.tail_used;
     recovered.segments.push(Segment {
         header: scanned.header,
         up_to: scanned.up_to,

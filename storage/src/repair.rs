@@ -5,9 +5,9 @@
 //! and fill the hole exactly. They are written into a copy of the segment, which is renamed into place once durable.
 
 use crate::allocate::whole_pages;
-use crate::compact::{SUFFIX, create_anew};
+use crate::compact::{SUFFIX, create_replacing};
 use crate::disk::{Disk, DiskFile};
-use crate::error::{AdoptError, OpenError};
+use crate::error::{InstallError, OpenError};
 use crate::footer;
 use crate::recover::{Footers, Reader, Scan, Scanned, chain, scan_all};
 use crate::roll::NEW_LOG_DIRS;
@@ -27,7 +27,7 @@ pub struct Repair<D: Disk> {
     disk: D,
     path: PathBuf,
     group: GroupId,
-    lacks: EntryRange,
+    missing: EntryRange,
     /// The hole's byte range in the file, which may extend past the file's end.
     hole: Range<u64>,
     /// The file offset for the next entry.
@@ -44,9 +44,9 @@ pub struct Repair<D: Disk> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patched {
     /// These entries are still missing. The range is unchanged if the supplied entries were rejected.
-    Lacks(EntryRange),
+    Missing(EntryRange),
     /// The hole is filled, durably. The log may have another one.
-    Whole,
+    Complete,
 }
 
 impl<D: Disk> Repair<D> {
@@ -72,12 +72,12 @@ impl<D: Disk> Repair<D> {
             return Ok(None);
         }
         let path = dir.join(last.header.file_name());
-        Self::behind(disk, &path, last, *len, later.first())
+        Self::hole_after(disk, &path, last, *len, later.first())
             .map_err(|source| OpenError::Io { file: path, source })
     }
 
     /// Locates the hole after the valid entries of a file of `len` bytes. `next` is the next valid segment header.
-    fn behind(
+    fn hole_after(
         disk: D,
         path: &Path,
         sound: &Scanned,
@@ -124,7 +124,7 @@ impl<D: Disk> Repair<D> {
             disk,
             path,
             group: header.group,
-            lacks,
+            missing: lacks,
             hole: end..hole_end,
             at: end,
             headers_bytes,
@@ -135,38 +135,38 @@ impl<D: Disk> Repair<D> {
 
     /// Returns the range of entries to fetch.
     #[must_use]
-    pub const fn lacks(&self) -> EntryRange {
-        self.lacks
+    pub const fn missing(&self) -> EntryRange {
+        self.missing
     }
 
     /// Applies the next entries, which must come from a replica that holds the last missing entry.
     ///
     /// # Errors
-    /// After [`AdoptError::Io`], the log is unchanged and the call may be retried. After [`AdoptError::SyncFailed`],
+    /// After [`InstallError::Io`], the log is unchanged and the call may be retried. After [`InstallError::SyncFailed`],
     /// stop the process.
-    pub fn patch(&mut self, entries: &[u8]) -> Result<Patched, AdoptError> {
-        let Some(last) = self.check(entries) else { return Ok(Patched::Lacks(self.lacks)) };
-        let aside = aside(&self.path);
-        let failed = |source| AdoptError::Io { file: aside.clone(), source };
+    pub fn patch(&mut self, entries: &[u8]) -> Result<Patched, InstallError> {
+        let Some(last) = self.check(entries) else { return Ok(Patched::Missing(self.missing)) };
+        let aside = temporary_path(&self.path);
+        let failed = |source| InstallError::Io { file: aside.clone(), source };
         if self.at == self.hole.start {
-            self.copy_sound_parts(&aside).map_err(failed)?;
+            self.copy_intact_parts(&aside).map_err(failed)?;
         }
         let file = self.disk.open(&aside).map_err(failed)?;
         file.write_at(&[IoSlice::new(entries)], self.at).map_err(failed)?;
-        if last == self.lacks.last {
+        if last == self.missing.last {
             // A file that was corrupt only in the page cache would truncate the log after a power cut. Opening the log
             // removes any that remain.
             self.superseded.iter().for_each(|lost| drop(self.disk.remove(lost)));
-            return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Whole);
+            return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Complete);
         }
-        (self.lacks.previous, self.at) = (last, self.at + entries.len() as u64);
-        Ok(Patched::Lacks(self.lacks))
+        (self.missing.previous, self.at) = (last, self.at + entries.len() as u64);
+        Ok(Patched::Missing(self.missing))
     }
 
     /// Validates `entries` as the hole's next contents, and returns the last one's id.
     fn check(&self, entries: &[u8]) -> Option<EntryId> {
         let room_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
-        let (mut rest, mut last) = (entries, self.lacks.previous);
+        let (mut rest, mut last) = (entries, self.missing.previous);
         while !rest.is_empty() {
             let entry_bytes = usize::try_from(EntryHeader::decode(rest).ok()?.entry_bytes()).ok()?;
             let (entry, after) = rest.split_at_checked(entry_bytes)?;
@@ -182,13 +182,13 @@ impl<D: Disk> Repair<D> {
             (rest, last) = (after, header.id);
         }
         let fills = room_left <= self.headers_bytes && room_left.is_multiple_of(SEGMENT_HEADER_BYTES);
-        (last.index < self.lacks.last.index || last == self.lacks.last && fills).then_some(last)
+        (last.index < self.missing.last.index || last == self.missing.last && fills).then_some(last)
     }
 
     /// Copies the bytes around the hole. Omits the footer, so that the next open scans the whole file for further
     /// corruption.
-    fn copy_sound_parts(&self, aside: &Path) -> io::Result<()> {
-        let (damaged, copy) = (self.disk.open(&self.path)?, create_anew(&self.disk, aside)?);
+    fn copy_intact_parts(&self, aside: &Path) -> io::Result<()> {
+        let (damaged, copy) = (self.disk.open(&self.path)?, create_replacing(&self.disk, aside)?);
         copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
         for Range { start: mut at, end } in [0..self.hole.start, self.hole.end..self.kept_up_to] {
             let mut reader = Reader::new(&*damaged, end);
@@ -240,7 +240,7 @@ pub fn salvage<D: Disk>(
 ///
 /// # Errors
 /// As [`Repair::patch`], except that the old log may already be removed.
-pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -> Result<(), AdoptError> {
+pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -> Result<(), InstallError> {
     let begin = || {
         disk.create_dir_all(dir)?;
         let held = dir
@@ -262,19 +262,20 @@ pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -
             compacted: None,
         };
         let path = dir.join(header.file_name());
-        let file = create_anew(disk, &aside(&path))?;
+        let file = create_replacing(disk, &temporary_path(&path))?;
         file.reserve(0, whole_pages(SEGMENT_HEADER_BYTES))?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         Ok((file, path, held))
     };
-    let (file, path, _held) = begin().map_err(|source| AdoptError::Io { file: dir.to_path_buf(), source })?;
+    let (file, path, _held) =
+        begin().map_err(|source| InstallError::Io { file: dir.to_path_buf(), source })?;
     // The parent directories may be new too. Fsync them first, because a startup that finds the segment assumes they
     // are durable.
     dir.ancestors()
         .take(NEW_LOG_DIRS)
         .skip(1)
         .try_for_each(|above| disk.sync_dir(above))
-        .map_err(|source| AdoptError::SyncFailed { file: path.clone(), source })?;
+        .map_err(|source| InstallError::SyncFailed { file: path.clone(), source })?;
     swap_in(disk, &*file, &path)
 }
 
@@ -307,20 +308,20 @@ fn is_compacted(header: &EntryHeader, payload: &[u8]) -> bool {
 }
 
 /// Returns the temporary path for a replacement of `path`. After a crash, it is removed like a compaction leftover.
-pub(crate) fn aside(path: &Path) -> PathBuf {
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(SUFFIX);
     name.into()
 }
 
 /// Durably renames a file that was written under its [`aside`] path into place.
-fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), AdoptError> {
-    let failed = |source| AdoptError::Io { file: path.to_path_buf(), source };
-    let not_synced = |source| AdoptError::SyncFailed { file: path.to_path_buf(), source };
+fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), InstallError> {
+    let failed = |source| InstallError::Io { file: path.to_path_buf(), source };
+    let not_synced = |source| InstallError::SyncFailed { file: path.to_path_buf(), source };
     let dir = path.parent().unwrap_or(path);
     let _held = disk.hold_dir(dir).map_err(failed)?;
     file.sync_data().map_err(not_synced)?;
-    disk.rename(&aside(path), path).map_err(failed)?;
+    disk.rename(&temporary_path(path), path).map_err(failed)?;
     disk.sync_dir(dir).map_err(not_synced)
 }
 

@@ -1,7 +1,8 @@
 //! Provides space for entries by rolling to a new segment or growing the active one.
 
 use crate::allocate::{
-    Allocation, BlankFile, Made, Progress, STEP_BYTES_MAX, Work, make_file, next_length, whole_pages,
+    Allocation, AllocationMode, AllocationWork, BlankFile, FillProgress, STEP_BYTES_MAX, create_blank_file,
+    next_length, whole_pages,
 };
 use crate::disk::{Disk, DiskFile};
 use crate::files::OpenFiles;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 
 impl<D: Disk> Log<D> {
     /// Opens a new segment if the last one cannot take an entry of this size, time and placement.
-    pub(crate) fn make_room(
+    pub(crate) fn roll_if_needed(
         &mut self,
         bytes: u64,
         time_max: Option<Timestamp>,
@@ -27,7 +28,7 @@ impl<D: Disk> Log<D> {
     ) -> io::Result<()> {
         let LogOptions { segment_bytes, segment_ms } = self.options;
         let fits = self.segments.last().is_some_and(|active| {
-            let too_late = is_too_late(active.index.time_first(), time_max, segment_ms);
+            let too_late = exceeds_segment_ms(active.index.time_first(), time_max, segment_ms);
             let placed = place.allows(active.header.base_offset, active.next_offset, active.is_snapshot);
             !self.sealed && (active.is_empty() || active.end + bytes <= segment_bytes && !too_late && placed)
         });
@@ -88,7 +89,7 @@ impl<D: Disk> Log<D> {
             // The header may be complete and a power cut may undo the removal. This segment would then truncate later
             // appends to the previous one. So seal that one: the next segment gets a higher position and supersedes
             // this one.
-            match (&mut self.owed, self.segments.last_mut()) {
+            match (&mut self.pending_segment, self.segments.last_mut()) {
                 (Some(owed), _) => owed.written += entries_at,
                 (None, Some(active)) => {
                     self.sealed = true;
@@ -104,9 +105,9 @@ impl<D: Disk> Log<D> {
         let position = header.base_position + entries_at;
         let dead = self.segments.drain(keep..).map(|segment| (segment.header.sequence, position));
         self.durability.dead.extend(dead);
-        if let Some(owed) = self.owed.take() {
+        if let Some(owed) = self.pending_segment.take() {
             self.durability.dead.extend(owed.dead.into_iter().map(|sequence| (sequence, position)));
-            if owed.anew {
+            if owed.is_reset {
                 self.durability.marks.push_back((position, previous));
             }
         }
@@ -152,7 +153,7 @@ impl<D: Disk> Log<D> {
         }
         let blank = self.next_blank(SEGMENT_HEADER_BYTES);
         let path = self.files.path(blank.sequence);
-        let file = make_file(&self.files.disk, &path, blank.bytes, Made::Filled)?;
+        let file = create_blank_file(&self.files.disk, &path, blank.bytes, AllocationMode::Filled)?;
         self.files.created(blank.sequence, &file);
         Ok(*self.blank.insert(blank))
     }
@@ -167,7 +168,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns a preallocation job for another thread, or `None` if there is enough space or a job is already running.
     pub fn allocation_wanted(&mut self) -> Option<Allocation<D>> {
-        if self.filling.is_some() || self.making_blank {
+        if self.filling.is_some() || self.creating_blank {
             return None;
         }
         self.growth_wanted().or_else(|| self.file_wanted())
@@ -176,7 +177,7 @@ impl<D: Disk> Log<D> {
     /// Returns a job that grows the active segment, if it is nearly full. Zero-filling makes small fsyncs cheaper but
     /// writes every byte twice, so a log with large fsyncs only reserves space.
     fn growth_wanted(&mut self) -> Option<Allocation<D>> {
-        let made = self.suited();
+        let made = self.allocation_mode();
         let active = self.segments.last_mut()?;
         if self.sealed || active.allocated >= self.options.segment_bytes {
             return None;
@@ -188,15 +189,19 @@ impl<D: Disk> Log<D> {
         }
         let sequence = active.header.sequence;
         let file = self.files.get(sequence).ok()?;
-        let progress = Progress::new(sequence, active.allocated, up_to);
+        let progress = FillProgress::new(sequence, active.allocated, up_to);
         self.filling = Some(Arc::clone(&progress));
-        Some(Allocation::new(Work::Grow { file, progress, made }))
+        Some(Allocation::new(AllocationWork::Grow { file, progress, made }))
     }
 
     /// Returns the allocation mode that suits this log's fsync size. A log that uses the journal seldom fsyncs its own
     /// file.
-    pub(crate) fn suited(&self) -> Made {
-        if self.durability.is_for_journal || self.has_large_rounds() { Made::Reserved } else { Made::Filled }
+    pub(crate) fn allocation_mode(&self) -> AllocationMode {
+        if self.durability.is_for_journal || self.has_large_rounds() {
+            AllocationMode::Reserved
+        } else {
+            AllocationMode::Filled
+        }
     }
 
     fn has_large_rounds(&self) -> bool {
@@ -223,30 +228,41 @@ impl<D: Disk> Log<D> {
             return None;
         }
         // Startup checks that the file is blank, which needs no disk read if the space is only reserved.
-        let made = if is_first && active.end < busy_from { Made::Reserved } else { self.suited() };
+        let made = if is_first && active.end < busy_from {
+            AllocationMode::Reserved
+        } else {
+            self.allocation_mode()
+        };
         Some(Allocation::new(self.begin_blank(self.first_step(), made)))
     }
 
-    pub(crate) fn begin_blank(&mut self, needed: u64, made: Made) -> Work<D> {
+    pub(crate) fn begin_blank(&mut self, needed: u64, made: AllocationMode) -> AllocationWork<D> {
         let blank = self.next_blank(needed);
-        self.making_blank = true;
-        Work::Begin { disk: self.files.disk.clone(), path: self.files.path(blank.sequence), blank, made }
+        self.creating_blank = true;
+        AllocationWork::CreateBlank {
+            disk: self.files.disk.clone(),
+            path: self.files.path(blank.sequence),
+            blank,
+            made,
+        }
     }
 
     /// Applies a finished allocation. A failure is ignored here, and reported by the write that needs the space.
     pub fn allocated(&mut self, allocation: Allocation<D>, result: io::Result<()>) {
         match allocation.work {
-            Work::Widen { blank, bytes, .. } => {
+            AllocationWork::GrowBlank { blank, bytes, .. } => {
                 let made = if result.is_ok() { bytes } else { blank.bytes };
-                self.blank_made(BlankFile { bytes: made, ..blank }, Ok(()));
+                self.blank_created(BlankFile { bytes: made, ..blank }, Ok(()));
             }
-            Work::Grow { progress, .. } | Work::Reserve { progress, .. } => self.note_filled(&progress),
-            Work::Begin { blank, .. } => self.blank_made(blank, result),
+            AllocationWork::Grow { progress, .. } | AllocationWork::Reserve { progress, .. } => {
+                self.note_filled(&progress)
+            }
+            AllocationWork::CreateBlank { blank, .. } => self.blank_created(blank, result),
         }
     }
 
-    fn blank_made(&mut self, blank: BlankFile, result: io::Result<()>) {
-        self.making_blank = false;
+    fn blank_created(&mut self, blank: BlankFile, result: io::Result<()>) {
+        self.creating_blank = false;
         // Use the file only if no later one was created meanwhile, even one that has since left the log. Otherwise:
         // 1. While file 2 is being created, the log is reset into segment 3.
         // 2. It is reset again without disk space, so its next segment is pending.
@@ -261,10 +277,10 @@ impl<D: Disk> Log<D> {
     }
 
     /// Records the space allocated so far, without waiting for a running job.
-    fn note_filled(&mut self, progress: &Arc<Progress>) {
+    fn note_filled(&mut self, progress: &Arc<FillProgress>) {
         let Some(filling) = self.filling.take_if(|filling| Arc::ptr_eq(filling, progress)) else { return };
         if let Some(active) = self.segments.last_mut() {
-            active.allocated = active.allocated.max(filling.seen());
+            active.allocated = active.allocated.max(filling.filled_hint());
         }
         // Two references are ours and the finished job's. A third belongs to a job that is still running.
         if Arc::strong_count(progress) > 2 {
@@ -287,7 +303,7 @@ impl<D: Disk> Log<D> {
 
 /// Returns whether `time` is more than `segment_ms` after the segment's first timestamp. A decreasing timestamp never
 /// seals a segment. Each roll by time raises the first timestamp, so erratic timestamps do not create one segment each.
-pub(crate) fn is_too_late(first: Option<Timestamp>, time: Option<Timestamp>, segment_ms: i64) -> bool {
+pub(crate) fn exceeds_segment_ms(first: Option<Timestamp>, time: Option<Timestamp>, segment_ms: i64) -> bool {
     match (first, time) {
         (Some(first), Some(time)) => time.get().saturating_sub(first.get()) > segment_ms,
         (None, _) | (_, None) => false,
@@ -302,12 +318,12 @@ pub(crate) fn is_too_late(first: Option<Timestamp>, time: Option<Timestamp>, seg
 pub(crate) fn grow<D: Disk>(
     files: &OpenFiles<D>,
     active: &mut Segment,
-    filling: &mut Option<Arc<Progress>>,
+    filling: &mut Option<Arc<FillProgress>>,
     needed: u64,
     cap: u64,
 ) -> io::Result<()> {
     if let Some(progress) = filling {
-        active.allocated = active.allocated.max(progress.seen());
+        active.allocated = active.allocated.max(progress.filled_hint());
     }
     if needed <= active.allocated {
         return Ok(());

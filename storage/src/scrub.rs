@@ -74,7 +74,8 @@ impl<D: Disk> Scrub<D> {
             return Ok(Scrubbed { is_end: true, ..Scrubbed::default() });
         };
         let path = self.group_dir(group).join(file_name(sequence));
-        let (bytes, ended) = match self.disk.open(&path).and_then(|file| look(&*file, at, bytes_max)) {
+        let (bytes, ended) = match self.disk.open(&path).and_then(|file| check_frames(&*file, at, bytes_max))
+        {
             Ok(looked) => looked,
             // The file was just removed or is unreadable. The log decides whether data is missing.
             Err(_) => (0, Ended::At(at)),
@@ -132,7 +133,7 @@ enum Ended {
 }
 
 /// Verifies a file's frames from `at`. Returns the number of bytes read, and where the scan continues or stopped.
-fn look<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ended)> {
+fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ended)> {
     let len = file.len()?;
     let end = len.min(at.saturating_add(bytes_max.max(HEAD_BYTES_MAX)));
     if at >= end {
@@ -192,7 +193,7 @@ impl<D: Disk> Log<D> {
         if at >= segment.end {
             return Ok(());
         }
-        let mut cursor = self.cursor_from(nth, segment.index.by_place(at));
+        let mut cursor = self.cursor_from(nth, segment.index.by_file_offset(at));
         if at < segment.header.entries_at() {
             cursor.segment_header()?;
         }

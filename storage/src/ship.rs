@@ -7,12 +7,12 @@
 use crate::allocate::whole_pages;
 use crate::deferred::DeferredRead;
 use crate::disk::{Disk, DiskFile};
-use crate::error::AdoptError;
+use crate::error::InstallError;
 use crate::footer;
 use crate::log::Log;
-use crate::outline::Outliner;
 use crate::recover::{Footers, Reader, Scanned, recover, scan_entries};
 use crate::segment::{CompactedRange, HEAD_BYTES_MAX, Segment, SegmentHeader, SegmentStart, u64_at};
+use crate::segment_summary::SummaryBuilder;
 use bytes::Bytes;
 use raftline_proto::ids::{EntryId, EntryRange, GroupId, Index, Position, SealedSegment};
 use std::io::{self, IoSlice};
@@ -72,10 +72,10 @@ impl<D: Disk> Staging<D> {
     /// once they are verified and durable, and zero if verification failed.
     ///
     /// # Errors
-    /// After [`AdoptError::SyncFailed`], stop the process. Other errors may be retried.
-    pub fn store(&self, segment: SealedSegment, at: u64, chunk: &[u8]) -> Result<u64, AdoptError> {
+    /// After [`InstallError::SyncFailed`], stop the process. Other errors may be retried.
+    pub fn store(&self, segment: SealedSegment, at: u64, chunk: &[u8]) -> Result<u64, InstallError> {
         let (partial, whole) = (self.path(segment, PARTIAL), self.path(segment, WHOLE));
-        let failed = |source| AdoptError::Io { file: partial.clone(), source };
+        let failed = |source| InstallError::Io { file: partial.clone(), source };
         if let Ok(file) = self.disk.open(&whole) {
             // Verify again, because the file may have been staged long ago.
             if matches!(self.verify(&file, segment), Ok(Some(_))) {
@@ -117,15 +117,15 @@ impl<D: Disk> Staging<D> {
     /// floor.
     ///
     /// # Errors
-    /// [`AdoptError::Io`] if a segment is missing or the segments do not match `range`. The log is then unchanged.
-    /// After [`AdoptError::SyncFailed`], stop the process.
+    /// [`InstallError::Io`] if a segment is missing or the segments do not match `range`. The log is then unchanged.
+    /// After [`InstallError::SyncFailed`], stop the process.
     pub fn install(
         &self,
         range: EntryRange,
         manifest: &[u8],
         floor: Position,
-    ) -> Result<Position, AdoptError> {
-        let failed = |source| AdoptError::Io { file: self.dir.clone(), source };
+    ) -> Result<Position, InstallError> {
+        let failed = |source| InstallError::Io { file: self.dir.clone(), source };
         // The log's directory may itself be new.
         let dirs = || self.dir.ancestors().take(crate::roll::NEW_LOG_DIRS);
         let _held =
@@ -161,7 +161,7 @@ impl<D: Disk> Staging<D> {
             step.iter().try_for_each(|(from, to)| self.disk.rename(from, to)).map_err(failed)?;
             dirs()
                 .try_for_each(|dir| self.disk.sync_dir(dir))
-                .map_err(|source| AdoptError::SyncFailed { file: self.dir.clone(), source })?;
+                .map_err(|source| InstallError::SyncFailed { file: self.dir.clone(), source })?;
         }
         Ok(position)
     }
@@ -181,18 +181,18 @@ impl<D: Disk> Staging<D> {
         let is_it =
             |header: &SegmentHeader| header.group == self.group && name(*header, segment.bytes) == segment;
         let Some(header) = read_header(file, segment.bytes)?.filter(is_it) else { return Ok(None) };
-        let mut outliner = Outliner::default();
+        let mut outliner = SummaryBuilder::default();
         let scanned =
             scan_entries(&mut Reader::new(file, segment.bytes), header, None, |frame| outliner.note(frame))?;
-        Ok((scanned.end == segment.bytes).then(|| Scanned { outline: outliner.finish(), ..scanned }))
+        Ok((scanned.end == segment.bytes).then(|| Scanned { summary: outliner.finish(), ..scanned }))
     }
 
     /// Fsyncs a staged file and removes it on failure, because the next process would read unwritten data from the page
     /// cache.
-    fn sync(&self, file: &D::File, path: &Path) -> Result<(), AdoptError> {
+    fn sync(&self, file: &D::File, path: &Path) -> Result<(), InstallError> {
         file.sync_data().map_err(|source| {
             drop(self.disk.remove(path));
-            AdoptError::SyncFailed { file: path.to_path_buf(), source }
+            InstallError::SyncFailed { file: path.to_path_buf(), source }
         })
     }
 

@@ -9,10 +9,10 @@ mod file;
 mod tree;
 
 use crate::bytes_in_memory::BytesInMemory;
-use crate::disk::{DirHold, Disk, DiskFile, SHORTAGE};
+use crate::disk::{DirHold, Disk, DiskFile, OUT_OF_DESCRIPTORS};
 use bytes::Bytes;
 use file::FileBytes;
-pub use file::Rot;
+pub use file::LiveCorruption;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -44,7 +44,7 @@ pub struct SimCounters {
     /// Creations, renames and removals of files and directories.
     pub names: u64,
     /// Calls to allocate space.
-    pub rooms: u64,
+    pub allocations: u64,
     /// Calls that failed for lack of descriptors.
     pub shortages: u64,
 }
@@ -170,7 +170,7 @@ impl SimDisk {
         if shared.descriptors_max.is_some_and(|most| shared.descriptors() >= most) {
             shared.counters.shortages += 1;
             let error = format!("{}: too many open files", path.display());
-            return Err(io::Error::new(SHORTAGE, error));
+            return Err(io::Error::new(OUT_OF_DESCRIPTORS, error));
         }
         Ok(())
     }
@@ -198,8 +198,8 @@ impl SimDisk {
     ///
     /// # Errors
     /// Fails if the file is missing.
-    pub fn rot(&self, path: &Path, rot: Rot) -> io::Result<bool> {
-        Ok(self.tree.lock().file(path)?.lock().rot(rot))
+    pub fn corrupt_live(&self, path: &Path, rot: LiveCorruption) -> io::Result<bool> {
+        Ok(self.tree.lock().file(path)?.lock().corrupt_live(rot))
     }
 
     /// Returns a file's whole live content.
@@ -225,7 +225,7 @@ impl SimDisk {
         })
     }
 
-    fn give_back(&self, gone: Option<Node>) {
+    fn release_space(&self, gone: Option<Node>) {
         let bytes = gone.map_or(0, |node| node.bytes());
         let mut shared = self.shared.lock();
         shared.used = shared.used.saturating_sub(bytes);
@@ -261,21 +261,21 @@ impl Disk for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.count_name();
         let replaced = self.tree.lock().rename(from, to)?;
-        self.give_back(replaced);
+        self.release_space(replaced);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.count_name();
         let gone = self.tree.lock().remove_file(path)?;
-        self.give_back(Some(gone));
+        self.release_space(Some(gone));
         Ok(())
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.count_name();
         let gone = self.tree.lock().remove_dir(dir)?;
-        self.give_back(Some(gone));
+        self.release_space(Some(gone));
         Ok(())
     }
 
@@ -324,7 +324,7 @@ impl Drop for SimFile {
 
 impl SimFile {
     /// Accounts for the disk space of a file that grows to `up_to`, or fails if the disk is full.
-    fn take_room(&self, bytes: &FileBytes, up_to: u64) -> io::Result<()> {
+    fn charge_space(&self, bytes: &FileBytes, up_to: u64) -> io::Result<()> {
         let more = up_to.saturating_sub(bytes.len());
         let mut shared = self.shared.lock();
         if more > 0 && shared.capacity.is_some_and(|capacity| shared.used + more > capacity) {
@@ -348,7 +348,7 @@ impl DiskFile for SimFile {
         let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
         let mut keep = self.shared.lock().next_write_keeps.take();
         let mut bytes = self.bytes.lock();
-        self.take_room(&bytes, at + total)?;
+        self.charge_space(&bytes, at + total)?;
         let mut at = at;
         for part in parts {
             let kept =
@@ -379,9 +379,9 @@ impl DiskFile for SimFile {
     }
 
     fn allocate(&self, from: u64, up_to: u64) -> io::Result<()> {
-        self.shared.lock().counters.rooms += 1;
+        self.shared.lock().counters.allocations += 1;
         let mut bytes = self.bytes.lock();
-        self.take_room(&bytes, up_to)?;
+        self.charge_space(&bytes, up_to)?;
         bytes.zero(from, up_to);
         Ok(())
     }

@@ -7,19 +7,19 @@
 //! elect two leaders. A torn tail was never acted on, and is truncated.
 
 mod floors;
-mod journal;
 mod record;
 mod rewrite;
+mod slot_file;
 
 pub use floors::FloorsFile;
 pub use record::SlotError;
 
 use crate::disk::{Disk, DiskFile};
 use floors::Floors;
-use journal::{Journal, Written};
 use raftline_proto::ids::{GroupId, HardState, Index, Position, Term};
 use record::StateChange;
 pub(crate) use rewrite::Rewrite;
+use slot_file::{SlotFile, Written};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,17 +47,17 @@ impl GroupState {
 pub const GROUPS_UNKNOWN: Index = Index(u64::MAX);
 
 /// Returns the metadata index through which deletions are applied, after also applying them through `through`.
-fn followed_after(before: Index, through: Index) -> Index {
+fn deletions_after(before: Index, through: Index) -> Index {
     if before == GROUPS_UNKNOWN { through } else { before.max(through) }
 }
 
 /// The contents for a state file that is built from scratch instead of being read.
 #[derive(Clone, Debug, Default)]
-pub struct Replacement {
+pub struct StateReplacement {
     /// The group states. No term may be lower than one in which this node has voted or acknowledged entries.
     pub groups: BTreeMap<GroupId, GroupState>,
     /// See [`StateFile::followed`].
-    pub followed: Index,
+    pub deletions_through: Index,
     /// The generation of the previous file.
     pub generation: u64,
     /// See [`StateFile::recorded`].
@@ -66,7 +66,7 @@ pub struct Replacement {
 
 /// Whether changed commit hints and floors justify a write on their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lazy {
+pub enum LazyWrites {
     /// Defer them until the group's next hard state or a later flush.
     Hold,
     /// Write them now. Used about once a second under traffic, and when the shard becomes idle or stops.
@@ -75,7 +75,7 @@ pub enum Lazy {
 
 /// The durable Raft state of all groups of one shard.
 pub struct StateFile<D: Disk> {
-    journal: Journal<D>,
+    slot_file: SlotFile<D>,
     floors: Floors<D>,
     groups: BTreeMap<GroupId, GroupState>,
     /// The groups whose hard state changed, or that were removed, since the last write.
@@ -83,10 +83,10 @@ pub struct StateFile<D: Disk> {
     /// Groups whose hint or floor changed.
     lazily_due: BTreeSet<GroupId>,
     /// The metadata index through which group deletions are applied, and whether it still has to be written.
-    followed: Index,
-    followed_due: bool,
+    deletions_through: Index,
+    deletions_due: bool,
     /// The last record that holds a hard state or a removal.
-    last_vital: u64,
+    last_critical_record: u64,
     recovery: StateRecovery,
 }
 
@@ -190,20 +190,20 @@ impl<D: Disk> StateFile<D> {
     /// # Errors
     /// See [`StateError`].
     pub fn open(disk: D, dir: &Path, shard: u32) -> Result<Self, StateError> {
-        let content = journal::read(&disk, dir, shard)?;
+        let content = slot_file::read(&disk, dir, shard)?;
         Self::begin(disk, dir, shard, content)
     }
 
-    fn begin(disk: D, dir: &Path, shard: u32, content: journal::Content) -> Result<Self, StateError> {
-        let failed = |source| StateError::Io { file: journal::path(dir), source };
+    fn begin(disk: D, dir: &Path, shard: u32, content: slot_file::Content) -> Result<Self, StateError> {
+        let failed = |source| StateError::Io { file: slot_file::path(dir), source };
         if content.recovery.created {
             disk.create_dir_all(dir).map_err(failed)?;
         }
-        let mut journal = Journal::after(&content, disk.clone(), dir.to_path_buf(), shard);
-        let journal::Content { groups, stale, followed, recovery, .. } = content;
+        let mut journal = SlotFile::after(&content, disk.clone(), dir.to_path_buf(), shard);
+        let slot_file::Content { groups, stale, deletions_through: followed, recovery, .. } = content;
         let states = groups.iter().map(|(group, state)| StateChange::State(*group, *state));
         let states = states.chain(stale.iter().copied().map(StateChange::Removed));
-        let states: Vec<StateChange> = states.chain(followed_body(followed)).collect();
+        let states: Vec<StateChange> = states.chain(deletions_record(followed)).collect();
         // The data may have come from the page cache, either unsynced or marked clean by a failed fsync. Rewrite and
         // fsync it before it is acted on.
         journal.begin_rewrite(states).run().map_err(failed)?;
@@ -216,14 +216,14 @@ impl<D: Disk> StateFile<D> {
         let known = known.map(|(group, state)| (*group, state.floor));
         let floors = Floors::begin(disk, dir, journal.known_synced(), known, stale).map_err(failed)?;
         Ok(Self {
-            journal,
+            slot_file: journal,
             floors,
             groups,
             due: BTreeSet::new(),
             lazily_due: BTreeSet::new(),
-            followed,
-            followed_due: false,
-            last_vital,
+            deletions_through: followed,
+            deletions_due: false,
+            last_critical_record: last_vital,
             recovery,
         })
     }
@@ -233,8 +233,8 @@ impl<D: Disk> StateFile<D> {
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn replace(disk: D, dir: &Path, shard: u32, replacement: Replacement) -> Result<(), StateError> {
-        let Replacement { mut groups, followed, generation, recorded } = replacement;
+    pub fn replace(disk: D, dir: &Path, shard: u32, replacement: StateReplacement) -> Result<(), StateError> {
+        let StateReplacement { mut groups, deletions_through: followed, generation, recorded } = replacement;
         let found =
             floors::read(&disk, dir).map_err(|source| StateError::Io { file: dir.to_path_buf(), source })?;
         let mut stale = BTreeSet::new();
@@ -248,13 +248,13 @@ impl<D: Disk> StateFile<D> {
                 None => drop(stale.insert(group)),
             }
         }
-        let generation = found.journal.map_or(generation, |(last, _)| last.max(generation));
+        let generation = found.state_synced.map_or(generation, |(last, _)| last.max(generation));
         let recovery = StateRecovery { created: true, ..StateRecovery::default() };
         Self::begin(
             disk,
             dir,
             shard,
-            journal::Content { groups, stale, followed, recovery, generation, recorded },
+            slot_file::Content { groups, stale, deletions_through: followed, recovery, generation, recorded },
         )
         .map(drop)
     }
@@ -263,7 +263,7 @@ impl<D: Disk> StateFile<D> {
     /// are too short to reach the default.
     #[must_use]
     pub fn rewritten_from(mut self, records: u64) -> Self {
-        self.journal.slots_min = records;
+        self.slot_file.slots_min = records;
         self
     }
 
@@ -284,20 +284,20 @@ impl<D: Disk> StateFile<D> {
         dir: &Path,
         shard: u32,
     ) -> Result<(BTreeMap<GroupId, GroupState>, Index), StateError> {
-        journal::read(disk, dir, shard).map(|content| (content.groups, content.followed))
+        slot_file::read(disk, dir, shard).map(|content| (content.groups, content.deletions_through))
     }
 
     /// Returns how many times a state file was opened in this directory, including this time.
     #[must_use]
     pub fn generation(&self) -> u64 {
-        self.journal.known_synced().0
+        self.slot_file.known_synced().0
     }
 
     /// Returns the number of records ever written in this directory that are known to be fsynced. It never decreases,
     /// and a restart alone does not raise it, so a lower value reveals an older copy of the directory.
     #[must_use]
     pub fn recorded(&self) -> u64 {
-        self.journal.records_synced()
+        self.slot_file.records_synced()
     }
 
     /// Returns the generation of the existing file, or `None` if there is none.
@@ -305,7 +305,7 @@ impl<D: Disk> StateFile<D> {
     /// # Errors
     /// See [`StateError`].
     pub fn generation_of(disk: &D, dir: &Path, shard: u32) -> Result<Option<u64>, StateError> {
-        let content = journal::read(disk, dir, shard)?;
+        let content = slot_file::read(disk, dir, shard)?;
         Ok((!content.recovery.created).then_some(content.generation))
     }
 
@@ -314,7 +314,7 @@ impl<D: Disk> StateFile<D> {
     /// # Errors
     /// Any I/O error.
     pub fn floors_file(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
-        floors::look(disk, dir)
+        floors::inspect(disk, dir)
     }
 
     /// Returns the floors in the floors file, regardless of the state file. Returns none if that file is missing or
@@ -390,7 +390,7 @@ impl<D: Disk> StateFile<D> {
     /// # Errors
     /// Any I/O error. The floors of the last flush then apply.
     pub fn write_floors(&mut self) -> io::Result<()> {
-        self.floors.write(self.journal.known_synced())
+        self.floors.write(self.slot_file.known_synced())
     }
 
     /// Removes a group with the next [`StateFile::begin_sync`]. The metadata log through index `followed` records its
@@ -401,27 +401,27 @@ impl<D: Disk> StateFile<D> {
             self.floors.forget(group);
             self.due.insert(group);
         }
-        self.follow(followed);
+        self.advance_deletions(followed);
     }
 
     /// Prepares for a removed group to be recreated by metadata entry `through`. Earlier metadata is then outdated, and
     /// the next [`StateFile::write_floors`] erases the group's old floor.
-    pub fn begin_anew(&mut self, through: Index) {
-        self.follow(through);
+    pub fn prepare_recreate(&mut self, through: Index) {
+        self.advance_deletions(through);
         self.floors.outdate();
     }
 
     /// Marks the metadata before entry `through` as outdated. The index is written after the pending group states.
-    pub fn follow(&mut self, through: Index) {
-        let followed = followed_after(self.followed, through);
-        self.followed_due |= std::mem::replace(&mut self.followed, followed) != followed;
+    pub fn advance_deletions(&mut self, through: Index) {
+        let followed = deletions_after(self.deletions_through, through);
+        self.deletions_due |= std::mem::replace(&mut self.deletions_through, followed) != followed;
     }
 
     /// Returns the metadata index through which this shard has applied deletions. Older metadata must not open a group,
     /// because the group and its files may since have been deleted.
     #[must_use]
-    pub fn followed(&self) -> Index {
-        self.followed
+    pub fn deletions_through(&self) -> Index {
+        self.deletions_through
     }
 
     /// Returns whether the group's hard state has changed since it was last written.
@@ -430,12 +430,12 @@ impl<D: Disk> StateFile<D> {
         self.due.contains(&group)
     }
 
-    /// Returns whether [`StateFile::begin_sync`] would write anything. [`Lazy::Flush`] includes hints and floors.
+    /// Returns whether [`StateFile::begin_sync`] would write anything. [`LazyWrites::Flush`] includes hints and floors.
     #[must_use]
-    pub fn is_due(&self, lazy: Lazy) -> bool {
-        let flush = lazy == Lazy::Flush;
+    pub fn is_due(&self, lazy: LazyWrites) -> bool {
+        let flush = lazy == LazyWrites::Flush;
         !self.due.is_empty()
-            || self.followed_due
+            || self.deletions_due
             || (flush && (!self.lazily_due.is_empty() || self.mark_wanted()))
     }
 
@@ -444,34 +444,34 @@ impl<D: Disk> StateFile<D> {
     ///
     /// # Errors
     /// Fails without disk space or descriptors. All records stay pending, and the call may be retried.
-    pub fn begin_sync(&mut self, lazy: Lazy) -> io::Result<Option<StateTicket<D>>> {
-        self.journal.end_rewrite();
-        if self.journal.is_being_rewritten() || !self.is_due(lazy) {
+    pub fn begin_sync(&mut self, lazy: LazyWrites) -> io::Result<Option<StateTicket<D>>> {
+        self.slot_file.end_rewrite();
+        if self.slot_file.is_being_rewritten() || !self.is_due(lazy) {
             return Ok(None);
         }
         let mut writing = self.due.clone();
-        if lazy == Lazy::Flush {
+        if lazy == LazyWrites::Flush {
             writing.extend(&self.lazily_due);
         }
         let mut bodies = self.bodies(&writing);
-        bodies.extend(followed_body(self.followed).filter(|_| self.followed_due));
+        bodies.extend(deletions_record(self.deletions_through).filter(|_| self.deletions_due));
         if bodies.is_empty() {
             bodies.push(StateChange::Mark);
         }
-        let file = self.journal.append(&bodies)?;
+        let file = self.slot_file.append(&bodies)?;
         let hard_states = self.due.iter().map(|group| (*group, self.get(*group).hard_state)).collect();
-        if !self.due.is_empty() || self.followed_due {
-            self.last_vital = self.journal.last_sequence();
+        if !self.due.is_empty() || self.deletions_due {
+            self.last_critical_record = self.slot_file.last_sequence();
         }
         self.due.clear();
-        self.followed_due = false;
+        self.deletions_due = false;
         self.lazily_due.retain(|group| !writing.contains(group));
-        let written = self.journal.written();
-        let work = if self.journal.wants_rewrite(self.groups.len() + self.floors.stale.len()) {
+        let written = self.slot_file.written();
+        let work = if self.slot_file.wants_rewrite(self.groups.len() + self.floors.stale.len()) {
             let mut everything =
                 self.bodies(&self.groups.keys().chain(&self.floors.stale).copied().collect());
-            everything.extend(followed_body(self.followed));
-            StateWork::Rewrite(self.journal.begin_rewrite(everything))
+            everything.extend(deletions_record(self.deletions_through));
+            StateWork::Rewrite(self.slot_file.begin_rewrite(everything))
         } else {
             StateWork::Sync(file)
         };
@@ -481,15 +481,16 @@ impl<D: Disk> StateFile<D> {
     /// Confirms a ticket that ran successfully. After a rewrite, returns the old file. Closing it frees its disk space,
     /// which may block.
     pub fn done(&mut self, ticket: StateTicket<D>) -> Option<Arc<D::File>> {
-        self.journal.synced(ticket.written);
-        self.journal.end_rewrite()
+        self.slot_file.synced(ticket.written);
+        self.slot_file.end_rewrite()
     }
 
     /// Returns whether the last hard states are fsynced but no record says so yet. Until one does, their corruption
     /// would look like a torn tail. Any later record serves, so a mark is written only if there is nothing else to
     /// flush.
     fn mark_wanted(&self) -> bool {
-        self.journal.is_synced(self.last_vital) && !self.journal.is_vouched_for(self.last_vital)
+        self.slot_file.is_synced(self.last_critical_record)
+            && !self.slot_file.is_marked_synced(self.last_critical_record)
     }
 
     fn bodies(&self, groups: &BTreeSet<GroupId>) -> Vec<StateChange> {
@@ -502,8 +503,8 @@ impl<D: Disk> StateFile<D> {
 }
 
 /// Returns the record for `followed`, or `None` if no deletion was ever applied.
-fn followed_body(followed: Index) -> Option<StateChange> {
-    (followed > Index::ZERO).then_some(StateChange::Followed(followed))
+fn deletions_record(followed: Index) -> Option<StateChange> {
+    (followed > Index::ZERO).then_some(StateChange::DeletionsThrough(followed))
 }
 
 #[cfg(test)]

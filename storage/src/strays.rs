@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 ///
 /// # Errors
 /// Fails if a file cannot be read or renamed.
-pub fn put_strays_aside<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> io::Result<Vec<PathBuf>> {
+pub fn quarantine_strays<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> io::Result<Vec<PathBuf>> {
     let (mut strays, mut foreign, mut has_own) = (Vec::new(), Vec::new(), false);
     for name in disk.list(dir)?.into_iter().filter(|name| sequence_of(name).is_some()) {
         let file = match disk.open(&dir.join(&name)) {

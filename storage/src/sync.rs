@@ -19,11 +19,11 @@ pub struct SyncTicket<D: Disk> {
     pub(crate) through: SyncPoint,
     /// A copy of the written bytes, if the ticket covers one small append to one file. The journal may take it over.
     pub(crate) redo: Option<Box<Redo>>,
-    pub(crate) unread: Option<Unread<D>>,
+    pub(crate) evictable: Option<Evictable<D>>,
 }
 
 /// A prefix of a segment that may be evicted from the page cache.
-pub(crate) struct Unread<D: Disk> {
+pub(crate) struct Evictable<D: Disk> {
     pub(crate) file: Arc<D::File>,
     pub(crate) up_to: u64,
 }
@@ -56,8 +56,8 @@ impl<D: Disk> SyncTicket<D> {
 
     /// Returns how many leading bytes of the last segment may be evicted from the page cache in this round.
     #[must_use]
-    pub fn unread_bytes(&self) -> Option<u64> {
-        self.unread.as_ref().map(|unread| unread.up_to)
+    pub fn evictable_bytes(&self) -> Option<u64> {
+        self.evictable.as_ref().map(|unread| unread.up_to)
     }
 
     /// Returns the directories to fsync.
@@ -82,7 +82,7 @@ pub struct SyncSet<D: Disk> {
     dirs: BTreeSet<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
     journal: Option<Arc<JournalWrite<D>>>,
-    unread: Vec<Unread<D>>,
+    evictable: Vec<Evictable<D>>,
 }
 
 /// With more files and directories than this, one `syncfs` is cheaper than separate fsyncs (docs/benchmarks.md).
@@ -98,7 +98,7 @@ impl<D: Disk> SyncSet<D> {
             dirs: BTreeSet::new(),
             rewrites: Vec::new(),
             journal: None,
-            unread: Vec::new(),
+            evictable: Vec::new(),
         }
     }
 
@@ -106,7 +106,8 @@ impl<D: Disk> SyncSet<D> {
     pub fn add(&mut self, ticket: &SyncTicket<D>) {
         // Logs share no files, but groups created in one turn share their parent directory.
         self.files.extend(ticket.files.iter().map(Arc::clone));
-        self.unread.extend(ticket.unread.iter().map(|it| Unread { file: Arc::clone(&it.file), ..*it }));
+        self.evictable
+            .extend(ticket.evictable.iter().map(|it| Evictable { file: Arc::clone(&it.file), ..*it }));
         for dir in &ticket.dirs {
             if !self.dirs.contains(dir) {
                 self.dirs.insert(dir.clone());
@@ -155,11 +156,11 @@ impl<D: Disk> SyncSet<D> {
                 dirs: Vec::new(),
                 rewrites: Vec::new(),
                 journal: None,
-                unread: Vec::new(),
+                evictable: Vec::new(),
             })
             .collect();
         let width = split.len();
-        split[width - 1].unread = self.unread;
+        split[width - 1].evictable = self.evictable;
         split[self.files.len() % width].journal = self.journal;
         for (nth, file) in self.files.into_iter().enumerate() {
             split[nth % width].files.push(file);
@@ -189,7 +190,7 @@ pub struct SyncPart<D: Disk> {
     dirs: Vec<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
     journal: Option<Arc<JournalWrite<D>>>,
-    unread: Vec<Unread<D>>,
+    evictable: Vec<Evictable<D>>,
 }
 
 impl<D: Disk> SyncPart<D> {
@@ -200,7 +201,7 @@ impl<D: Disk> SyncPart<D> {
     pub fn run(&self) -> io::Result<()> {
         self.journal.iter().try_for_each(|write| write.run())?;
         sync_files(&self.disk, &self.files, &self.dirs)?;
-        self.unread.iter().for_each(|unread| unread.file.expect_no_read(unread.up_to));
+        self.evictable.iter().for_each(|unread| unread.file.evict_from_cache(unread.up_to));
         self.rewrites.iter().try_for_each(|rewrite| rewrite.run())
     }
 }
@@ -217,7 +218,7 @@ const SYNC_STEPS: usize = 16;
 
 fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
     for some in files.chunks(files.len().div_ceil(SYNC_STEPS).max(1)) {
-        some.iter().skip(1).for_each(|file| file.expect_sync());
+        some.iter().skip(1).for_each(|file| file.start_write_back());
         some.iter().try_for_each(|file| file.sync_data())?;
     }
     for dir in dirs {

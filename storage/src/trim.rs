@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::vec;
 
 /// A segment that becomes the log's first once its marked header is durable.
-pub(crate) struct Beginning<D: Disk> {
+pub(crate) struct PendingStart<D: Disk> {
     pub(crate) sequence: u64,
     /// The index of its first entry.
     pub(crate) first: Index,
@@ -30,7 +30,7 @@ pub(crate) struct Beginning<D: Disk> {
 
 /// The effect of one or more completed trims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LetGo {
+pub struct TrimReport {
     /// The old start: the entry before the first entry, and the first offset.
     pub before: (EntryId, Offset),
     /// The new start, in the same form.
@@ -41,7 +41,7 @@ pub struct LetGo {
 
 /// The prefix of a log that retention no longer covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outlived {
+pub struct ExpiredPrefix {
     /// The records below this offset may be deleted.
     pub below: Offset,
     /// The limit that the last of those records exceeds.
@@ -55,12 +55,12 @@ impl<D: Disk> Log<D> {
     /// `bytes_max` would remain. It excludes segments with an entry at or above `up_to`. The last segment expires only
     /// by age.
     #[must_use]
-    pub fn outlived(
+    pub fn expired_prefix(
         &self,
         older_than: Option<Timestamp>,
         bytes_max: Option<u64>,
         up_to: Index,
-    ) -> Option<Outlived> {
+    ) -> Option<ExpiredPrefix> {
         let too_old = |time: Option<Timestamp>| older_than.is_some_and(|limit| time < Some(limit));
         let mut left = self.bytes();
         let mut outlived = None;
@@ -80,16 +80,16 @@ impl<D: Disk> Log<D> {
             if has_records && (too_much || !timeless) {
                 let reason = match outlived {
                     // This segment expires for a different reason, so report it after the earlier ones are deleted.
-                    Some(Outlived { reason: TrimReason::Size, .. }) if !too_much && !timeless => break,
+                    Some(ExpiredPrefix { reason: TrimReason::Size, .. }) if !too_much && !timeless => break,
                     // This segment may be too old, but not all earlier ones are.
-                    Some(Outlived { reason: TrimReason::Size, .. }) if too_much => TrimReason::Size,
+                    Some(ExpiredPrefix { reason: TrimReason::Size, .. }) if too_much => TrimReason::Size,
                     _ if expired && time.is_some() => TrimReason::Age,
                     _ if too_much => TrimReason::Size,
                     // A segment without records takes the reason of those before it.
-                    Some(Outlived { reason, .. }) => reason,
+                    Some(ExpiredPrefix { reason, .. }) => reason,
                     None => TrimReason::Age,
                 };
-                outlived = Some(Outlived { below: segment.next_offset, reason });
+                outlived = Some(ExpiredPrefix { below: segment.next_offset, reason });
             }
         }
         outlived
@@ -104,10 +104,10 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// Fails if the new first segment's header cannot be written. The log is unchanged.
     pub fn trim(&mut self, below: Offset, up_to: Index) -> io::Result<bool> {
-        if self.beginning.is_some() {
+        if self.pending_start.is_some() {
             return Ok(true);
         }
-        let nth = self.deleted(below, up_to);
+        let nth = self.trimmable_count(below, up_to);
         if nth == 0 || self.files.is_pinned() {
             return Ok(false);
         }
@@ -117,25 +117,25 @@ impl<D: Disk> Log<D> {
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         self.segments[nth].header = header;
         let (sequence, first, after) = (header.sequence, header.base_index(), self.durability.tickets);
-        self.beginning = Some(Beginning { sequence, first, file, after });
+        self.pending_start = Some(PendingStart { sequence, first, file, after });
         Ok(true)
     }
 
     /// Returns the first entry that [`Log::trim`] would keep, or `None` if it would remove no record.
     #[must_use]
-    pub fn first_left(&self, below: Offset, up_to: Index) -> Option<Index> {
-        let header = &self.segments.get(self.deleted(below, up_to))?.header;
+    pub fn first_retained(&self, below: Offset, up_to: Index) -> Option<Index> {
+        let header = &self.segments.get(self.trimmable_count(below, up_to))?.header;
         (header.base_offset > self.start.1).then(|| header.base_index())
     }
 
     /// Returns the combined effect of the trims completed since the last call.
-    pub fn take_let_go(&mut self) -> Option<LetGo> {
-        self.let_go.take().map(|let_go| *let_go)
+    pub fn take_trim_report(&mut self) -> Option<TrimReport> {
+        self.trim_report.take().map(|let_go| *let_go)
     }
 
     /// Completes a trim to segment `sequence`, whose start flag is durable. It no longer matters which earlier files a
     /// power cut restores.
-    pub(crate) fn begin_with(&mut self, sequence: u64) {
+    pub(crate) fn complete_trim(&mut self, sequence: u64) {
         let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == sequence) else {
             return;
         };
@@ -152,15 +152,15 @@ impl<D: Disk> Log<D> {
                 self.durability.dead.push((sequence, Position::ZERO));
             }
         }
-        self.let_go = Some(Box::new(match self.take_let_go() {
-            Some(earlier) => LetGo { before: earlier.before, start, bytes: earlier.bytes + bytes },
-            None => LetGo { before, start, bytes },
+        self.trim_report = Some(Box::new(match self.take_trim_report() {
+            Some(earlier) => TrimReport { before: earlier.before, start, bytes: earlier.bytes + bytes },
+            None => TrimReport { before, start, bytes },
         }));
     }
 
     /// Returns how many leading segments hold no record at or above `below` and no entry at or above `up_to`. Never
     /// counts the last segment.
-    fn deleted(&self, below: Offset, up_to: Index) -> usize {
+    fn trimmable_count(&self, below: Offset, up_to: Index) -> usize {
         let goes = |segment: &crate::segment::Segment| segment.next_offset <= below && segment.up_to <= up_to;
         let count = self.segments.iter().take_while(|segment| goes(segment)).count();
         count.min(self.segments.len().saturating_sub(1))
@@ -238,7 +238,7 @@ impl<D: Disk> Log<D> {
             &dyn Fn() -> vec::IntoIter<OffsetAndTime>,
         ) -> ControlFlow<OffsetAndTime>,
     ) -> Result<Option<OffsetAndTime>, ReadError> {
-        let Some((nth, point)) = self.place_of(from.max(self.start.1))? else { return Ok(None) };
+        let Some((nth, point)) = self.locate_offset(from.max(self.start.1))? else { return Ok(None) };
         // Use a single cursor, because a read view has too few index points to restart from.
         let mut cursor = self.cursor_from(nth, point);
         cursor.ahead(SEARCH_BYTES);

@@ -1,6 +1,6 @@
 //! Truncates the end of a log, or resets it to a new start. `trim` removes entries at the front.
 
-use crate::disk::{Disk, is_shortage};
+use crate::disk::{Disk, is_out_of_descriptors};
 use crate::error::AppendError;
 use crate::log::Log;
 use crate::memberships::Memberships;
@@ -10,7 +10,7 @@ use raftline_proto::ids::{EntryId, Index, Offset, Position};
 use std::io;
 
 /// A segment that a truncation or reset could not create, for lack of disk space or descriptors.
-pub(crate) struct Owed {
+pub(crate) struct PendingSegment {
     /// The sequences of the segments that it will replace.
     pub(crate) dead: Vec<u64>,
     /// The position after all bytes written to those segments.
@@ -18,12 +18,12 @@ pub(crate) struct Owed {
     /// The position after their last entry.
     pub(crate) end: Position,
     /// Whether the segment starts a new log, after a reset.
-    pub(crate) anew: bool,
+    pub(crate) is_reset: bool,
 }
 
 /// Returns whether the error is a lack of disk space or descriptors, and so may be retried.
-fn is_for_room(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::StorageFull || is_shortage(error)
+fn is_out_of_resources(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::StorageFull || is_out_of_descriptors(error)
 }
 
 impl<D: Disk> Log<D> {
@@ -48,7 +48,7 @@ impl<D: Disk> Log<D> {
             from > clean_through,
             "truncation from {from}, but the log is compacted through {clean_through}"
         );
-        let begins_at = self.beginning.as_ref().map(|beginning| beginning.first);
+        let begins_at = self.pending_start.as_ref().map(|beginning| beginning.first);
         assert!(
             begins_at.is_none_or(|first| from > first),
             "truncation from {from}, but the log is to begin with entry {begins_at:?}"
@@ -75,7 +75,7 @@ impl<D: Disk> Log<D> {
         let end = shortened.end_position();
         match self.open_segment(keep, previous, shortened.next_offset) {
             Ok(()) => {}
-            Err(error) if is_for_room(&error) => self.owe(keep, false),
+            Err(error) if is_out_of_resources(&error) => self.defer_segment(keep, false),
             Err(error) => return Err(error),
         }
         if keep > nth {
@@ -107,8 +107,8 @@ impl<D: Disk> Log<D> {
         let before = std::mem::replace(&mut self.memberships, Memberships::starting_with(membership));
         let owes = match self.open_segment(0, previous, offset) {
             Ok(()) => false,
-            Err(error) if is_for_room(&error) => {
-                self.owe(0, true);
+            Err(error) if is_out_of_resources(&error) => {
+                self.defer_segment(0, true);
                 true
             }
             Err(source) => {
@@ -116,7 +116,7 @@ impl<D: Disk> Log<D> {
                 return Err(AppendError { last: self.last(), source });
             }
         };
-        self.beginning = None;
+        self.pending_start = None;
         self.start = (previous, offset);
         self.terms.clear();
         // Until the new segment is durable, a power cut restores the old log. So no entry counts as durable, not even
@@ -131,28 +131,30 @@ impl<D: Disk> Log<D> {
 
     /// Keeps the first `keep` segments and postpones creating the next one. The other files stay until then, so a
     /// restart undoes the truncation. That is safe, because nothing has been acknowledged since.
-    fn owe(&mut self, keep: usize, anew: bool) {
+    fn defer_segment(&mut self, keep: usize, anew: bool) {
         self.stop_filling();
         let (written, end) = (self.written_position(), self.end_position());
-        let owed = self.owed.get_or_insert_with(|| Box::new(Owed { dead: Vec::new(), written, end, anew }));
+        let owed = self.pending_segment.get_or_insert_with(|| {
+            Box::new(PendingSegment { dead: Vec::new(), written, end, is_reset: anew })
+        });
         (owed.written, owed.end) = (written, end);
-        owed.anew |= anew;
+        owed.is_reset |= anew;
         owed.dead.extend(self.segments.drain(keep..).map(|segment| segment.header.sequence));
         self.sealed = true;
     }
 
     /// Returns whether a truncation or reset is still waiting for disk space for its new segment.
     #[must_use]
-    pub fn owes_segment(&self) -> bool {
-        self.owed.is_some()
+    pub fn has_pending_segment(&self) -> bool {
+        self.pending_segment.is_some()
     }
 
     /// Creates the pending segment, if any. The next write would also do so.
     ///
     /// # Errors
     /// Fails if the segment still cannot be created.
-    pub fn pay(&mut self) -> io::Result<()> {
-        match self.owed {
+    pub fn create_pending_segment(&mut self) -> io::Result<()> {
+        match self.pending_segment {
             Some(_) => self.open_segment(self.segments.len(), self.last(), self.next_offset()),
             None => Ok(()),
         }

@@ -1,7 +1,7 @@
 //! Buffers appended entries, in order, until the log writes them.
 
 use crate::index::batch_time_max;
-use crate::roll::is_too_late;
+use crate::roll::exceeds_segment_ms;
 use bytes::Bytes;
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
@@ -127,7 +127,7 @@ impl WriteBuffer {
         for entry in &self.entries {
             let bytes = run.bytes + entry.header.entry_bytes();
             let fits = bytes <= bytes_max
-                && !is_too_late(time_first, entry.time_max, segment_ms)
+                && !exceeds_segment_ms(time_first, entry.time_max, segment_ms)
                 && entry.place.allows(base_offset, entry.header.base_offset, in_snapshot);
             if run.count > 0 && !fits {
                 break;

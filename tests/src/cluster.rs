@@ -78,7 +78,7 @@ impl Cluster {
     }
 
     /// Sets the executable that brokers use from their next start.
-    pub fn run(&mut self, program: &Path) {
+    pub fn set_program(&mut self, program: &Path) {
         program.clone_into(&mut self.program);
     }
 
@@ -158,7 +158,7 @@ impl Cluster {
     }
 
     /// Sends SIGTERM to a broker without waiting.
-    pub fn ask_to_stop(&self, node: NodeId) {
+    pub fn request_stop(&self, node: NodeId) {
         self.signal(node, Signal::TERM);
     }
 
@@ -208,7 +208,7 @@ impl Cluster {
 
     /// Connects a client, waiting until a broker responds.
     pub async fn client(&self) -> Client {
-        let config = ClientConfig::default().connect_timeout(PATIENCE);
+        let config = ClientConfig::default().connect_timeout(TEST_TIMEOUT);
         match Client::connect(self.addresses(), config).await {
             Ok(client) => client,
             Err(error) => panic!("no client: {error}"),
@@ -294,14 +294,14 @@ impl Drop for Cluster {
 }
 
 /// The timeout of any step of a test. It is generous so that a busy machine does not cause failures.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls `ask` until it returns a value.
 ///
 /// # Panics
-/// Panics if there is no value after [`PATIENCE`].
+/// Panics if there is no value after [`TEST_TIMEOUT`].
 pub async fn wait_for<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    let answered = tokio::time::timeout(PATIENCE, async {
+    let answered = tokio::time::timeout(TEST_TIMEOUT, async {
         loop {
             if let Some(answer) = ask().await {
                 return answer;
@@ -311,7 +311,7 @@ pub async fn wait_for<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) ->
     });
     match answered.await {
         Ok(answer) => answer,
-        Err(_) => panic!("waited {PATIENCE:?} for {what}"),
+        Err(_) => panic!("waited {TEST_TIMEOUT:?} for {what}"),
     }
 }
 

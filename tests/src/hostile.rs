@@ -74,23 +74,23 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     let started = wall_clock();
     let rounds = hostile.frames.div_ceil(ROUND_FRAMES_MAX).max(1);
     let (mut alone, mut beside_sound, mut beside_hostile) =
-        (Took::default(), Took::default(), Took::default());
+        (RoundTrips::default(), RoundTrips::default(), RoundTrips::default());
     let (mut closed, mut seconds) = (0, 0.0);
     let mut before = None;
     for round in 0..rounds {
         let part = Hostile { frames: hostile.frames / rounds, seed: hostile.seed + round, ..hostile };
-        let meter = Meter::start(target)?;
+        let meter = LatencyProbe::start(target)?;
         tokio::time::sleep(QUIET).await;
         meter.stop(&mut alone)?;
-        let meter = Meter::start(target)?;
-        send_from_outside(target, part, Frames::Sound).await?;
+        let meter = LatencyProbe::start(target)?;
+        send_from_child_process(target, part, Frames::Valid).await?;
         meter.stop(&mut beside_sound)?;
         if before.is_none() {
             before = Some(idle::memory(&cluster, node)?);
         }
-        let meter = Meter::start(target)?;
+        let meter = LatencyProbe::start(target)?;
         let begun = wall_clock();
-        closed += send_from_outside(target, part, Frames::Hostile).await?;
+        closed += send_from_child_process(target, part, Frames::Hostile).await?;
         seconds += begun.elapsed().as_secs_f64();
         meter.stop(&mut beside_hostile)?;
     }
@@ -106,7 +106,8 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     println!("another connection's Metadata, alone:                         {alone}");
     println!("another connection's Metadata, beside as many sound requests: {beside_sound}");
     println!("another connection's Metadata, beside the hostile ones:       {beside_hostile}");
-    let ratio = |part| beside_hostile.at(part).as_secs_f64() / beside_sound.at(part).as_secs_f64();
+    let ratio =
+        |part| beside_hostile.percentile(part).as_secs_f64() / beside_sound.percentile(part).as_secs_f64();
     println!("hostile to sound: p50 {:.2}, p99 {:.2}", ratio(50), ratio(99));
     println!("resident at most: {} KiB before, {} KiB after", before.peak_kib, after.peak_kib);
     let grown = after.peak_kib.saturating_sub(before.peak_kib);
@@ -160,7 +161,11 @@ fn secure(folder: &std::path::Path, listener: ListenerSecurity) -> anyhow::Resul
 
 /// Runs the senders in an idle-priority child process, which approximates a separate machine. Returns the number of
 /// connections that the broker closed.
-async fn send_from_outside(target: &HostileTarget, hostile: Hostile, frames: Frames) -> anyhow::Result<u64> {
+async fn send_from_child_process(
+    target: &HostileTarget,
+    hostile: Hostile,
+    frames: Frames,
+) -> anyhow::Result<u64> {
     let mut arguments = vec![
         "senders".to_owned(),
         target.folder.display().to_string(),
@@ -175,7 +180,7 @@ async fn send_from_outside(target: &HostileTarget, hostile: Hostile, frames: Fra
     for (name, value) in numbers {
         arguments.extend([name.to_owned(), value.to_string()]);
     }
-    if frames == Frames::Sound {
+    if frames == Frames::Valid {
         arguments.push("--sound".to_owned());
     }
     let this = std::env::current_exe()?;
@@ -199,7 +204,7 @@ async fn send_from_outside(target: &HostileTarget, hostile: Hostile, frames: Fra
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frames {
     /// Well-formed requests, as clients send them.
-    Sound,
+    Valid,
     /// Randomly corrupted requests.
     Hostile,
 }
@@ -221,7 +226,7 @@ pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
                     due += pause;
                     thread::sleep(due.saturating_duration_since(wall_clock()));
                     let bytes = match frames {
-                        Frames::Sound => sized(&whole(&mut rng).frame()),
+                        Frames::Valid => sized(&valid_request(&mut rng).frame()),
                         Frames::Hostile => hostile_bytes(&mut rng),
                     };
                     sender.send(&bytes, &mut rng);
@@ -237,19 +242,19 @@ pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
 }
 
 /// A well-formed request, before any corruption.
-struct Whole {
+struct ValidRequest {
     api: Api,
     version: i16,
     body: Vec<u8>,
 }
 
-impl Whole {
+impl ValidRequest {
     fn frame(&self) -> Bytes {
         frame(self.api, self.version, &self.body)
     }
 }
 
-fn whole(rng: &mut Random) -> Whole {
+fn valid_request(rng: &mut Random) -> ValidRequest {
     let all: Vec<Api> = Api::all().collect();
     let api = all[rng.below(all.len())];
     let versions = usize::try_from(api.last_version() - api.first_version()).expect("versions ascend");
@@ -265,7 +270,7 @@ fn whole(rng: &mut Random) -> Whole {
             made.map(|()| encoded.to_vec()).unwrap_or_default()
         }
     };
-    Whole { api, version, body }
+    ValidRequest { api, version, body }
 }
 
 fn sized(frame: &[u8]) -> Vec<u8> {
@@ -275,7 +280,7 @@ fn sized(frame: &[u8]) -> Vec<u8> {
 
 /// Generates one size-prefixed frame whose body, header or size may be corrupt.
 fn hostile_bytes(rng: &mut Random) -> Vec<u8> {
-    let mut request = whole(rng);
+    let mut request = valid_request(rng);
     if !rng.one_in(8) {
         request.body = mutate(&request.body, rng).to_vec();
     }
@@ -313,10 +318,10 @@ impl Sender {
         if self.stream.is_none() {
             self.frames_left = 1 + rng.below(FRAMES_MAX);
             self.stream = match self.frames {
-                Frames::Sound => self.target.connect_well().ok(),
+                Frames::Valid => self.target.connect().ok(),
                 // The broker may already have closed the connection after a corrupt login.
                 Frames::Hostile => {
-                    self.target.connect_somehow(rng).or_else(|_| self.target.connect_well()).ok()
+                    self.target.connect_misbehaving(rng).or_else(|_| self.target.connect()).ok()
                 }
             };
         }
@@ -347,33 +352,39 @@ fn is_open(TargetConnection { socket, stream }: &mut TargetConnection) -> bool {
 }
 
 /// A well-behaved connection that times repeated Metadata requests.
-struct Meter {
+struct LatencyProbe {
     stop: Arc<AtomicBool>,
     asking: thread::JoinHandle<io::Result<Vec<Duration>>>,
 }
 
 /// The durations of the measured round trips.
 #[derive(Default)]
-struct Took(Vec<Duration>);
+struct RoundTrips(Vec<Duration>);
 
-impl Took {
+impl RoundTrips {
     /// Returns the round-trip time at percentile `part`.
-    fn at(&self, part: usize) -> Duration {
+    fn percentile(&self, part: usize) -> Duration {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
         sorted.get(sorted.len() * part / 100).copied().unwrap_or_default()
     }
 }
 
-impl std::fmt::Display for Took {
+impl std::fmt::Display for RoundTrips {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{} round trips, p50 {:?}, p99 {:?}", self.0.len(), self.at(50), self.at(99))
+        write!(
+            formatter,
+            "{} round trips, p50 {:?}, p99 {:?}",
+            self.0.len(),
+            self.percentile(50),
+            self.percentile(99)
+        )
     }
 }
 
-impl Meter {
+impl LatencyProbe {
     fn start(target: &HostileTarget) -> io::Result<Self> {
-        let mut connection = target.connect_well()?;
+        let mut connection = target.connect()?;
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let asking = thread::Builder::new().name("meter".to_owned()).spawn(move || {
@@ -384,7 +395,7 @@ impl Meter {
             let request = [&size.to_be_bytes()[..], &request].concat();
             while !stopped.load(Ordering::Relaxed) {
                 let begun = wall_clock();
-                connection.ask(&request)?;
+                connection.round_trip(&request)?;
                 took.push(begun.elapsed());
                 thread::sleep(Duration::from_millis(2));
             }
@@ -394,7 +405,7 @@ impl Meter {
     }
 
     /// Ends the measurement and appends its samples to `to`.
-    fn stop(self, to: &mut Took) -> anyhow::Result<()> {
+    fn stop(self, to: &mut RoundTrips) -> anyhow::Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let asked = self.asking.join().map_err(|_| anyhow::anyhow!("the meter panicked"))?;
         to.0.extend(asked.context("the well-behaved connection failed")?);

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 
 /// The cluster's contents and the timing of the measurement.
 #[derive(Clone, Copy, Debug)]
-pub struct Idle {
+pub struct IdleOptions {
     /// The number of topics, each with three partitions of three replicas.
     pub topics: u32,
     /// The MiB to write beforehand, in 1 KiB records spread over all partitions.
@@ -41,7 +41,7 @@ pub struct Cost {
 ///
 /// # Errors
 /// Fails if a request fails or the system is not Linux.
-pub async fn measure(program: &str, idle: Idle) -> anyhow::Result<()> {
+pub async fn measure(program: &str, idle: IdleOptions) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "idle", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
@@ -60,7 +60,7 @@ pub async fn measure(program: &str, idle: Idle) -> anyhow::Result<()> {
         cluster.kill_all();
         let begun = wall_clock();
         cluster.start_all();
-        every_partition_answers(&client, &names).await?;
+        wait_for_end_offsets(&client, &names).await?;
         println!(
             "restart with {} MiB in each broker: every partition readable after {:.1} s",
             idle.load_mib,
@@ -97,7 +97,7 @@ async fn load(client: &Client, topics: &[String], mib: u64) -> anyhow::Result<()
 const RECORD_BYTES: usize = 1024;
 
 /// Waits until each partition returns its end offset, which requires a leader that has committed in its own term.
-async fn every_partition_answers(client: &Client, topics: &[String]) -> anyhow::Result<()> {
+async fn wait_for_end_offsets(client: &Client, topics: &[String]) -> anyhow::Result<()> {
     for topic in topics {
         for partition in 0..3 {
             client.admin().offset(topic, PartitionIndex(partition), StartAt::End).await?;
@@ -107,7 +107,7 @@ async fn every_partition_answers(client: &Client, topics: &[String]) -> anyhow::
 }
 
 /// Waits for the brokers to become idle, then measures and prints each one's usage.
-async fn watch(cluster: &Cluster, idle: Idle, when: &str) -> anyhow::Result<()> {
+async fn watch(cluster: &Cluster, idle: IdleOptions, when: &str) -> anyhow::Result<()> {
     println!(
         "{when}: left alone for {} s, then watched for {} s",
         idle.settle.as_secs(),
@@ -115,10 +115,10 @@ async fn watch(cluster: &Cluster, idle: Idle, when: &str) -> anyhow::Result<()> 
     );
     tokio::time::sleep(idle.settle).await;
     let before =
-        cluster.nodes().into_iter().map(|node| spent(cluster, node)).collect::<Result<Vec<_>, _>>()?;
+        cluster.nodes().into_iter().map(|node| cpu_time(cluster, node)).collect::<Result<Vec<_>, _>>()?;
     tokio::time::sleep(idle.watch).await;
     for (node, before) in cluster.nodes().into_iter().zip(before) {
-        let used = spent(cluster, node)?.saturating_sub(before);
+        let used = cpu_time(cluster, node)?.saturating_sub(before);
         let cost = cost(cluster, node, used, idle.watch)?;
         println!(
             "  broker {node}: {:.2} % of a core, {:.1} MiB resident, {:.1} MiB of it anonymous",
@@ -159,7 +159,7 @@ fn cost(cluster: &Cluster, node: NodeId, used: Duration, watched: Duration) -> a
 }
 
 /// Returns a broker's user and system CPU time so far.
-fn spent(cluster: &Cluster, node: NodeId) -> anyhow::Result<Duration> {
+fn cpu_time(cluster: &Cluster, node: NodeId) -> anyhow::Result<Duration> {
     let stat = proc_file(cluster, node, "stat")?;
     // Field 2 is the program's name in parentheses, and may contain spaces. User and system time are fields 14 and 15.
     let after_name = stat.rsplit_once(')').context("no name in /proc/PID/stat")?.1;

@@ -6,11 +6,11 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
-pub mod disturbed;
 pub mod hostile;
 pub mod idle;
 pub mod inputs;
-pub mod interrupted;
+pub mod interference;
+pub mod interruptions;
 pub mod mutations;
 pub mod versions;
 

@@ -9,11 +9,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use raftline_tests::disturbed::{self, Deleting, Starved};
 use raftline_tests::hostile::{Frames, Hostile, HostileTarget};
-use raftline_tests::idle::Idle;
-use raftline_tests::interrupted;
-use raftline_tests::mutations::judge::{self, Choice};
+use raftline_tests::idle::IdleOptions;
+use raftline_tests::interference::{self, DeletionOptions, StarvationOptions};
+use raftline_tests::interruptions;
+use raftline_tests::mutations::runner::{self, Selection};
 use raftline_tests::versions;
 
 /// Run Raftline's simulator, mutants and cluster measurements.
@@ -156,18 +156,18 @@ fn main() -> ExitCode {
         Command::Deleting(args) => deleting(&args),
         Command::Starved(args) => starved(&args),
         Command::Interrupted { rounds } => {
-            with_brokers(async |program| interrupted::interrupted(program, rounds.max(1)).await)
+            with_brokers(async |program| interruptions::measure(program, rounds.max(1)).await)
         }
         Command::Versions { before } => {
-            with_brokers(async |program| versions::versions(Path::new(program), &before).await)
+            with_brokers(async |program| versions::run(Path::new(program), &before).await)
         }
         Command::Hostile(args) => hostile(args.what()),
-        Command::Mutations { essential: true, .. } => mutations(Choice::Essential),
-        Command::Mutations { names, .. } if names.is_empty() => mutations(Choice::All),
-        Command::Mutations { names, .. } => mutations(Choice::Named(&names)),
+        Command::Mutations { essential: true, .. } => mutations(Selection::Essential),
+        Command::Mutations { names, .. } if names.is_empty() => mutations(Selection::All),
+        Command::Mutations { names, .. } => mutations(Selection::Named(&names)),
         Command::Senders { folder, what, sound } => {
             let target = HostileTarget::find(&folder, what.listener).expect("the broker listens");
-            let frames = if sound { Frames::Sound } else { Frames::Hostile };
+            let frames = if sound { Frames::Valid } else { Frames::Hostile };
             println!("{}", raftline_tests::hostile::send(&target, what.what(), frames));
             ExitCode::SUCCESS
         }
@@ -177,12 +177,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn mutations(choice: Choice<'_>) -> ExitCode {
-    exit_code(judge::run(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), choice))
+fn mutations(choice: Selection<'_>) -> ExitCode {
+    exit_code(runner::run(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), choice))
 }
 
 fn idle_cost(args: &IdleArgs) -> ExitCode {
-    let idle = Idle {
+    let idle = IdleOptions {
         topics: args.topics,
         load_mib: args.load_mib,
         settle: Duration::from_secs(args.settle),
@@ -192,18 +192,18 @@ fn idle_cost(args: &IdleArgs) -> ExitCode {
 }
 
 fn deleting(args: &DeletingArgs) -> ExitCode {
-    let deleting = Deleting {
+    let deleting = DeletionOptions {
         partitions: args.partitions.max(1),
         mib: args.mib,
         watch: Duration::from_secs(args.watch),
         rounds: args.rounds.max(1),
     };
-    with_brokers(async |program| disturbed::deleting(program, deleting).await)
+    with_brokers(async |program| interference::measure_deletion(program, deleting).await)
 }
 
 fn starved(args: &StarvedArgs) -> ExitCode {
-    let starved = Starved { loops: args.loops, watch: Duration::from_secs(args.watch) };
-    with_brokers(async |program| disturbed::starved(program, starved).await)
+    let starved = StarvationOptions { loops: args.loops, watch: Duration::from_secs(args.watch) };
+    with_brokers(async |program| interference::measure_starvation(program, starved).await)
 }
 
 fn hostile(hostile: Hostile) -> ExitCode {

@@ -1,7 +1,7 @@
 //! Mutation testing: deliberate bugs, called mutants, that the tests must catch.
 //!
-//! `tests/mutations/*.toml` defines the mutants. [`plant`] compiles them all into one copy of the source, each behind a
-//! run-time check of its name. [`judge`] then enables them one at a time. The real source contains no trace of them.
+//! `tests/mutations/*.toml` defines the mutants. [`instrumentation`] compiles them all into one copy of the source, each behind a
+//! run-time check of its name. [`runner`] then enables them one at a time. The real source contains no trace of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-pub mod judge;
-pub mod plant;
+pub mod instrumentation;
+pub mod runner;
 
 /// The environment variable that holds the name of the enabled mutant.
 pub const SWITCH: &str = "PLANTED_FAULT";
@@ -18,7 +18,7 @@ pub const SWITCH: &str = "PLANTED_FAULT";
 /// A deliberate bug, defined as a few replacements in the source.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct PlantedFault {
+pub struct Mutant {
     /// A unique name of hyphenated words.
     pub name: String,
     /// A one-sentence description of the bug.
@@ -40,7 +40,7 @@ fn default_seeds() -> u64 {
     1000
 }
 
-impl PlantedFault {
+impl Mutant {
     /// Returns the name filter of the tests that must catch this mutant, if there is one.
     #[must_use]
     pub fn tests(&self) -> Option<&str> {
@@ -75,17 +75,17 @@ pub struct Edit {
 ///
 /// # Errors
 /// Fails if a file cannot be read or parsed, or two mutants have the same name.
-pub fn read(root: &Path) -> Result<Vec<PlantedFault>> {
+pub fn read(root: &Path) -> Result<Vec<Mutant>> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct List {
-        fault: Vec<PlantedFault>,
+        fault: Vec<Mutant>,
     }
 
     let folder = root.join("tests/mutations");
     let mut lists = fs::read_dir(&folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     lists.sort();
-    let mut faults: Vec<PlantedFault> = Vec::new();
+    let mut faults: Vec<Mutant> = Vec::new();
     for list in lists {
         let text = fs::read_to_string(&list)?;
         let List { fault } = toml::from_str(&text)

@@ -13,7 +13,7 @@ use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, 
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 
-use crate::cluster::{Cluster, PATIENCE, wait_for};
+use crate::cluster::{Cluster, TEST_TIMEOUT, wait_for};
 
 const TOPIC: &str = "upgraded";
 
@@ -24,13 +24,13 @@ const PACE: Duration = Duration::from_millis(2);
 const GROUPS: u32 = 12;
 
 /// The number of records written between two broker restarts.
-const BETWEEN: u64 = 500;
+const RECORDS_PER_STEP: u64 = 500;
 
 /// Upgrades a cluster from the `raftline` binary `before` to `program`.
 ///
 /// # Errors
 /// Fails if a request fails, or a record is lost, duplicated or reordered.
-pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
+pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(before.to_str().context("a path that is not text")?, "versions", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
@@ -41,17 +41,17 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
     let raises_level = client.admin().node_status(NodeId(1)).await?.feature_level_max < FEATURE_LEVEL_MAX;
 
     let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let load = tokio::spawn(write_on(client.clone(), Arc::clone(&stop), Arc::clone(&written)));
+    let load = tokio::spawn(produce_until_stopped(client.clone(), Arc::clone(&stop), Arc::clone(&written)));
     // Upgrade, roll back and upgrade again, starting with a different broker each time.
     for (next, order) in [(program, [1, 2, 3]), (before, [3, 1, 2]), (program, [2, 3, 1])] {
         for node in order.map(NodeId) {
             cluster.stop(node);
-            cluster.run(next);
+            cluster.set_program(next);
             cluster.start_broker(node);
-            whole(&cluster, &client, node).await;
-            let enough = written.load(Ordering::Relaxed) + BETWEEN;
+            wait_until_in_sync(&cluster, &client, node).await;
+            let enough = written.load(Ordering::Relaxed) + RECORDS_PER_STEP;
             wait_for("the load", async || (written.load(Ordering::Relaxed) >= enough).then_some(())).await;
-            groups(&client, written.load(Ordering::Relaxed)).await?;
+            check_groups(&client, written.load(Ordering::Relaxed)).await?;
             println!("broker {node} runs {}", next.display());
             if raises_level && (next == before || node.0 != order[2]) {
                 let finalized = client.admin().finalize_upgrade(Some(FEATURE_LEVEL_MAX)).await;
@@ -66,15 +66,15 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
     println!("finalized: feature level {level}");
 
     if raises_level {
-        refuse(&mut cluster, NodeId(3), before).await?;
-        cluster.run(program);
+        check_old_version_refuses(&mut cluster, NodeId(3), before).await?;
+        cluster.set_program(program);
     } else {
         println!("both versions have this feature level, so a broker can still go back");
         cluster.stop(NodeId(3));
-        cluster.run(before);
+        cluster.set_program(before);
     }
     cluster.start_all();
-    whole(&cluster, &client, NodeId(3)).await;
+    wait_until_in_sync(&cluster, &client, NodeId(3)).await;
     stop.store(true, Ordering::Relaxed);
     load.await??;
     let written = written.load(Ordering::Relaxed);
@@ -84,7 +84,7 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
 }
 
 /// Commits and fetches offsets for all groups, which exercises every broker as a coordinator.
-async fn groups(client: &Client, offset: u64) -> anyhow::Result<()> {
+async fn check_groups(client: &Client, offset: u64) -> anyhow::Result<()> {
     let partition = TopicPartition { topic: TOPIC.into(), partition: PartitionIndex(0) };
     for group in 0..GROUPS {
         let group = format!("group-{group}");
@@ -99,7 +99,7 @@ async fn groups(client: &Client, offset: u64) -> anyhow::Result<()> {
 }
 
 /// Waits until the restarted broker is in sync again, as an operator would before stopping the next one.
-async fn whole(cluster: &Cluster, client: &Client, started: NodeId) {
+async fn wait_until_in_sync(cluster: &Cluster, client: &Client, started: NodeId) {
     wait_for("the broker to catch up", async || {
         client.admin().node_status(started).await.ok()?;
         let metadata = cluster.wait_until_ready(client, &[TOPIC]).await;
@@ -110,8 +110,12 @@ async fn whole(cluster: &Cluster, client: &Client, started: NodeId) {
 }
 
 /// Produces consecutive numbers until `stop` is set, and counts them in `written`. Fails unless all are acknowledged.
-async fn write_on(client: Client, stop: Arc<AtomicBool>, written: Arc<AtomicU64>) -> anyhow::Result<()> {
-    let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
+async fn produce_until_stopped(
+    client: Client,
+    stop: Arc<AtomicBool>,
+    written: Arc<AtomicU64>,
+) -> anyhow::Result<()> {
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     let mut pace = tokio::time::interval(PACE);
     let mut tickets = Vec::new();
     while !stop.load(Ordering::Relaxed) {
@@ -132,7 +136,7 @@ async fn check(client: &Client, written: u64) -> anyhow::Result<()> {
     consumer.assign(TOPIC, PartitionIndex(0), StartAt::Start);
     for number in 0..written {
         let record =
-            tokio::time::timeout(PATIENCE, consumer.next()).await.context("records are missing")??;
+            tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await.context("records are missing")??;
         let value = record.value.unwrap_or_default();
         ensure!(value == number.to_string().as_bytes(), "{value:?} is where {number} was written");
     }
@@ -142,9 +146,9 @@ async fn check(client: &Client, written: u64) -> anyhow::Result<()> {
 }
 
 /// Checks that the older version refuses to start on the finalized directory, and logs the reason.
-async fn refuse(cluster: &mut Cluster, node: NodeId, before: &Path) -> anyhow::Result<()> {
+async fn check_old_version_refuses(cluster: &mut Cluster, node: NodeId, before: &Path) -> anyhow::Result<()> {
     cluster.stop(node);
-    cluster.run(before);
+    cluster.set_program(before);
     let told = cluster.log(node).len();
     cluster.start_broker(node);
     let status = wait_for("the older broker to end", async || cluster.exit_status(node)).await;

@@ -61,13 +61,23 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
         sources: "broker/shard/src",
         layers: &[
             ("group", &[]),
-            ("coordinator", &["group"]),
-            ("partition", &["group", "coordinator"]),
-            ("kind", &["group", "coordinator", "partition"]),
-            ("replica", &["group", "coordinator", "partition", "kind"]),
-            ("shard", &["group", "coordinator", "partition", "kind", "replica"]),
+            ("controller", &["group"]),
+            ("partition", &["group", "controller"]),
+            ("kind", &["group", "controller", "partition"]),
+            ("replica", &["group", "controller", "partition", "kind"]),
+            ("shard", &["group", "controller", "partition", "kind", "replica"]),
         ],
-        shared: &["wall", "config", "group_ranges", "pulse", "image", "limits", "pacer", "peers", "types"],
+        shared: &[
+            "clock_skew",
+            "config",
+            "group_ranges",
+            "heartbeat",
+            "image",
+            "limits",
+            "pacer",
+            "peers",
+            "types",
+        ],
     },
     ModuleLayers {
         sources: "broker/machines/src",
@@ -263,7 +273,8 @@ fn kafka_handlers_do_not_use_the_dispatcher_or_the_connection() {
 #[test]
 fn mutants_apply_to_the_source_and_name_existing_tests() {
     let faults = mutations::read(&root()).expect("tests/mutations can be read");
-    mutations::plant::plant(&root(), &faults).expect("what each fault replaces is there, once");
+    mutations::instrumentation::instrument(&root(), &faults)
+        .expect("what each fault replaces is there, once");
     let sources = sources();
     let is_there = |name: &str| {
         let is_file = sources.iter().any(|path| path.with_extension("").ends_with(name));

@@ -1,6 +1,6 @@
 //! `raftline acl`: creates, lists, deletes and tests ACLs.
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::table;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
@@ -75,7 +75,7 @@ const DENIED: u8 = 10;
 ///
 /// # Errors
 /// An ACL is malformed, an ACL to delete does not exist, or the request fails.
-pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCode> {
+pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<ExitCode> {
     let admin = common.client().await?.admin();
     let listed = admin.acls().await?;
     if !listed.enforced {
@@ -88,7 +88,7 @@ pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCod
     match command {
         AclCommand::Create(args) => {
             acls = args.acls()?;
-            acls.iter().try_for_each(check_meaning)?;
+            acls.iter().try_for_each(check_wildcard)?;
             admin.alter_acls(&acls, &[]).await?;
         }
         AclCommand::Delete(args) => {
@@ -118,11 +118,11 @@ pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCod
                 .await?;
             let acl = found.acl.as_ref().map(document);
             let text = format!("{}: {}\n", if found.allowed { "allowed" } else { "denied" }, found.reason);
-            common.tell(&text, &json!({ "allowed": found.allowed, "reason": found.reason, "acl": acl, "enforced": found.enforced }))?;
+            common.print(&text, &json!({ "allowed": found.allowed, "reason": found.reason, "acl": acl, "enforced": found.enforced }))?;
             return Ok(if found.allowed { ExitCode::SUCCESS } else { ExitCode::from(DENIED) });
         }
     }
-    common.tell(
+    common.print(
         &table(&COLUMNS, &acls.iter().map(row).collect::<Vec<_>>()),
         &acls.iter().map(document).collect(),
     )?;
@@ -149,7 +149,7 @@ impl AclArgs {
 
 /// Rejects a name such as `topic:orders*`. It would match nothing, which is dangerous in a deny rule that looks
 /// effective.
-fn check_meaning(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
+fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
     ensure!(
         is_wildcard || !pattern.name.contains('*'),

@@ -11,16 +11,16 @@ pub mod consume;
 mod costs;
 pub mod disk;
 pub mod e2e;
+mod html;
 pub mod latency_log;
 pub mod load;
-mod page;
 pub mod produce;
 pub mod report;
 mod timer;
 
 use self::disk::DiskRate;
-use crate::global_options::Common;
-use crate::produce::{Acks, Packing};
+use crate::global_options::GlobalOptions;
+use crate::produce::{Acks, CompressionArg};
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use raftline_client::{Client, ErrorCode, NewTopic, ProducerConfig};
@@ -62,7 +62,7 @@ pub struct LoadArgs {
     pub size_max: Option<usize>,
     /// Content of the values.
     #[arg(long, value_enum, default_value_t)]
-    pub values: Filling,
+    pub values: ValueContent,
     /// Number of distinct keys, which determine the partitions [default: no keys].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: Option<u64>,
@@ -83,7 +83,7 @@ pub struct LoadArgs {
     pub acks: Acks,
     /// Compression codec. See also --values.
     #[arg(long, short = 'z', value_enum, default_value_t)]
-    pub compression: Packing,
+    pub compression: CompressionArg,
     /// Maximum batch size in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = ProducerConfig::default().batch_bytes)]
     pub batch_bytes: usize,
@@ -107,7 +107,7 @@ pub struct LoadArgs {
 
 /// The content of generated values.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-pub enum Filling {
+pub enum ValueContent {
     /// Incompressible random bytes.
     #[default]
     Random,
@@ -139,7 +139,7 @@ impl LoadArgs {
         self.disk_dir.as_deref().map(disk::measure).transpose()
     }
 
-    fn producer_config(&self, common: &Common) -> ProducerConfig {
+    fn producer_config(&self, common: &GlobalOptions) -> ProducerConfig {
         ProducerConfig::default()
             .durability(self.acks.into())
             .compression(self.compression.into())
@@ -172,7 +172,7 @@ fn parse_seconds(text: &str) -> Result<f64, String> {
 ///
 /// # Errors
 /// The cluster is unreachable, or nothing could be measured.
-pub async fn run(common: &Common, command: BenchCommand) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, command: BenchCommand) -> anyhow::Result<()> {
     match command {
         BenchCommand::Produce(args) => produce::run(common, &args).await,
         BenchCommand::Consume(args) => consume::run(common, &args).await,

@@ -1,7 +1,7 @@
 //! `raftline cert`: creates certificates for trying out TLS.
 
 use crate::clock;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use clap::{Args, Subcommand};
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
@@ -43,7 +43,7 @@ pub struct DevCertArgs {
 ///
 /// # Errors
 /// A file already exists or cannot be written.
-pub fn run(common: &Common, CertCommand::Dev(args): CertCommand) -> anyhow::Result<()> {
+pub fn run(common: &GlobalOptions, CertCommand::Dev(args): CertCommand) -> anyhow::Result<()> {
     let DevCertArgs { out, cluster, nodes, hosts, clients, days } = args;
     let authority = Authority::create(&out, Timestamp(clock::wall_ms()), days)?;
     (1..=nodes).try_for_each(|node| authority.issue_node(&cluster, NodeId(node), &hosts))?;
@@ -57,7 +57,7 @@ pub fn run(common: &Common, CertCommand::Dev(args): CertCommand) -> anyhow::Resu
          raftline --ca-cert {out}/ca.pem --client-cert {out}/{first}.pem user create alice\n",
         clients.join(", ")
     );
-    common.tell(
+    common.print(
         &text,
         &json!({ "directory": out, "cluster": cluster, "nodes": nodes, "clients": clients, "days": days }),
     )

@@ -1,6 +1,6 @@
 //! The clap definition of the `raftline` command and its subcommands.
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::{
     acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, log,
     partition, produce, quota, schema, top, topic, trace, user,
@@ -13,7 +13,7 @@ use clap::{Parser, Subcommand};
 pub struct Cli {
     /// Global options.
     #[command(flatten)]
-    pub common: Common,
+    pub common: GlobalOptions,
     #[command(subcommand)]
     pub command: Command,
 }

@@ -1,27 +1,27 @@
 //! `raftline cluster`: shows the cluster's status and brokers, and dispatches the other subcommands. The submodules
 //! implement [`health`] checks, [`upgrade`], replica placement and reassignment, broker removal, recovery and restore.
 
-pub mod catching_up;
+pub mod backlog;
+mod broker_health;
 pub mod health;
-mod one;
-mod placing;
-pub mod recovering;
-mod removing;
-mod restoring;
-pub mod shifting;
+mod health_command;
+mod membership;
+mod placement;
+pub mod reassign;
+pub mod recovery;
+mod restore;
 pub mod upgrade;
-mod watching;
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
-use crate::{patience, time};
+use crate::{time, timeouts};
 use clap::Subcommand;
 use health::Health;
 use raftline_client::descriptions::{ClusterMetadata, Dropped, NodeStatus, ReplicaStatus};
 use raftline_client::{Admin, AdminError, Removal};
 use raftline_proto::ids::NodeId;
+use reassign::Reassignment;
 use serde_json::{Value, json};
-use shifting::Shift;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ use upgrade::UpgradeCommand;
 ///
 /// # Errors
 /// The cluster has no id yet.
-pub fn formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
+pub fn ensure_formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
     anyhow::ensure!(!metadata.cluster_id.is_empty(), "{NOT_FORMED}");
     Ok(())
 }
@@ -45,7 +45,7 @@ pub enum ClusterCommand {
     /// Show a summary of the cluster.
     Status,
     /// Check the cluster's health (exit code 0 if healthy, even with warnings; 10 if not).
-    Health(watching::HealthArgs),
+    Health(health_command::HealthArgs),
     /// List brokers with their address, version, disk space and leader count.
     Nodes,
     /// Move a fair share of the replicas to a newly joined broker.
@@ -101,9 +101,9 @@ pub enum ClusterCommand {
         accept_loss: bool,
     },
     /// NOT SAFE: recover the metadata from one broker after permanently losing the majority.
-    Recover(recovering::RecoverArgs),
+    Recover(recovery::RecoverArgs),
     /// Create data directories for a new cluster from a backup. Needs no running broker.
-    Restore(restoring::RestoreArgs),
+    Restore(restore::RestoreArgs),
     /// Take a metadata snapshot. Brokers keep the last two and delete older log entries.
     Snapshot,
     /// Set the number of voters in the metadata group (initially 3).
@@ -131,14 +131,14 @@ pub enum ClusterCommand {
 
 /// The cluster's metadata and every broker's status at one moment.
 #[derive(Debug)]
-pub struct Sight {
+pub struct ClusterSnapshot {
     /// The metadata merged from all reachable brokers.
     pub metadata: ClusterMetadata,
     /// Each broker's own status, or the error from requesting it.
     pub nodes: BTreeMap<u32, Result<NodeStatus, AdminError>>,
 }
 
-impl Sight {
+impl ClusterSnapshot {
     /// Returns the brokers designated as voters of the metadata group, in ascending order.
     fn voters_wanted(&self) -> Vec<u32> {
         self.metadata.brokers.iter().filter(|broker| broker.voter).map(|broker| broker.node).collect()
@@ -161,11 +161,15 @@ impl Sight {
 ///
 /// # Errors
 /// No broker responded, or the client lacks permission.
-pub async fn look(admin: &Admin, until: Instant) -> anyhow::Result<Sight> {
-    ask_nodes(admin, admin.overview(Vec::new()).await?, until).await
+pub async fn take_snapshot(admin: &Admin, until: Instant) -> anyhow::Result<ClusterSnapshot> {
+    query_nodes(admin, admin.overview(Vec::new()).await?, until).await
 }
 
-async fn ask_nodes(admin: &Admin, metadata: ClusterMetadata, until: Instant) -> anyhow::Result<Sight> {
+async fn query_nodes(
+    admin: &Admin,
+    metadata: ClusterMetadata,
+    until: Instant,
+) -> anyhow::Result<ClusterSnapshot> {
     let mut asked = Vec::new();
     for broker in &metadata.brokers {
         let (admin, node) = (admin.clone(), broker.node);
@@ -184,38 +188,42 @@ async fn ask_nodes(admin: &Admin, metadata: ClusterMetadata, until: Instant) -> 
             status => nodes.insert(node, status),
         };
     }
-    Ok(Sight { metadata, nodes })
+    Ok(ClusterSnapshot { metadata, nodes })
 }
 
 /// Runs a cluster subcommand.
 ///
 /// # Errors
 /// No broker responded, or the subcommand failed.
-pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCode> {
+pub async fn run(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Result<ExitCode> {
     let done = match command {
-        ClusterCommand::Health(args) => return watching::run(common, &args).await,
-        ClusterCommand::Add { node, no_wait } => shifting::run(common, Shift::Add, node, no_wait).await,
-        ClusterCommand::Drain { node, no_wait } => shifting::run(common, Shift::Drain, node, no_wait).await,
-        ClusterCommand::Cancel { node } => shifting::run(common, Shift::Cancel, node, false).await,
-        ClusterCommand::Cordon { node } => removing::set_cordoned(common, node, true).await,
-        ClusterCommand::Uncordon { node } => removing::set_cordoned(common, node, false).await,
-        ClusterCommand::Priority { node, priority } => removing::set_priority(common, node, priority).await,
-        ClusterCommand::Remove { node } => removing::remove(common, node).await,
+        ClusterCommand::Health(args) => return health_command::run(common, &args).await,
+        ClusterCommand::Add { node, no_wait } => {
+            reassign::run(common, Reassignment::Add, node, no_wait).await
+        }
+        ClusterCommand::Drain { node, no_wait } => {
+            reassign::run(common, Reassignment::Drain, node, no_wait).await
+        }
+        ClusterCommand::Cancel { node } => reassign::run(common, Reassignment::Cancel, node, false).await,
+        ClusterCommand::Cordon { node } => membership::set_cordoned(common, node, true).await,
+        ClusterCommand::Uncordon { node } => membership::set_cordoned(common, node, false).await,
+        ClusterCommand::Priority { node, priority } => membership::set_priority(common, node, priority).await,
+        ClusterCommand::Remove { node } => membership::remove(common, node).await,
         ClusterCommand::Replace { node, no_wait, accept_loss } => {
             let removal = if accept_loss { Removal::LostWithRecords } else { Removal::Lost };
-            removing::replace(common, node, removal, no_wait).await
+            membership::replace(common, node, removal, no_wait).await
         }
-        ClusterCommand::Snapshot => snapshot(common).await,
-        ClusterCommand::Voters { count } => removing::count_voters(common, count).await,
-        ClusterCommand::Recover(args) => recovering::metadata(common, args).await,
-        ClusterCommand::Restore(args) => restoring::run(common, &args),
-        _ => return ask(common, command).await,
+        ClusterCommand::Snapshot => snapshot_metadata(common).await,
+        ClusterCommand::Voters { count } => membership::count_voters(common, count).await,
+        ClusterCommand::Recover(args) => recovery::metadata(common, args).await,
+        ClusterCommand::Restore(args) => restore::run(common, &args),
+        _ => return run_bounded(common, command).await,
     };
     done.map(|()| ExitCode::SUCCESS)
 }
 
 /// Runs a subcommand that moves no replicas and ends within the timeout.
-async fn ask(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCode> {
+async fn run_bounded(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Result<ExitCode> {
     if let ClusterCommand::TrustClock { node } = command {
         return trust_clock(common, NodeId(node)).await;
     }
@@ -224,7 +232,8 @@ async fn ask(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCod
     }
     let until = common.deadline();
     let sight =
-        patience::bounded(common, async { look(&common.client().await?.admin(), until).await }).await?;
+        timeouts::bounded(common, async { take_snapshot(&common.client().await?.admin(), until).await })
+            .await?;
     match (command, common.output) {
         (ClusterCommand::Upgrade(_), output) => upgrade::show(&sight, output)?,
         (ClusterCommand::Nodes, OutputFormat::Json) => print_json(&nodes_json(&sight))?,
@@ -235,9 +244,9 @@ async fn ask(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-async fn trust_clock(common: &Common, node: NodeId) -> anyhow::Result<ExitCode> {
+async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<ExitCode> {
     let told = async { anyhow::Ok(common.client().await?.admin().trust_clock(node).await?) };
-    let says = patience::bounded(common, told).await?;
+    let says = timeouts::bounded(common, told).await?;
     match common.output {
         OutputFormat::Json => {
             print_json(&json!({ "node": node.get(), "told": true, "wall_time_ms": says.0 }))?
@@ -245,19 +254,19 @@ async fn trust_clock(common: &Common, node: NodeId) -> anyhow::Result<ExitCode> 
         OutputFormat::Text => print(&format!(
             "broker {node} now trusts its clock, which reads {}. It will distrust it again \
                 if other brokers disagree: see `raftline cluster health`\n",
-            time::shown(says.0)
+            time::format_time(says.0)
         ))?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn snapshot(common: &Common) -> anyhow::Result<()> {
+async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
     common.client().await?.admin().snapshot_metadata().await?;
-    removing::tell(common, &json!({ "done": true }), "a snapshot of the metadata is committed")
+    membership::print_outcome(common, &json!({ "done": true }), "a snapshot of the metadata is committed")
 }
 
 /// Returns the display name of a replica's group: `topic/partition`, the metadata log, or its group id.
-pub fn place(replica: &ReplicaStatus) -> String {
+pub fn group_name(replica: &ReplicaStatus) -> String {
     match (replica.group, replica.topic.as_str()) {
         (0, _) => "the metadata log".into(),
         (group, "") => format!("group {group}"),
@@ -265,15 +274,15 @@ pub fn place(replica: &ReplicaStatus) -> String {
     }
 }
 
-fn leads(status: &NodeStatus) -> usize {
+fn leader_count(status: &NodeStatus) -> usize {
     status.replicas.iter().filter(|replica| replica.group != 0 && replica.role == "leader").count()
 }
 
-fn holds(status: &NodeStatus) -> usize {
+fn replica_count(status: &NodeStatus) -> usize {
     status.replicas.iter().filter(|replica| replica.group != 0).count()
 }
 
-fn nodes_json(sight: &Sight) -> Value {
+fn nodes_json(sight: &ClusterSnapshot) -> Value {
     let voters = sight.voters();
     let nodes = sight.metadata.brokers.iter().map(|broker| {
         let status = &sight.nodes[&broker.node];
@@ -294,8 +303,8 @@ fn nodes_json(sight: &Sight) -> Value {
             "uptime_ms": answer.map(|status| status.uptime_ms),
             "disk_free_bytes": answer.map(|status| status.disk_free_bytes),
             "disk_reserve_bytes": answer.map(|status| status.disk_reserve_bytes),
-            "partitions_led": answer.map(leads),
-            "partitions_held": answer.map(holds),
+            "partitions_led": answer.map(leader_count),
+            "partitions_held": answer.map(replica_count),
             "coordinator": sight.metadata.coordinator_node == Some(broker.node),
             "messages_dropped": answer.and_then(|status| status.dropped.as_ref()).map(dropped_json),
         })
@@ -312,7 +321,7 @@ fn dropped_json(dropped: &Dropped) -> Value {
     })
 }
 
-fn nodes_text(sight: &Sight) -> String {
+fn nodes_text(sight: &ClusterSnapshot) -> String {
     let brokers = &sight.metadata.brokers;
     let voters = sight.voters();
     let all_vote = brokers.iter().all(|broker| voters.contains(&broker.node));
@@ -333,8 +342,8 @@ fn nodes_text(sight: &Sight) -> String {
                 Ok(status) => [
                     "up".into(),
                     uptime(status.uptime_ms),
-                    leads(status).to_string(),
-                    holds(status).to_string(),
+                    leader_count(status).to_string(),
+                    replica_count(status).to_string(),
                     output::bytes(status.disk_free_bytes),
                     status.version.clone(),
                 ],
@@ -365,7 +374,7 @@ fn totals(metadata: &ClusterMetadata) -> (usize, usize, usize) {
     (metadata.topics.len(), partitions.count(), leaderless)
 }
 
-fn status_json(sight: &Sight) -> Value {
+fn status_json(sight: &ClusterSnapshot) -> Value {
     let Health { problems, warnings } = Health::of(sight);
     let (topics, partitions, leaderless) = totals(&sight.metadata);
     json!({
@@ -382,7 +391,7 @@ fn status_json(sight: &Sight) -> Value {
     })
 }
 
-fn status_text(sight: &Sight) -> String {
+fn status_text(sight: &ClusterSnapshot) -> String {
     let metadata = &sight.metadata;
     let (topics, partitions, leaderless) = totals(metadata);
     let Health { problems, .. } = Health::of(sight);

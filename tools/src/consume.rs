@@ -6,20 +6,20 @@ mod group;
 mod range;
 mod topics;
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 
 use crate::format::{self, Format, record_json};
 use crate::output::OutputFormat;
-use crate::patience::{self, Source};
 use crate::schema::codec::SchemaReader;
 use crate::time;
+use crate::timeouts::{self, Source};
 use anyhow::Context as _;
 use clap::Args;
 use decoder::Decoder;
 use raftline_client::{ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, OutOfRange, StartAt};
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Timestamp;
-use range::{End, starts};
+use range::{EndOffsets, starts};
 use std::io::{self, Write};
 use tokio::time::Instant;
 
@@ -84,7 +84,7 @@ fn parse_start(text: &str) -> Result<StartAt, String> {
 ///
 /// # Errors
 /// A partition cannot be read, or a record cannot be decoded or printed.
-pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
     if let Some(group) = args.group.clone() {
         return group::run(common, &client, &group, args).await;
@@ -93,11 +93,11 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     let places = async {
         let matched = args.topics.find(&admin).await?;
         let starts = starts(&admin, &matched.partitions(), &args).await?;
-        let ends = End::find(&admin, &args, &starts).await?;
+        let ends = EndOffsets::find(&admin, &args, &starts).await?;
         Ok((matched, starts, ends))
     };
-    let (mut matched, starts, mut ends) = patience::bounded(common, places).await?;
-    if args.number == Some(0) || ends.as_ref().is_some_and(End::reached) {
+    let (mut matched, starts, mut ends) = timeouts::bounded(common, places).await?;
+    if args.number == Some(0) || ends.as_ref().is_some_and(EndOffsets::reached) {
         return Ok(());
     }
     let config = ConsumerConfig::default().out_of_range(OutOfRange::Fail);
@@ -115,7 +115,7 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     let mut changes = args.topics.watch(&admin, matched.clone());
     loop {
         let source = || match &ends {
-            Some(ends) => Source::Rest(ends.missing.keys().cloned().collect()),
+            Some(ends) => Source::Existing(ends.missing.keys().cloned().collect()),
             None => Source::Partitions(matched.partitions()),
         };
         let next = tokio::select! {
@@ -125,14 +125,14 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
                 since = Instant::now();
                 continue;
             }
-            error = patience::out_of_reach(common, &admin, since, source) => return Err(error),
+            error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),
         };
         since = Instant::now();
         if let (Err(error), None) = (&next, &ends)
             && let Some(
                 ConsumeError::OffsetOutOfRange { topic, .. } | ConsumeError::TopicReplaced { topic, .. },
             ) = error.downcast_ref()
-            && let Ok(now) = args.topics.look(&admin).await
+            && let Ok(now) = args.topics.lookup(&admin).await
             && matched.follow(now, &mut consumer).contains(topic.as_str())
         {
             continue;
@@ -153,7 +153,7 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
                 printed += 1;
             }
         }
-        if args.number == Some(printed) || ends.as_ref().is_some_and(End::reached) {
+        if args.number == Some(printed) || ends.as_ref().is_some_and(EndOffsets::reached) {
             printer.flush()?;
             return Ok(());
         }
@@ -165,14 +165,14 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
 async fn next(
     consumer: &mut Consumer,
     printer: &mut Printer,
-    ends: Option<&End>,
+    ends: Option<&EndOffsets>,
 ) -> anyhow::Result<Option<ConsumedRecord>> {
     if let Some(record) = consumer.try_next()? {
         return Ok(Some(record));
     }
     printer.flush()?;
     while !ends.is_some_and(|ends| ends.is_passed_by(consumer)) {
-        if let Ok(record) = tokio::time::timeout(LOOK_AGAIN, consumer.next()).await {
+        if let Ok(record) = tokio::time::timeout(END_CHECK_INTERVAL, consumer.next()).await {
             return Ok(Some(record?));
         }
     }
@@ -180,7 +180,7 @@ async fn next(
 }
 
 /// How often a waiting consumer checks whether it, or the rest of its group, has reached the end.
-const LOOK_AGAIN: std::time::Duration = std::time::Duration::from_millis(200);
+const END_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
 
 struct Printer {
     format: Format,
@@ -195,7 +195,7 @@ struct Printer {
 }
 
 impl Printer {
-    fn new(common: &Common, args: &mut ConsumeArgs) -> Self {
+    fn new(common: &GlobalOptions, args: &mut ConsumeArgs) -> Self {
         let format = std::mem::take(&mut args.format);
         let json = common.output == OutputFormat::Json;
         Self {

@@ -2,7 +2,7 @@
 //! no secrets.
 
 use crate::cli::Cli;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::login::LoginArgs;
 use crate::output::{note, table};
 use anyhow::{Context as _, ensure};
@@ -75,7 +75,7 @@ fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
 ///
 /// # Errors
 /// The context does not exist, or the file cannot be read or written.
-pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> anyhow::Result<()> {
+pub fn run(common: &GlobalOptions, command: ContextCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let mut file = ContextFile::read()?;
     for variable in ["RAFTLINE_BROKERS", "RAFTLINE_CONTEXT"] {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
@@ -91,14 +91,14 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
                 .context("there is no current context: name one")?;
             let flags = file.find(&name)?;
             let text: String = flags.iter().map(|(flag, value)| format!("--{flag} {value}\n")).collect();
-            return common.tell(&text, &json!({ "context": name, "flags": flags }));
+            return common.print(&text, &json!({ "context": name, "flags": flags }));
         }
         ContextCommand::Create { name } => {
             ensure!(
                 !file.contexts.contains_key(&name),
                 "context `{name}` already exists: change it with `raftline context set`"
             );
-            let flags = given(matches)?;
+            let flags = flags_from_command_line(matches)?;
             ensure!(
                 flags.contains_key(BROKERS),
                 "a context needs the cluster's address: add --brokers HOST:PORT"
@@ -110,7 +110,7 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
             format!("Created context {name}; ")
         }
         ContextCommand::Set { name, mut unset } => {
-            let flags = given(matches)?;
+            let flags = flags_from_command_line(matches)?;
             ensure!(
                 flags.len() + unset.len() > 0,
                 "nothing to change: give --brokers, a security flag, or --unset"
@@ -140,7 +140,7 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
     };
     file.write()?;
     let current = file.current.as_deref().unwrap_or("no context");
-    common.tell(
+    common.print(
         &format!("{done}{current} is the current one\n"),
         &json!({ "done": true, "current": file.current }),
     )
@@ -151,7 +151,10 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
 ///
 /// # Errors
 /// The context does not exist, or the file cannot be read.
-pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<clap::Command>> {
+pub fn command_with_defaults(
+    common: &GlobalOptions,
+    matches: &ArgMatches,
+) -> anyhow::Result<Option<clap::Command>> {
     let source = |id| matches.value_source(id).unwrap_or(ValueSource::DefaultValue);
     let named = named(common);
     if source(BROKERS) > named.as_ref().map_or(ValueSource::DefaultValue, |_| source("context")) {
@@ -220,7 +223,7 @@ impl ContextFile {
             .with_context(|| format!("context `{name}` does not exist: see `raftline context list`"))
     }
 
-    fn list(&self, common: &Common) -> anyhow::Result<()> {
+    fn list(&self, common: &GlobalOptions) -> anyhow::Result<()> {
         let told = self.contexts.iter().map(|(name, flags)| {
             let is_current = self.current.as_ref() == Some(name);
             let row = vec![
@@ -231,7 +234,7 @@ impl ContextFile {
             (row, json!({ "context": name, "current": is_current, "flags": flags }))
         });
         let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
-        common.tell(&table(&["CONTEXT", "BROKERS", ""], &rows), &documents.into())
+        common.print(&table(&["CONTEXT", "BROKERS", ""], &rows), &documents.into())
     }
 }
 
@@ -244,7 +247,7 @@ fn path() -> anyhow::Result<PathBuf> {
         .join("raftline/contexts.toml"))
 }
 
-fn named(common: &Common) -> Option<String> {
+fn named(common: &GlobalOptions) -> Option<String> {
     common.context.clone().filter(|name| !name.is_empty())
 }
 
@@ -259,7 +262,7 @@ fn id_of(flag: &str) -> String {
 
 /// Returns the savable flags from the command line. Paths become absolute, so that the context works from any
 /// directory.
-fn given(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
+fn flags_from_command_line(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
     let is_given = |flag: &String| matches.value_source(&id_of(flag)) == Some(ValueSource::CommandLine);
     let with_value = |flag: String| {
         let written: Vec<_> =

@@ -1,8 +1,8 @@
 //! `raftline debug bundle`: collects diagnostics for a bug report into one archive, which contains no records.
 
 use crate::cluster::health::Health;
-use crate::cluster::look;
-use crate::global_options::Common;
+use crate::cluster::take_snapshot;
+use crate::global_options::GlobalOptions;
 use anyhow::Context as _;
 use clap::Subcommand;
 use flate2::write::GzEncoder;
@@ -35,7 +35,7 @@ struct Bundle {
 ///
 /// # Errors
 /// No broker responded, or the archive cannot be written.
-pub async fn run(common: &Common, DebugCommand::Bundle { out }: DebugCommand) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, DebugCommand::Bundle { out }: DebugCommand) -> anyhow::Result<()> {
     let now = jiff::Timestamp::now();
     let name = format!("raftline-{}", now.strftime("%Y%m%dT%H%M%SZ"));
     let path = out.unwrap_or_else(|| format!("{name}.tar.gz").into());
@@ -60,12 +60,12 @@ pub async fn run(common: &Common, DebugCommand::Bundle { out }: DebugCommand) ->
         bundle.files.len(),
         path.display()
     );
-    common.tell(&text, &json!({ "file": path.to_string_lossy(), "missing": bundle.missing }))
+    common.print(&text, &json!({ "file": path.to_string_lossy(), "missing": bundle.missing }))
 }
 
 impl Bundle {
-    async fn add_brokers(&mut self, common: &Common, admin: &Admin) -> anyhow::Result<()> {
-        let sight = look(admin, common.deadline()).await?;
+    async fn add_brokers(&mut self, common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
+        let sight = take_snapshot(admin, common.deadline()).await?;
         self.files.push(("health.txt".to_owned(), described(Health::of(&sight))));
         self.files.push(("cluster.txt".to_owned(), described(&sight.metadata)));
         for (node, status) in &sight.nodes {

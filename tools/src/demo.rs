@@ -2,32 +2,32 @@
 //! was lost.
 //!
 //! This file runs the steps. [`input`] supplies the lines, [`load`] writes them, [`verify`] reads them back and
-//! compares them, and [`story`] prints the progress and the report.
+//! compares them, and [`report`] prints the progress and the report.
 
 pub mod input;
 pub mod load;
 
-pub mod story;
+pub mod report;
 pub mod verify;
 
 use crate::clock;
 use crate::cluster;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::log::diff;
 use crate::output::{OutputFormat, bytes as size, count, print_json};
 use crate::processes::Processes;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
-use load::{Fate, Load, PartitionHistory};
+use load::{LineResult, Load, PartitionHistory};
 use raftline_client::{Client, NewTopic, ProducerConfig};
 use raftline_proto::ids::PartitionIndex;
+use report::{Narrator, Progress, Report};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use story::{Progress, Report, Teller};
 use tokio::signal::unix::{SignalKind, signal};
 use verify::Findings;
 
@@ -61,22 +61,22 @@ const INTERRUPTED: u8 = 130;
 ///
 /// # Errors
 /// The demo could not run to its end, so there is no verdict.
-pub async fn run(common: &Common, args: DemoArgs) -> anyhow::Result<ExitCode> {
+pub async fn run(common: &GlobalOptions, args: DemoArgs) -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
     // Dropping the demo's future kills its processes and removes its directory.
     tokio::select! {
-        shown = show(common, &args) => shown,
+        shown = run_to_verdict(common, &args) => shown,
         _ = interrupt.recv() => Ok(ExitCode::from(INTERRUPTED)),
         _ = terminate.recv() => Ok(ExitCode::from(INTERRUPTED)),
         _ = hangup.recv() => Ok(ExitCode::from(INTERRUPTED)),
     }
 }
 
-async fn show(common: &Common, args: &DemoArgs) -> anyhow::Result<ExitCode> {
+async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Result<ExitCode> {
     let began = clock::monotonic();
-    let teller = Teller::new(common.output);
+    let teller = Narrator::new(common.output);
     let lines = Arc::new(match &args.input {
         Some(path) => input::read(path)?,
         None => input::generate(input::GENERATED_LINES),
@@ -87,8 +87,8 @@ async fn show(common: &Common, args: &DemoArgs) -> anyhow::Result<ExitCode> {
     if let Some(address) = processes.http() {
         teller.say(&format!("broker 1 serves metrics during the demo: curl http://{address}/metrics"));
     }
-    let mut stage = Stage { teller: &teller, nodes: args.nodes, processes: &mut processes };
-    let result = stage.play(&lines, Duration::from_secs(args.spread)).await;
+    let mut stage = Scenario { narrator: &teller, nodes: args.nodes, processes: &mut processes };
+    let result = stage.run(&lines, Duration::from_secs(args.spread)).await;
     let act = match result {
         Ok(act) => act,
         Err(error) => {
@@ -136,7 +136,7 @@ async fn show(common: &Common, args: &DemoArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// The observations from one run of the demo.
-struct Act {
+struct Observations {
     killed_node: u32,
     killed_partitions: BTreeSet<PartitionIndex>,
     histories: Vec<PartitionHistory>,
@@ -145,10 +145,10 @@ struct Act {
     write_time: Duration,
 }
 
-impl Act {
+impl Observations {
     fn failed(&self) -> u64 {
         let fates = self.histories.iter().flat_map(|history| &history.sent);
-        fates.filter(|(_, fate)| !matches!(fate, Fate::Stored(_))).count() as u64
+        fates.filter(|(_, fate)| !matches!(fate, LineResult::Stored(_))).count() as u64
     }
 
     fn pause_ms(&self, of: impl Fn(PartitionIndex) -> bool) -> f64 {
@@ -158,19 +158,19 @@ impl Act {
     }
 }
 
-struct Stage<'a> {
-    teller: &'a Teller,
+struct Scenario<'a> {
+    narrator: &'a Narrator,
     nodes: u32,
     processes: &'a mut Processes,
 }
 
-impl Stage<'_> {
-    async fn play(&mut self, lines: &Arc<Vec<Bytes>>, spread: Duration) -> anyhow::Result<Act> {
+impl Scenario<'_> {
+    async fn run(&mut self, lines: &Arc<Vec<Bytes>>, spread: Duration) -> anyhow::Result<Observations> {
         let client = self.processes.client().await?;
         let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(self.nodes.min(REPLICATION_MAX));
         client.admin().create_topic(&topic).await?;
         let total_bytes = lines.iter().map(|line| line.len() as u64).sum();
-        self.teller.say(&format!(
+        self.narrator.say(&format!(
             "all up; writing {} lines ({}) into {PARTITIONS} partitions, each on {} brokers",
             count(lines.len() as u64),
             size(total_bytes),
@@ -189,15 +189,15 @@ impl Stage<'_> {
         progress.finish();
         let histories = load.finish().await?;
         let write_time = began.elapsed();
-        self.teller.say(&format!("finished producing after {:.1} s", write_time.as_secs_f64()));
+        self.narrator.say(&format!("finished producing after {:.1} s", write_time.as_secs_f64()));
         let caught_up = self.catch_up(&client, restarted).await?;
-        self.teller.say(&format!("node {killed_node} has caught up; reading everything back"));
+        self.narrator.say(&format!("node {killed_node} has caught up; reading everything back"));
         let mut findings = Findings::default();
         for (partition, history) in (0..).map(PartitionIndex).zip(&histories) {
             let found = verify::read_back(&client, TOPIC, partition).await?;
             verify::compare(history, &found, lines, &mut findings);
         }
-        Ok(Act { killed_node, killed_partitions, histories, findings, caught_up, write_time })
+        Ok(Observations { killed_node, killed_partitions, histories, findings, caught_up, write_time })
     }
 
     /// Kills the leader of the busiest partition once a third of the records are acknowledged.
@@ -228,7 +228,7 @@ impl Stage<'_> {
             "kill -9 of node {node}, which leads partition {busiest}, the busiest (it led {})",
             names.join(", ")
         );
-        progress.tell(self.teller, &text);
+        progress.say(self.narrator, &text);
         Ok((node, led))
     }
 
@@ -243,7 +243,7 @@ impl Stage<'_> {
         self.wait(load, progress, |load| load.counts.acknowledged() >= total / 3 * 2 || load.is_finished())
             .await?;
         self.processes.restart(node)?;
-        progress.tell(self.teller, &format!("restarted node {node} with its existing data"));
+        progress.say(self.narrator, &format!("restarted node {node} with its existing data"));
         Ok(())
     }
 
@@ -265,7 +265,8 @@ impl Stage<'_> {
     async fn catch_up(&mut self, client: &Client, since: Instant) -> anyhow::Result<Duration> {
         loop {
             self.processes.check_running()?;
-            let sight = cluster::look(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX).await?;
+            let sight =
+                cluster::take_snapshot(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX).await?;
             let mut problems = cluster::health::Health::of(&sight).problems;
             if problems.is_empty() && sight.nodes.len() == self.nodes as usize {
                 problems.extend(lagging(&sight));
@@ -291,7 +292,7 @@ const POLL: Duration = Duration::from_millis(20);
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
 /// Describes the replicas that have not yet appended and committed their leader's last entry.
-fn lagging(sight: &cluster::Sight) -> Vec<String> {
+fn lagging(sight: &cluster::ClusterSnapshot) -> Vec<String> {
     let replicas = || {
         sight
             .nodes
@@ -303,7 +304,7 @@ fn lagging(sight: &cluster::Sight) -> Vec<String> {
     for (_, leader) in replicas().filter(|(_, replica)| replica.role == "leader") {
         for (node, replica) in replicas().filter(|(_, replica)| replica.group == leader.group) {
             if replica.last_index != leader.last_index || replica.commit_index != leader.last_index {
-                lagging.push(format!("node {node} is behind in {}", cluster::place(leader)));
+                lagging.push(format!("node {node} is behind in {}", cluster::group_name(leader)));
             }
         }
     }
@@ -312,7 +313,7 @@ fn lagging(sight: &cluster::Sight) -> Vec<String> {
 
 /// Stops all brokers, and returns whether their logs on disk are identical.
 fn compare_replicas(processes: &mut Processes, nodes: u32) -> anyhow::Result<bool> {
-    processes.end_all();
+    processes.kill_all();
     let dirs: Vec<PathBuf> = (1..=nodes).map(|node| processes.data_dir(node)).collect();
     let comparisons = diff::compare_all(&dirs)?;
     // A missing replica is no difference, since with more nodes than replicas not every node has one.

@@ -1,10 +1,10 @@
 //! `raftline dev`: runs a local cluster of broker processes, and restarts any that exit. Kill one to see how clients
 //! react.
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::table;
 use crate::processes::Processes;
-use crate::stops::Stops;
+use crate::signals::StopSignals;
 use anyhow::Context as _;
 use clap::Args;
 use raftline_broker::free_addresses::free_addresses;
@@ -37,15 +37,16 @@ pub struct DevArgs {
 }
 
 /// A broker's Kafka, gRPC and HTTP addresses.
-type Doors = [String; 3];
+type Listeners = [String; 3];
 
 /// Runs the cluster until a signal stops it.
 ///
 /// # Errors
 /// A port is in use, or the brokers do not start.
-pub async fn run(common: &Common, args: DevArgs) -> anyhow::Result<()> {
-    let (mut stops, mut hangup) = (Stops::new()?, signal(SignalKind::hangup())?);
-    let doors = (0..args.nodes).map(|index| doors(args.port, index)).collect::<anyhow::Result<Vec<_>>>()?;
+pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
+    let (mut stops, mut hangup) = (StopSignals::new()?, signal(SignalKind::hangup())?);
+    let doors =
+        (0..args.nodes).map(|index| listeners(args.port, index)).collect::<anyhow::Result<Vec<_>>>()?;
     let nodes = doors.iter().map(|[kafka, grpc, http]| {
         let own = ["--dev", "--kafka", kafka, "--http", http].map(str::to_owned);
         (grpc.clone(), [&own[..], &args.flags].concat())
@@ -53,17 +54,17 @@ pub async fn run(common: &Common, args: DevArgs) -> anyhow::Result<()> {
     let mut processes = Processes::start_at("dev", args.data_dir.clone(), nodes.collect())?;
     let serving = async {
         processes.client().await?;
-        greet(common, &args, &mut processes, &doors)?;
-        keep_up(common, &args, &mut processes).await
+        print_banner(common, &args, &mut processes, &doors)?;
+        supervise(common, &args, &mut processes).await
     };
     tokio::select! {
         failed = serving => failed,
-        () = stops.asked() => Ok(()),
+        () = stops.received() => Ok(()),
         _ = hangup.recv() => Ok(()),
     }
 }
 
-fn doors(port: u32, index: u32) -> anyhow::Result<Doors> {
+fn listeners(port: u32, index: u32) -> anyhow::Result<Listeners> {
     if port == 0 {
         return free_addresses(3)?.try_into().ok().context("cannot find free ports");
     }
@@ -76,7 +77,12 @@ fn doors(port: u32, index: u32) -> anyhow::Result<Doors> {
     Ok(doors)
 }
 
-fn greet(common: &Common, args: &DevArgs, processes: &mut Processes, doors: &[Doors]) -> anyhow::Result<()> {
+fn print_banner(
+    common: &GlobalOptions,
+    args: &DevArgs,
+    processes: &mut Processes,
+    doors: &[Listeners],
+) -> anyhow::Result<()> {
     let told = (1..).zip(doors).map(|(node, [kafka, grpc, http])| {
         let pid = processes.pid(node);
         let row = vec![
@@ -99,13 +105,13 @@ fn greet(common: &Common, args: &DevArgs, processes: &mut Processes, doors: &[Do
         args.restart_after,
         if args.data_dir.is_some() { "" } else { ", and removes the data" }
     );
-    common.tell(&text, &json!({ "event": "ready", "brokers": brokers, "folder": folder, "nodes": nodes }))
+    common.print(&text, &json!({ "event": "ready", "brokers": brokers, "folder": folder, "nodes": nodes }))
 }
 
-async fn keep_up(common: &Common, args: &DevArgs, processes: &mut Processes) -> anyhow::Result<()> {
+async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Processes) -> anyhow::Result<()> {
     let mut due = BTreeMap::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         for node in 1..=args.nodes {
             let event = match due.get(&node) {
                 None if processes.pid(node).is_none() => {
@@ -124,7 +130,7 @@ async fn keep_up(common: &Common, args: &DevArgs, processes: &mut Processes) -> 
             let more = pid.map_or(format!("see node-{node}.log if you did not stop it"), |pid| {
                 format!("process {pid}")
             });
-            common.tell(
+            common.print(
                 &format!("node {node} has {event}: {more}\n"),
                 &json!({ "event": event, "node": node, "pid": pid }),
             )?;
@@ -132,4 +138,4 @@ async fn keep_up(common: &Common, args: &DevArgs, processes: &mut Processes) -> 
     }
 }
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);

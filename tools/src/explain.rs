@@ -5,11 +5,11 @@ mod latency;
 mod partition;
 
 use crate::cluster::health::Health;
-use crate::cluster::{Sight, look};
-use crate::global_options::Common;
+use crate::cluster::{ClusterSnapshot, take_snapshot};
+use crate::global_options::GlobalOptions;
 use crate::output::printable;
 use crate::partition::PartitionArg;
-use crate::patience;
+use crate::timeouts;
 use anyhow::Context as _;
 use clap::Subcommand;
 use raftline_client::Admin;
@@ -55,8 +55,8 @@ struct Explanation {
 ///
 /// # Errors
 /// No broker responded, or the partition, group or topic does not exist.
-pub async fn run(common: &Common, command: ExplainCommand) -> anyhow::Result<()> {
-    let admin = patience::bounded(common, common.client()).await?.admin();
+pub async fn run(common: &GlobalOptions, command: ExplainCommand) -> anyhow::Result<()> {
+    let admin = timeouts::bounded(common, common.client()).await?.admin();
     let found = match command {
         ExplainCommand::Partition { partition } => {
             of_partition(common, &admin, &partition.topic, partition.partition.0).await?
@@ -67,19 +67,19 @@ pub async fn run(common: &Common, command: ExplainCommand) -> anyhow::Result<()>
         ExplainCommand::Latency { topic, window } => {
             latency::explain(common, &admin, &topic, Duration::from_secs(window)).await?
         }
-        ExplainCommand::Unhealthy => unhealthy(&look(&admin, common.deadline()).await?),
+        ExplainCommand::Unhealthy => unhealthy(&take_snapshot(&admin, common.deadline()).await?),
     };
     let evidence: String = found.evidence.iter().map(|line| format!("  {}\n", printable(line))).collect();
-    common.tell(&format!("{}.\n{evidence}", printable(&found.sentence)), &serde_json::to_value(&found)?)
+    common.print(&format!("{}.\n{evidence}", printable(&found.sentence)), &serde_json::to_value(&found)?)
 }
 
 async fn of_partition(
-    common: &Common,
+    common: &GlobalOptions,
     admin: &Admin,
     topic: &str,
     index: u32,
 ) -> anyhow::Result<Explanation> {
-    let sight = look(admin, Instant::now() + common.left()).await?;
+    let sight = take_snapshot(admin, Instant::now() + common.time_left()).await?;
     let found = sight
         .metadata
         .topics
@@ -92,7 +92,7 @@ async fn of_partition(
     Ok(partition::explain(&sight, topic, found))
 }
 
-fn unhealthy(sight: &Sight) -> Explanation {
+fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
     let Health { problems, warnings } = Health::of(sight);
     let all: Vec<_> = sight
         .metadata

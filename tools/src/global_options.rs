@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// The options that every command accepts.
 #[derive(Clone, Debug, Args)]
-pub struct Common {
+pub struct GlobalOptions {
     /// gRPC addresses of the bootstrap brokers.
     #[arg(
         long,
@@ -46,7 +46,7 @@ pub struct Common {
     pub began: Instant,
 }
 
-impl Common {
+impl GlobalOptions {
     /// Returns `--timeout` as a duration.
     pub fn timeout(&self) -> Duration {
         Duration::from_secs_f64(self.timeout)
@@ -58,7 +58,7 @@ impl Common {
     }
 
     /// Returns the remaining timeout, but at least half of it. Long-running commands use it after their setup.
-    pub fn left(&self) -> Duration {
+    pub fn time_left(&self) -> Duration {
         self.deadline().saturating_duration_since(Instant::now()).max(self.timeout() / 2)
     }
 
@@ -66,7 +66,7 @@ impl Common {
     ///
     /// # Errors
     /// Stdout is closed.
-    pub fn tell(&self, text: &str, document: &serde_json::Value) -> anyhow::Result<()> {
+    pub fn print(&self, text: &str, document: &serde_json::Value) -> anyhow::Result<()> {
         Ok(match self.output {
             OutputFormat::Text => print(text),
             OutputFormat::Json => print_json(document),
@@ -80,8 +80,8 @@ impl Common {
     pub async fn client(&self) -> anyhow::Result<Client> {
         let timeout = self.timeout();
         let usual = self.login.client_config()?;
-        let connect_timeout = question(timeout).min(usual.connect_timeout);
-        let config = usual.request_timeout(question(timeout)).connect_timeout(connect_timeout);
+        let connect_timeout = request_timeout(timeout).min(usual.connect_timeout);
+        let config = usual.request_timeout(request_timeout(timeout)).connect_timeout(connect_timeout);
         let problem =
             || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
@@ -99,7 +99,7 @@ impl Common {
     }
 }
 
-/// The error of [`Common::client`] when the brokers answer, but authentication fails.
+/// The error of [`GlobalOptions::client`] when the brokers answer, but authentication fails.
 #[derive(Debug)]
 struct LoginFailed(String);
 
@@ -124,9 +124,9 @@ fn parse_timeout(text: &str) -> Result<f64, String> {
 }
 
 /// Returns the timeout of one request, which is slightly shorter than the command's.
-fn question(timeout: Duration) -> Duration {
-    timeout - (timeout / 5).min(KEPT_MAX)
+fn request_timeout(timeout: Duration) -> Duration {
+    timeout - (timeout / 5).min(TIMEOUT_MARGIN_MAX)
 }
 
 /// The most time held back from a request, so that it fails first and can report its own cause.
-const KEPT_MAX: Duration = Duration::from_millis(500);
+const TIMEOUT_MARGIN_MAX: Duration = Duration::from_millis(500);

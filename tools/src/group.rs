@@ -4,9 +4,9 @@
 mod offset_file;
 mod offsets;
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 
-use crate::cluster::formed;
+use crate::cluster::ensure_formed;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -63,7 +63,7 @@ pub struct DeleteArgs {
 ///
 /// # Errors
 /// A request fails.
-pub async fn run(common: &Common, command: GroupCommand) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, command: GroupCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     match command {
         GroupCommand::List(args) => list(common, &admin, args).await,
@@ -75,15 +75,15 @@ pub async fn run(common: &Common, command: GroupCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn list(common: &Common, admin: &Admin, args: ListArgs) -> anyhow::Result<()> {
+async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::Result<()> {
     let groups = admin.groups(args.state, Vec::new()).await?;
     if groups.is_empty() {
-        formed(&admin.cluster(Vec::new()).await?)?;
+        ensure_formed(&admin.cluster(Vec::new()).await?)?;
     }
     let mut described = vec![None; groups.len()];
     if !args.no_lag {
         // List the names even if there are too many groups to describe in time, or a coordinator is down.
-        let until = common.deadline() - common.left() / 4;
+        let until = common.deadline() - common.time_left() / 4;
         let _ = timeout_at(until, describe_each(admin, &groups, &mut described)).await;
     }
     let (mut rows, mut documents) = (Vec::new(), Vec::new());
@@ -105,7 +105,7 @@ async fn list(common: &Common, admin: &Admin, args: ListArgs) -> anyhow::Result<
             lag,
         ]);
     }
-    common.tell(
+    common.print(
         &table(&["GROUP", "STATE", "TYPE", ">COORDINATOR", ">MEMBERS", ">LAG"], &rows),
         &documents.into(),
     )
@@ -129,7 +129,7 @@ async fn describe_each(
     }
 }
 
-async fn describe(common: &Common, admin: &Admin, group: &str) -> anyhow::Result<()> {
+async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let described = admin.describe_group(group).await?;
     match common.output {
         OutputFormat::Json => Ok(print_json(&describe_json(&described))?),
@@ -137,7 +137,7 @@ async fn describe(common: &Common, admin: &Admin, group: &str) -> anyhow::Result
     }
 }
 
-async fn delete(common: &Common, admin: &Admin, args: DeleteArgs) -> anyhow::Result<()> {
+async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyhow::Result<()> {
     let DeleteArgs { group, topic } = args;
     let Some(topic) = topic else {
         admin.delete_group(&group).await?;

@@ -31,14 +31,14 @@ pub mod log;
 pub mod login;
 pub mod output;
 pub mod partition;
-pub mod patience;
 pub mod processes;
 pub mod produce;
 pub mod quota;
-mod readings;
 pub mod schema;
-mod stops;
+mod scrapes;
+mod signals;
 pub mod time;
+pub mod timeouts;
 pub mod top;
 pub mod topic;
 pub mod trace;
@@ -47,7 +47,7 @@ pub mod user;
 use anyhow::Context as _;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use cli::{Cli, Command};
-use global_options::Common;
+use global_options::GlobalOptions;
 use partition::PartitionCommand;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -71,7 +71,7 @@ pub fn run() -> ExitCode {
     if let Err(error) = log_to_stderr() {
         return fail(&error);
     }
-    for line in raftline_broker::config::variables_that_nobody_reads() {
+    for line in raftline_broker::config::unknown_variable_warnings() {
         output::note(&format!("warning: {line}"));
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -91,13 +91,13 @@ fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
     if matches!(cli.command, Broker(_) | Cert(_) | Context(_) | Demo(_) | Dev(_) | Generate(_) | Log(_)) {
         return Ok(cli);
     }
-    let Some(grammar) = context::grammar(&cli.common, matches)? else { return Ok(cli) };
+    let Some(grammar) = context::command_with_defaults(&cli.common, matches)? else { return Ok(cli) };
     let mut cli = Cli::from_arg_matches(&grammar.get_matches())?;
-    cli.common.login.is_of_context = true;
+    cli.common.login.is_from_context = true;
     Ok(cli)
 }
 
-async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
+async fn dispatch(common: GlobalOptions, command: Command, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     match command {
         Command::Demo(args) => demo::run(&common, args).await,
         // These have no overall timeout, since they copy data or wait for a confirmation. Each request has its own.
@@ -107,25 +107,25 @@ async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> any
         Command::Topic(command) if command.moves_replicas() => {
             topic::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
-        Command::Topic(command) => asked(&common, topic::run(&common, command)).await,
+        Command::Topic(command) => run_bounded(&common, topic::run(&common, command)).await,
         Command::Produce(args) => produce::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Consume(args) => consume::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Cluster(command) => cluster::run(&common, command).await,
-        Command::Partition(command) => asked(&common, partition::run(&common, command)).await,
+        Command::Partition(command) => run_bounded(&common, partition::run(&common, command)).await,
         // The timeout starts after the input has been read.
         Command::Group(command @ group::GroupCommand::Import(_)) => {
             group::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
-        Command::Group(command) => asked(&common, group::run(&common, command)).await,
-        Command::Schema(command) => asked(&common, schema::run(&common, command)).await,
+        Command::Group(command) => run_bounded(&common, group::run(&common, command)).await,
+        Command::Schema(command) => run_bounded(&common, schema::run(&common, command)).await,
         Command::Explain(command) => explain::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Top(args) => top::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Trace(command) => trace::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Debug(command) => debug::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Bench(command) => bench::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::User(command) => user::run(&common, command, matches).await.map(|()| ExitCode::SUCCESS),
-        Command::Acl(command) => patience::bounded(&common, acl::run(&common, command)).await,
-        Command::Quota(command) => asked(&common, quota::run(&common, command)).await,
+        Command::Acl(command) => timeouts::bounded(&common, acl::run(&common, command)).await,
+        Command::Quota(command) => run_bounded(&common, quota::run(&common, command)).await,
         Command::Cert(command) => cert::run(&common, command).map(|()| ExitCode::SUCCESS),
         Command::Context(command) => context::run(&common, command, matches).map(|()| ExitCode::SUCCESS),
         Command::Dev(args) => dev::run(&common, args).await.map(|()| ExitCode::SUCCESS),
@@ -136,22 +136,22 @@ async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> any
 }
 
 /// Runs a command that must finish within `--timeout`.
-async fn asked(
-    common: &Common,
+async fn run_bounded(
+    common: &GlobalOptions,
     command: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<ExitCode> {
-    patience::bounded(common, command).await.map(|()| ExitCode::SUCCESS)
+    timeouts::bounded(common, command).await.map(|()| ExitCode::SUCCESS)
 }
 
 /// The exit code after a broken pipe, as shells show it (128 + SIGPIPE).
-const READER_GONE: u8 = 141;
+const BROKEN_PIPE: u8 = 141;
 
 fn fail(error: &anyhow::Error) -> ExitCode {
     let gone = |cause: &(dyn std::error::Error + 'static)| {
         cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     };
     if error.chain().any(gone) {
-        return ExitCode::from(READER_GONE);
+        return ExitCode::from(BROKEN_PIPE);
     }
     output::note(&format!("error: {error:#}"));
     ExitCode::FAILURE
@@ -163,7 +163,7 @@ fn log_to_stderr() -> anyhow::Result<()> {
         format!("RAFTLINE_LOG is `{wanted}`: write a filter such as info or raftline_client=debug,warn")
     })?;
     let subscriber = tracing_subscriber::fmt()
-        .with_max_level(raftline_broker::logging::most(&filter))
+        .with_max_level(raftline_broker::logging::max_level(&filter))
         .with_ansi(io::stderr().is_terminal())
         .with_writer(io::stderr)
         .log_internal_errors(false);

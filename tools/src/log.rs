@@ -5,20 +5,20 @@
 
 pub mod diff;
 pub mod disk;
-pub mod place;
+pub mod location;
 pub mod verify;
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use clap::{Args, Subcommand};
-use place::LogPlace;
+use location::LogLocation;
 use raftline_proto::batch::BatchView;
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo};
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::producers::ProducerState;
 use raftline_proto::snapshot::SnapshotPart;
-use raftline_storage::SegmentFacts;
+use raftline_storage::SegmentReport;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ pub struct DumpArgs {
 ///
 /// # Errors
 /// There is no log, or it cannot be read.
-pub fn run(common: &Common, command: LogCommand) -> anyhow::Result<ExitCode> {
+pub fn run(common: &GlobalOptions, command: LogCommand) -> anyhow::Result<ExitCode> {
     match command {
         LogCommand::Dump(args) => dump(common, &args),
         LogCommand::Verify { dirs } => verify::run(common, &dirs),
@@ -78,9 +78,9 @@ pub fn run(common: &Common, command: LogCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn dump(common: &Common, args: &DumpArgs) -> anyhow::Result<ExitCode> {
+fn dump(common: &GlobalOptions, args: &DumpArgs) -> anyhow::Result<ExitCode> {
     let mut out = io::BufWriter::new(io::stdout().lock());
-    for place in place::find(&args.dir, args.group.map(GroupId))? {
+    for place in location::find(&args.dir, args.group.map(GroupId))? {
         if args.segments {
             dump_segments(common, &place)?;
         } else {
@@ -92,9 +92,9 @@ fn dump(common: &Common, args: &DumpArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn dump_entries(
-    common: &Common,
+    common: &GlobalOptions,
     args: &DumpArgs,
-    place: &LogPlace,
+    place: &LogLocation,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
     let log = place.open()?;
@@ -248,11 +248,11 @@ fn records_json(view: &BatchView) -> anyhow::Result<Value> {
 
 /// Returns the index through which the log was compacted when this segment was written, or `None` for an uncompacted
 /// segment.
-fn clean_through(segment: &SegmentFacts) -> Option<u64> {
+fn clean_through(segment: &SegmentReport) -> Option<u64> {
     segment.header?.compacted.map(|range| range.clean_through.get())
 }
 
-fn dump_segments(common: &Common, place: &LogPlace) -> anyhow::Result<()> {
+fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<()> {
     let log = place.open()?;
     let segments = &log.recovery().segments;
     if common.output == OutputFormat::Json {

@@ -39,7 +39,7 @@ pub struct LoginArgs {
     token_file: Option<PathBuf>,
     /// True if the brokers come from a context. A token in the environment may then belong to another cluster.
     #[arg(skip)]
-    pub(crate) is_of_context: bool,
+    pub(crate) is_from_context: bool,
 }
 
 const HEADING: &str = "Security";
@@ -87,7 +87,7 @@ impl LoginArgs {
             }))));
         }
         Ok(variable("RAFTLINE_TOKEN")
-            .filter(|_| !self.is_of_context)
+            .filter(|_| !self.is_from_context)
             .map(|token| Credentials::Token(Arc::new(move || Ok(token.clone())))))
     }
 }

@@ -1,15 +1,15 @@
 //! `raftline partition`: lists and describes partitions, transfers their leadership, and dispatches moves and
 //! recoveries.
 
-mod moving;
+mod reassign;
 mod stalled;
 
-pub(crate) use moving::{check_aim, destination, has_arrived, is_moving};
+pub(crate) use reassign::{check_destination, destination, has_arrived, is_moving};
 pub(crate) use stalled::StalledMoves;
 
-use crate::cluster::catching_up::{Backlog, Backlogs, remark};
-use crate::cluster::{Sight, formed, look, place, recovering};
-use crate::global_options::Common;
+use crate::cluster::backlog::{Backlog, Backlogs, backlog_suffix};
+use crate::cluster::{ClusterSnapshot, ensure_formed, group_name, recovery, take_snapshot};
+use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::topic::is_under_replicated;
 use anyhow::bail;
@@ -39,7 +39,7 @@ pub enum PartitionCommand {
     /// Transfer a partition's leadership to another replica.
     Transfer(TransferArgs),
     /// Move a partition's replicas to other brokers.
-    Move(moving::MoveArgs),
+    Move(reassign::MoveArgs),
     /// NOT SAFE: recover from one replica after permanently losing the majority.
     ///
     /// Records that only the other replicas hold are lost.
@@ -54,7 +54,7 @@ pub enum PartitionCommand {
         #[arg(long)]
         empty: bool,
         #[command(flatten)]
-        args: recovering::RecoverArgs,
+        args: recovery::RecoverArgs,
     },
     /// Show whether a replica move is in progress, done or superseded.
     Change {
@@ -97,30 +97,30 @@ impl FromStr for PartitionArg {
 ///
 /// # Errors
 /// A request fails.
-pub async fn run(common: &Common, command: PartitionCommand) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, command: PartitionCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     match command {
         PartitionCommand::List { topic } => list(common, &admin, topic).await,
         PartitionCommand::Describe { partition } => describe(common, &admin, &partition).await,
         PartitionCommand::Transfer(args) => transfer(common, &admin, &args).await,
-        PartitionCommand::Change { partition, id } => moving::outcome(common, &admin, &partition, id).await,
+        PartitionCommand::Change { partition, id } => reassign::outcome(common, &admin, &partition, id).await,
         PartitionCommand::Recover { partition: None, args, empty, .. } => {
-            recovering::partitions(common, None, args, empty).await
+            recovery::partitions(common, None, args, empty).await
         }
         PartitionCommand::Recover { partition: Some(one), args, empty, .. } => {
-            recovering::partitions(common, Some(lookup(&admin, &one).await?.group), args, empty).await
+            recovery::partitions(common, Some(lookup(&admin, &one).await?.group), args, empty).await
         }
-        PartitionCommand::Move(args) => moving::run(common, &admin, &args).await,
+        PartitionCommand::Move(args) => reassign::run(common, &admin, &args).await,
     }
 }
 
-async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::Result<()> {
+async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> anyhow::Result<()> {
     let metadata = admin.overview(topic.into_iter().collect()).await?;
-    formed(&metadata)?;
+    ensure_formed(&metadata)?;
     if let Some(error) = metadata.topics.iter().find_map(|topic| topic.error.as_ref()) {
         bail!("{}", error.message);
     }
-    let backlogs = Backlogs::ask(admin, &metadata).await;
+    let backlogs = Backlogs::fetch(admin, &metadata).await;
     let topics = metadata.topics.iter();
     let all = topics.flat_map(|topic| topic.partitions.iter().map(move |partition| (&topic.name, partition)));
     match common.output {
@@ -145,7 +145,11 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
                         partition.term.to_string(),
                         replicas(partition),
                         output::nodes(&partition.in_sync),
-                        format!("{}{}", state(partition), remark(backlogs.of_partitions([partition]))),
+                        format!(
+                            "{}{}",
+                            state(partition),
+                            backlog_suffix(backlogs.of_partitions([partition]))
+                        ),
                         partition.group.to_string(),
                     ]
                 })
@@ -173,12 +177,12 @@ fn state(partition: &PartitionInfo) -> &'static str {
     match partition.leader_node {
         None => "no leader",
         Some(_) if is_under_replicated(partition) => "under-replicated",
-        Some(_) if moving::is_moving(partition) => "moving",
+        Some(_) if reassign::is_moving(partition) => "moving",
         Some(_) => "ok",
     }
 }
 
-fn find(sight: &Sight, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
+fn find(sight: &ClusterSnapshot, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
     let topic = sight.metadata.topics.iter().find(|topic| topic.name == wanted.topic);
     let Some(topic) = topic else {
         bail!("topic `{}` does not exist: see `raftline topic list`", wanted.topic);
@@ -194,8 +198,8 @@ fn find(sight: &Sight, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
     }
 }
 
-async fn describe(common: &Common, admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<()> {
-    let sight = look(admin, common.deadline()).await?;
+async fn describe(common: &GlobalOptions, admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<()> {
+    let sight = take_snapshot(admin, common.deadline()).await?;
     let partition = find(&sight, wanted)?;
     let replicas: Vec<(u32, Option<&ReplicaStatus>)> = partition
         .replicas
@@ -280,12 +284,12 @@ fn replica_row(node: u32, replica: Option<&ReplicaStatus>) -> Vec<String> {
         if replica.failure.is_empty() {
             String::new()
         } else {
-            format!("{} closed: {}", place(replica), replica.failure)
+            format!("{} closed: {}", group_name(replica), replica.failure)
         },
     ]
 }
 
-async fn transfer(common: &Common, admin: &Admin, args: &TransferArgs) -> anyhow::Result<()> {
+async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) -> anyhow::Result<()> {
     let PartitionArg { topic, partition } = &args.partition;
     let PartitionInfo { leader_node: before, term: term_before, .. } = lookup(admin, &args.partition).await?;
     // No transfer is needed if the target already leads.
@@ -322,7 +326,7 @@ async fn transfer(common: &Common, admin: &Admin, args: &TransferArgs) -> anyhow
         }
         if let (Some(to), Some(now)) = (args.to, now)
             && term > term_before
-            && begun.elapsed() >= HAND_OVER_MAX
+            && begun.elapsed() >= TRANSFER_WAIT
         {
             bail!(
                 "leadership of {topic}/{partition} moved to node {now} instead of node {to}: \
@@ -344,14 +348,14 @@ async fn transfer(common: &Common, admin: &Admin, args: &TransferArgs) -> anyhow
 
 /// The time after which another leader in a later term means that the transfer failed. Earlier, that leader may come
 /// from a previous election.
-const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 
 /// The interval for polling the partition's leader.
 const POLL: Duration = Duration::from_millis(50);
 
 async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
     let metadata = admin.overview(vec![wanted.topic.clone()]).await?;
-    let sight = Sight { metadata, nodes: std::collections::BTreeMap::new() };
+    let sight = ClusterSnapshot { metadata, nodes: std::collections::BTreeMap::new() };
     if let Some(error) = sight.metadata.topics.iter().find_map(|topic| topic.error.as_ref()) {
         bail!("{}", error.message);
     }

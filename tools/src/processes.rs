@@ -121,7 +121,7 @@ impl Processes {
         let Some(mut child) = self.children[node as usize - 1].take() else {
             bail!("node {node} is not running")
         };
-        end(&mut child);
+        kill_child(&mut child);
         Ok(())
     }
 
@@ -177,7 +177,7 @@ impl Processes {
 
     /// Kills all processes, keeps the directory, and returns its path.
     pub fn keep(mut self) -> PathBuf {
-        self.end_all();
+        self.kill_all();
         if let Some(folder) = self.folder.take() {
             let _ = folder.keep();
         }
@@ -185,9 +185,9 @@ impl Processes {
     }
 
     /// Kills all processes. The directory stays until `self` is dropped.
-    pub fn end_all(&mut self) {
+    pub fn kill_all(&mut self) {
         for child in self.children.iter_mut().filter_map(Option::take).collect::<Vec<_>>().iter_mut() {
-            end(child);
+            kill_child(child);
         }
     }
 
@@ -219,7 +219,7 @@ impl Processes {
 
 impl Drop for Processes {
     fn drop(&mut self) {
-        self.end_all();
+        self.kill_all();
     }
 }
 
@@ -231,7 +231,7 @@ fn log_path(folder: &Path, node: usize) -> PathBuf {
     folder.join(format!("node-{node}.log"))
 }
 
-fn end(child: &mut Child) {
+fn kill_child(child: &mut Child) {
     // An error means that the process has already exited.
     let _ = child.kill();
     let _ = child.wait();

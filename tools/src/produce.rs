@@ -3,16 +3,16 @@
 
 mod input;
 mod json;
-mod shape;
+mod record_options;
 mod template;
 mod text_lines;
 
 use crate::clock;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 
 use crate::output::{self, OutputFormat, print, print_json};
-use crate::patience;
 use crate::schema::codec::Codec;
+use crate::timeouts;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
@@ -35,13 +35,13 @@ pub struct ProduceArgs {
     #[command(flatten)]
     input: input::InputArgs,
     #[command(flatten)]
-    shape: shape::ShapeArgs,
+    shape: record_options::RecordArgs,
     /// When the broker acknowledges a record.
     #[arg(long, value_enum, default_value_t)]
     acks: Acks,
     /// Compression codec.
     #[arg(long, short = 'z', value_enum, default_value_t)]
-    compression: Packing,
+    compression: CompressionArg,
     /// Encode JSON lines with the latest schema of this subject, prefixed with the schema id.
     #[arg(long, value_name = "SUBJECT")]
     schema: Option<String>,
@@ -86,7 +86,7 @@ impl From<Acks> for Durability {
 
 /// The compression codec for batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Packing {
+pub enum CompressionArg {
     #[default]
     None,
     Gzip,
@@ -95,14 +95,14 @@ pub enum Packing {
     Zstd,
 }
 
-impl From<Packing> for Compression {
-    fn from(packing: Packing) -> Self {
+impl From<CompressionArg> for Compression {
+    fn from(packing: CompressionArg) -> Self {
         match packing {
-            Packing::None => Self::None,
-            Packing::Gzip => Self::Gzip,
-            Packing::Snappy => Self::Snappy,
-            Packing::Lz4 => Self::Lz4,
-            Packing::Zstd => Self::Zstd,
+            CompressionArg::None => Self::None,
+            CompressionArg::Gzip => Self::Gzip,
+            CompressionArg::Snappy => Self::Snappy,
+            CompressionArg::Lz4 => Self::Lz4,
+            CompressionArg::Zstd => Self::Zstd,
         }
     }
 }
@@ -111,7 +111,7 @@ impl From<Packing> for Compression {
 ///
 /// # Errors
 /// A line cannot be read, sent or stored. The message gives its number.
-pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
     let producer = client.producer(
         ProducerConfig::default()
@@ -120,18 +120,18 @@ pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
             .linger(Duration::from_millis(args.linger_ms))
             .idempotence(if args.no_idempotence { Idempotence::Off } else { Idempotence::On })
             .missing_topic(MissingTopic::Create)
-            .delivery_timeout(common.left()),
+            .delivery_timeout(common.time_left()),
     );
     let codec = async {
         let Some(subject) = &args.schema else { return Ok(None) };
         Codec::of_subject(&client.admin(), subject, args.schema_message.as_deref()).await.map(Some)
     };
-    let codec = patience::bounded(common, codec).await?;
+    let codec = timeouts::bounded(common, codec).await?;
     let began = clock::monotonic();
     let content = if args.shape.json || codec.is_some() { LineContent::Json } else { LineContent::Record };
     let mut lines = args.input.read_in_background(content)?;
     let report = (args.report || args.input.is_typed()).then_some(common.output);
-    let mut settled = SettledLines { report, ..SettledLines::default() };
+    let mut settled = DeliveryTotals { report, ..DeliveryTotals::default() };
     let mut tickets = VecDeque::new();
     let result = send_all((&args, codec.as_ref()), &producer, &mut lines, &mut tickets, &mut settled).await;
     // Even after a failure, wait for the records already queued and count them.
@@ -172,7 +172,7 @@ async fn send_all(
     producer: &Producer,
     lines: &mut mpsc::Receiver<input::InputLine>,
     tickets: &mut VecDeque<(u64, Ticket)>,
-    settled: &mut SettledLines,
+    settled: &mut DeliveryTotals,
 ) -> anyhow::Result<()> {
     let topic: Arc<str> = Arc::from(args.topic.as_str());
     let (mut number, mut has_warned_of_time, mut has_warned_of_blank) = (0, false, false);
@@ -199,7 +199,7 @@ async fn send_all(
         }
         settled.bytes += line.len() as u64;
         let record = args.shape.record(&topic, line, &args.input, codec).with_context(not_sent)?;
-        if !has_warned_of_time && let Some(doubt) = args.shape.doubt_about_time(&record) {
+        if !has_warned_of_time && let Some(doubt) = args.shape.timestamp_warning(&record) {
             has_warned_of_time = true;
             output::note(&format!("warning: {}: {doubt}", place()));
         }
@@ -221,7 +221,7 @@ async fn oldest(tickets: &mut VecDeque<(u64, Ticket)>) -> Option<(u64, Result<De
 
 /// The delivery results so far.
 #[derive(Debug, Default)]
-struct SettledLines {
+struct DeliveryTotals {
     /// The format in which each acknowledgement is printed, if `--report` is on.
     report: Option<OutputFormat>,
     records: u64,
@@ -238,7 +238,7 @@ struct Range {
     last: u64,
 }
 
-impl SettledLines {
+impl DeliveryTotals {
     fn note(&mut self, line: u64, outcome: Result<Delivery, DeliveryError>) {
         match outcome {
             Ok(delivery) => {

@@ -1,6 +1,6 @@
 //! `raftline quota`: creates, lists and deletes the client quotas that each broker enforces.
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::table;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
@@ -54,7 +54,7 @@ pub struct EntityArgs {
 ///
 /// # Errors
 /// A key is invalid for the entity, there is nothing to delete, or the request fails.
-pub async fn run(common: &Common, command: QuotaCommand) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Result<()> {
     let (QuotaCommand::Create { entity, .. }
     | QuotaCommand::List(entity)
     | QuotaCommand::Delete { entity, .. }) = &command;
@@ -81,7 +81,7 @@ pub async fn run(common: &Common, command: QuotaCommand) -> anyhow::Result<()> {
                 .await?;
         }
     }
-    common.tell(
+    common.print(
         &table(&["ENTITY", "QUOTA", "RATE"], &quotas.iter().map(row).collect::<Vec<_>>()),
         &quotas.iter().map(document).collect(),
     )

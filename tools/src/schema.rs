@@ -2,10 +2,10 @@
 //! `produce --schema` and `consume --schema`.
 
 mod avro_json;
+mod avro_limits;
 pub mod codec;
-mod survey;
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::input;
 use crate::output::{OutputFormat, print, print_json, printable, table};
 use anyhow::bail;
@@ -219,7 +219,7 @@ impl SchemaArgs {
 ///
 /// # Errors
 /// The registry rejects the request.
-pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let (document, text) = match command {
         SchemaCommand::Register { subject, schema, normalize } => {
@@ -268,7 +268,7 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
                 .subject(subject.clone())
                 .compatibility(set.unwrap_or_default())
                 .reset_compatibility(reset);
-            let found = altered(&admin, request).await?;
+            let found = alter_and_describe(&admin, request).await?;
             let text = setting(&subject, &found.compatibility, found.own_compatibility);
             (
                 json!({ "subject": subject, "compatibility": found.compatibility, "own": found.own_compatibility }),
@@ -282,7 +282,7 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
                 .mode(set.unwrap_or_default())
                 .reset_mode(reset)
                 .force(force);
-            let found = altered(&admin, request).await?;
+            let found = alter_and_describe(&admin, request).await?;
             let text = setting(&subject, &found.mode, found.own_mode);
             (json!({ "subject": subject, "mode": found.mode, "own": found.own_mode }), text)
         }
@@ -295,7 +295,7 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
 }
 
 /// Applies the change unless it is empty, and returns the resulting settings.
-async fn altered(admin: &Admin, request: SubjectChange) -> anyhow::Result<SubjectSettings> {
+async fn alter_and_describe(admin: &Admin, request: SubjectChange) -> anyhow::Result<SubjectSettings> {
     let subject = request.subject.clone();
     if request != (SubjectChange::default().subject(subject.clone())) {
         admin.alter_subject(request).await?;

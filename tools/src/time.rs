@@ -62,7 +62,7 @@ fn parse_date(text: &str) -> Option<i64> {
 }
 
 /// Formats a time as RFC 3339 in UTC, to the second.
-pub fn shown(ms: i64) -> String {
+pub fn format_time(ms: i64) -> String {
     Timestamp::from_millisecond(ms)
         .map_or_else(|_| format!("{ms} ms since 1970"), |time| format!("{time:.0}"))
 }
@@ -95,8 +95,8 @@ mod tests {
 
     #[test]
     fn formats_times_to_the_second() {
-        assert_eq!(shown(1_795_324_400_500), "2026-11-22T05:13:20Z");
-        assert!(shown(i64::MAX).contains("ms since 1970"));
+        assert_eq!(format_time(1_795_324_400_500), "2026-11-22T05:13:20Z");
+        assert!(format_time(i64::MAX).contains("ms since 1970"));
     }
 
     #[test]

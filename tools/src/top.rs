@@ -2,10 +2,10 @@
 
 mod tables;
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat};
-use crate::readings::{Readings, read_all};
-use crate::stops::Stops;
+use crate::scrapes::{Scrapes, scrape_all};
+use crate::signals::StopSignals;
 use clap::Args;
 use raftline_client::Admin;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
@@ -31,24 +31,24 @@ pub struct TopArgs {
 ///
 /// # Errors
 /// No broker responded at the start, or the terminal cannot be used.
-pub async fn run(common: &Common, args: TopArgs) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
     let (admin, interval, mut readings) =
-        (common.client().await?.admin(), Duration::from_secs(args.interval), Readings::new());
-    let first = look(&admin, &mut readings).await?;
+        (common.client().await?.admin(), Duration::from_secs(args.interval), Scrapes::new());
+    let first = refresh(&admin, &mut readings).await?;
     if common.output == OutputFormat::Json || !io::stdout().is_terminal() {
         tokio::time::sleep(interval).await;
-        let seen = look(&admin, &mut readings).await?;
+        let seen = refresh(&admin, &mut readings).await?;
         let tables: String = seen
             .tables
             .iter()
             .map(|it| format!("\n{}", output::table(&it.headings(), &it.cells())))
             .collect();
-        return common.tell(
+        return common.print(
             &format!("{}\n{tables}", seen.headline),
             &seen.tables.iter().map(|it| (it.title, it.document())).collect(),
         );
     }
-    let ((latest, shown), mut stops) = (watch::channel(first), Stops::new()?);
+    let ((latest, shown), mut stops) = (watch::channel(first), StopSignals::new()?);
     let mut terminal = ratatui::try_init()?;
     let screen = tokio::task::spawn_blocking(move || {
         let ended = interact(&mut terminal, &shown);
@@ -58,10 +58,10 @@ pub async fn run(common: &Common, args: TopArgs) -> anyhow::Result<()> {
     let keep_looking = async {
         loop {
             tokio::time::sleep(interval).await;
-            match look(&admin, &mut readings).await {
+            match refresh(&admin, &mut readings).await {
                 Ok(seen) => drop(latest.send(seen)),
                 Err(error) => latest.send_modify(|old| {
-                    (old.is_well, old.headline) = (false, format!("these figures are stale: {error}"))
+                    (old.is_healthy, old.headline) = (false, format!("these figures are stale: {error}"))
                 }),
             }
         }
@@ -69,15 +69,15 @@ pub async fn run(common: &Common, args: TopArgs) -> anyhow::Result<()> {
     tokio::select! {
         _ = keep_looking => {}
         () = latest.closed() => {}
-        () = stops.asked() => {}
+        () = stops.received() => {}
     }
     drop(latest);
     Ok(screen.await??)
 }
 
-async fn look(admin: &Admin, readings: &mut Readings) -> anyhow::Result<TopSnapshot> {
+async fn refresh(admin: &Admin, readings: &mut Scrapes) -> anyhow::Result<TopSnapshot> {
     let cluster = admin.overview(Vec::new()).await?;
-    let before = std::mem::replace(readings, read_all(admin, &cluster).await?);
+    let before = std::mem::replace(readings, scrape_all(admin, &cluster).await?);
     Ok(TopSnapshot::of(&cluster, &before, readings))
 }
 
@@ -109,7 +109,7 @@ fn draw(frame: &mut Frame<'_>, seen: &TopSnapshot, states: &mut [TableState; 3],
     let [top, areas @ .., bottom]: [_; 5] =
         Layout::vertical([Length(1), Length(brokers), Fill(3), Fill(2), Length(1)]).areas(frame.area());
     frame.render_widget(
-        Line::from(&*seen.headline).bold().fg(if seen.is_well { Color::Green } else { Color::Red }),
+        Line::from(&*seen.headline).bold().fg(if seen.is_healthy { Color::Green } else { Color::Red }),
         top,
     );
     for (nth, (table, state)) in seen.tables.iter().zip(states).enumerate() {

@@ -1,8 +1,8 @@
 //! `raftline topic`: creates, lists, describes, alters and deletes topics.
 
-use crate::cluster::catching_up::{Backlogs, remark};
-use crate::cluster::{formed, shifting};
-use crate::global_options::Common;
+use crate::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::cluster::{ensure_formed, reassign};
+use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::partition::{destination, is_moving};
 use anyhow::bail;
@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConfigEntry, PartitionInfo, TopicInfo};
 use raftline_client::{Admin, ErrorCode, NewTopic, StartAt};
 use raftline_proto::ids::PartitionIndex;
-use raftline_shard::coordinator::configs::CONFIG_KEYS;
+use raftline_shard::controller::configs::CONFIG_KEYS;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,13 +104,13 @@ pub fn parse_config(text: &str) -> Result<(String, String), String> {
 ///
 /// # Errors
 /// A request fails.
-pub async fn run(common: &Common, command: TopicCommand) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, command: TopicCommand) -> anyhow::Result<()> {
     let admin = async { anyhow::Ok(common.client().await?.admin()) };
     match command {
         TopicCommand::Configs { name: None } => list_config_keys(common),
         TopicCommand::Configs { name: Some(name) } => {
             let configs = admin.await?.describe_topic(&name).await?.configs;
-            common.tell(&configs_text(&configs), &configs.iter().map(config_json).collect())
+            common.print(&configs_text(&configs), &configs.iter().map(config_json).collect())
         }
         TopicCommand::Create(args) => create(common, &admin.await?, args).await,
         TopicCommand::List => list(common, &admin.await?).await,
@@ -123,7 +123,7 @@ pub async fn run(common: &Common, command: TopicCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn create(common: &Common, admin: &Admin, args: CreateArgs) -> anyhow::Result<()> {
+async fn create(common: &GlobalOptions, admin: &Admin, args: CreateArgs) -> anyhow::Result<()> {
     let CreateArgs { name, partitions, replication, configs, if_not_exists } = args;
     let topic = NewTopic::new(name.clone())
         .partitions(partitions.unwrap_or(0))
@@ -141,10 +141,10 @@ async fn create(common: &Common, admin: &Admin, args: CreateArgs) -> anyhow::Res
     }
 }
 
-async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
+async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let metadata = admin.overview(Vec::new()).await?;
-    formed(&metadata)?;
-    let backlogs = Backlogs::ask(admin, &metadata).await;
+    ensure_formed(&metadata)?;
+    let backlogs = Backlogs::fetch(admin, &metadata).await;
     if common.output == OutputFormat::Json {
         let topics: Vec<_> = metadata.topics.iter().map(topic_json).collect();
         return Ok(print_json(&topics)?);
@@ -166,14 +166,14 @@ async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
             if under_replicated > 0 {
                 ills.push(format!(
                     "{under_replicated} under-replicated{}",
-                    remark(backlogs.of_partitions(&topic.partitions))
+                    backlog_suffix(backlogs.of_partitions(&topic.partitions))
                 ));
             }
             let moving = topic.partitions.iter().filter(|partition| is_moving(partition)).count();
             if moving > 0 {
                 // Print the backlog only once per topic.
                 let backlog = backlogs.of_partitions(&topic.partitions).filter(|_| under_replicated == 0);
-                ills.push(format!("{moving} moving{}", remark(backlog)));
+                ills.push(format!("{moving} moving{}", backlog_suffix(backlog)));
             }
             vec![
                 topic.name.clone(),
@@ -186,7 +186,7 @@ async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
     Ok(print(&table(&["TOPIC", ">PARTITIONS", ">REPLICAS", "STATE"], &rows))?)
 }
 
-async fn describe(common: &Common, admin: &Admin, name: &str) -> anyhow::Result<()> {
+async fn describe(common: &GlobalOptions, admin: &Admin, name: &str) -> anyhow::Result<()> {
     let reply = admin.describe_topic(name).await?;
     let Some(mut topic) = reply.topic else {
         bail!("the broker returned no topic description: it may run a different version")
@@ -212,11 +212,11 @@ async fn describe(common: &Common, admin: &Admin, name: &str) -> anyhow::Result<
 }
 
 /// The number of concurrent offset lookups.
-const ASKED_AT_ONCE: usize = 16;
+const OFFSET_LOOKUPS_MAX: usize = 16;
 
 /// Returns each partition's start and end offsets, or `None` if it has no leader or the leader responds too slowly.
-async fn ranges(common: &Common, admin: &Admin, topic: &TopicInfo) -> Vec<Option<(u64, u64)>> {
-    let permits = Arc::new(Semaphore::new(ASKED_AT_ONCE));
+async fn ranges(common: &GlobalOptions, admin: &Admin, topic: &TopicInfo) -> Vec<Option<(u64, u64)>> {
+    let permits = Arc::new(Semaphore::new(OFFSET_LOOKUPS_MAX));
     let mut asked = JoinSet::new();
     for (place, partition) in topic.partitions.iter().enumerate() {
         let (admin, name, of) = (admin.clone(), topic.name.clone(), PartitionIndex(partition.partition));
@@ -285,7 +285,7 @@ fn configs_text(configs: &[ConfigEntry]) -> String {
 }
 
 /// Prints this version's config keys, with the defaults for a topic with three replicas.
-fn list_config_keys(common: &Common) -> anyhow::Result<()> {
+fn list_config_keys(common: &GlobalOptions) -> anyhow::Result<()> {
     let told = CONFIG_KEYS.iter().map(|key| {
         let (default, values, meaning) =
             (key.default_for(&BTreeMap::new(), 3), key.values.text(), key.documentation);
@@ -294,10 +294,10 @@ fn list_config_keys(common: &Common) -> anyhow::Result<()> {
         (vec![key.name.to_owned(), default, format!("{meaning} Takes {values}.")], document)
     });
     let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
-    common.tell(&table(&["CONFIG", "DEFAULT", "MEANING"], &rows), &documents.into())
+    common.print(&table(&["CONFIG", "DEFAULT", "MEANING"], &rows), &documents.into())
 }
 
-async fn alter(common: &Common, admin: &Admin, args: AlterArgs) -> anyhow::Result<()> {
+async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow::Result<()> {
     let AlterArgs { name, configs, reset, partitions, replication, no_wait } = args;
     if configs.is_empty() && reset.is_empty() && partitions.is_none() && replication.is_none() {
         bail!("nothing to change: give --config NAME=VALUE, --reset NAME, --partitions N or --replication R");
@@ -318,12 +318,12 @@ async fn alter(common: &Common, admin: &Admin, args: AlterArgs) -> anyhow::Resul
         }
     }
     if let Some(count) = replication {
-        return shifting::replicate(common, admin, &name, count, no_wait).await;
+        return reassign::replicate(common, admin, &name, count, no_wait).await;
     }
     done(common, json!({ "topic": name, "altered": true }), &format!("Updated topic {name}"))
 }
 
-fn done(common: &Common, document: serde_json::Value, text: &str) -> anyhow::Result<()> {
+fn done(common: &GlobalOptions, document: serde_json::Value, text: &str) -> anyhow::Result<()> {
     match common.output {
         OutputFormat::Json => Ok(print_json(&document)?),
         OutputFormat::Text => Ok(print(&format!("{text}\n"))?),

@@ -1,8 +1,8 @@
 //! `raftline trace`: writes one record, and draws the time that each stage on the leader took.
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note, table};
-use crate::{input, patience};
+use crate::{input, timeouts};
 use anyhow::ensure;
 use clap::Subcommand;
 use raftline_client::descriptions::TraceStage;
@@ -41,7 +41,7 @@ pub enum TraceCommand {
 /// # Errors
 /// The record was rejected, or no broker responded.
 pub async fn run(
-    common: &Common,
+    common: &GlobalOptions,
     TraceCommand::Produce { topic, partition, key, value, yes }: TraceCommand,
 ) -> anyhow::Result<()> {
     if !yes {
@@ -53,9 +53,9 @@ pub async fn run(
         ..Record::to(&*topic).value(value).header("raftline-trace", "")
     };
     // The timeout starts after the confirmation.
-    let common = &Common { began: Instant::now(), ..common.clone() };
+    let common = &GlobalOptions { began: Instant::now(), ..common.clone() };
     let tracing = async { Ok(common.client().await?.admin().trace_produce(&record).await?) };
-    let (partition, trace) = patience::bounded(common, tracing).await?;
+    let (partition, trace) = timeouts::bounded(common, tracing).await?;
     let answered = trace.stages.iter().find(|stage| stage.name == "reply").and_then(|stage| stage.up_to_us);
     let whole = trace.stages.iter().map(|stage| stage.up_to_us.unwrap_or(stage.from_us)).max().unwrap_or(0);
     let rows: Vec<_> = trace.stages.iter().map(|stage| row(stage, whole)).collect();
@@ -70,14 +70,14 @@ pub async fn run(
     let stages = trace.stages.iter().map(
         |it| json!({ "name": it.name, "node": it.node, "from_us": it.from_us, "up_to_us": it.up_to_us }),
     );
-    common.tell(&text, &json!({
+    common.print(&text, &json!({
         "topic": topic, "partition": partition.0, "offset": trace.base_offset, "leader": trace.leader_node,
         "trace_id": trace.trace_id, "answered_us": answered, "stages": stages.collect::<Value>(),
     }))
 }
 
 /// Warns that the record is real. Asks only if a person is reading: a script inherits the terminal as stdin, but captures the result.
-async fn confirm(common: &Common, topic: &str) -> anyhow::Result<()> {
+async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
     let is_json = common.output == OutputFormat::Json;
     // Existing scripts merge stderr into stdout and parse the result.
     if is_json && !io::stderr().is_terminal() {

@@ -1,9 +1,9 @@
 //! `raftline user`: manages the users who log in with a password.
 
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::input;
 use crate::output::{note, table};
-use crate::patience::bounded;
+use crate::timeouts::bounded;
 use anyhow::{Context, ensure};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
@@ -49,18 +49,18 @@ pub struct PasswordArgs {
 ///
 /// # Errors
 /// The user unexpectedly exists or does not exist, or the request fails.
-pub async fn run(common: &Common, command: UserCommand, matches: &ArgMatches) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, command: UserCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let password = match &command {
         UserCommand::Create(args) | UserCommand::SetPassword(args) => args.password(common, matches)?,
         UserCommand::List | UserCommand::Describe { .. } | UserCommand::Delete { .. } => None,
     };
-    let common = &Common { began: Instant::now(), ..common.clone() };
-    bounded(common, ask(common, command, password)).await
+    let common = &GlobalOptions { began: Instant::now(), ..common.clone() };
+    bounded(common, execute(common, command, password)).await
 }
 
 impl PasswordArgs {
     /// Returns the password that the command line supplies, or `None` if one must be generated.
-    fn password(&self, common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<Secret>> {
+    fn password(&self, common: &GlobalOptions, matches: &ArgMatches) -> anyhow::Result<Option<Secret>> {
         if self.password_stdin {
             let line = input::read_line()?;
             ensure!(!line.is_empty(), "--password-stdin: there is no password on stdin");
@@ -84,7 +84,7 @@ impl PasswordArgs {
     }
 }
 
-async fn ask(common: &Common, command: UserCommand, given: Option<Secret>) -> anyhow::Result<()> {
+async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Secret>) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let users = admin.users().await?;
     let find = |name: &str| {
@@ -94,11 +94,13 @@ async fn ask(common: &Common, command: UserCommand, given: Option<Secret>) -> an
             .with_context(|| format!("user `{name}` does not exist: see `raftline user list`"))
     };
     let (args, done) = match command {
-        UserCommand::List => return common.tell(&rows(&users), &users.iter().map(document).collect()),
-        UserCommand::Describe { name } => return common.tell(&rows([find(&name)?]), &document(find(&name)?)),
+        UserCommand::List => return common.print(&rows(&users), &users.iter().map(document).collect()),
+        UserCommand::Describe { name } => {
+            return common.print(&rows([find(&name)?]), &document(find(&name)?));
+        }
         UserCommand::Delete { name } => {
             admin.delete_user(&find(&name)?.name).await?;
-            return common.tell(&format!("Deleted user {name}\n"), &json!({ "name": name }));
+            return common.print(&format!("Deleted user {name}\n"), &json!({ "name": name }));
         }
         UserCommand::SetPassword(args) => find(&args.name).map(|_| (args, "Set the password of"))?,
         UserCommand::Create(args) => {
@@ -114,7 +116,7 @@ async fn ask(common: &Common, command: UserCommand, given: Option<Secret>) -> an
     admin.set_password(&args.name, given.as_ref().unwrap_or(&generated), args.iterations).await?;
     let made_up = given.is_none().then(|| generated.expose());
     let line = made_up.map(|password| format!("password, shown only now: {password}\n")).unwrap_or_default();
-    common.tell(
+    common.print(
         &format!("{done} user {}\n{line}", args.name),
         &json!({ "name": args.name, "password": made_up }),
     )

@@ -4,7 +4,7 @@
 mod common;
 
 use common::Broker;
-use common::three::Three;
+use common::three::ThreeBrokers;
 use raftline_tools::clock::monotonic;
 use serde_json::Value;
 use std::io::Write;
@@ -105,7 +105,7 @@ fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
     broker.ok(&["produce", "t"], b"one\ntwo\n");
     broker.ok(&["consume", "t", "-g", "g", "-n", "1"], b"");
     broker.kill();
-    broker.start_unwell(&["--disk-reserve", "1024TiB"]);
+    broker.start_no_wait(&["--disk-reserve", "1024TiB"]);
     broker.unhealthy("it rejects produce requests");
     let joins: [&[&str]; 2] = [&["consume", "t", "-g", "g"], &["consume", "t", "-g", "g", "--until-end"]];
     for join in joins {
@@ -117,7 +117,7 @@ fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
 
 #[test]
 fn group_consumer_times_out_on_a_leaderless_partition() {
-    let mut three = Three::start(3);
+    let mut three = ThreeBrokers::start(3);
     three.run(&["topic", "create", "u", "--partitions", "3", "--replication", "1"]);
     // Commit all offsets first, so that the next member needs no offset lookup from the leaders.
     assert_eq!(three.run(&["consume", "u", "-g", "g", "--until-end"]).0, Some(0));
@@ -129,7 +129,7 @@ fn group_consumer_times_out_on_a_leaderless_partition() {
 
 #[test]
 fn commands_time_out_after_a_topic_loses_its_majority() {
-    let mut three = Three::start(3);
+    let mut three = ThreeBrokers::start(3);
     let (code, _) = three.run(&["produce", "t", "/dev/null"]);
     assert_eq!(code, Some(0));
     three.kill(2);

@@ -15,7 +15,7 @@ fn raftline(args: &[&str]) -> Output {
 }
 
 /// Returns an address on which nothing listens.
-fn nobody() -> String {
+fn unused_address() -> String {
     free_addresses(1).expect("a free port").remove(0)
 }
 
@@ -54,7 +54,7 @@ fn invalid_arguments_exit_with_code_2() {
 
 #[test]
 fn unreachable_cluster_error_names_the_address() {
-    let address = nobody();
+    let address = unused_address();
     let brokers = ["--brokers", &address, "--timeout", "0.2"];
     for command in [&["topic", "list"][..], &["cluster", "status"], &["consume", "t"], &["bench", "consume"]]
     {
@@ -65,7 +65,7 @@ fn unreachable_cluster_error_names_the_address() {
 
 #[test]
 fn unhealthy_cluster_exits_with_code_10() {
-    let address = nobody();
+    let address = unused_address();
     let output = raftline(&["--brokers", &address, "--timeout", "0.2", "cluster", "health", "-o", "json"]);
     assert_eq!(output.status.code(), Some(10));
     let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
@@ -132,7 +132,7 @@ fn every_command_has_help() {
 #[test]
 fn diagnostics_have_no_colours_in_a_pipe() {
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
-        .args(["--brokers", &nobody(), "--timeout", "0.1", "topic", "list"])
+        .args(["--brokers", &unused_address(), "--timeout", "0.1", "topic", "list"])
         .env("RAFTLINE_LOG", "debug")
         .output()
         .expect("the binary runs");

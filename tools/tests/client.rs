@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TEST_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Creates topic `t` with `records` records in each partition, and returns a client.
 async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
@@ -48,12 +48,12 @@ async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
 async fn examples_run() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 0).await;
-    timeout(PATIENCE, Box::pin(examples::worker_pool::run(&client))).await.unwrap().unwrap();
-    timeout(PATIENCE, Box::pin(examples::idempotent_writes::run(&client))).await.unwrap().unwrap();
-    timeout(PATIENCE, Box::pin(examples::fan_out::run(&client))).await.unwrap().unwrap();
-    timeout(PATIENCE, Box::pin(examples::replay::run(&client))).await.unwrap().unwrap();
-    timeout(PATIENCE, Box::pin(examples::group_member::run(&client))).await.unwrap().unwrap();
-    timeout(PATIENCE, Box::pin(examples::hooks::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::worker_pool::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::idempotent_writes::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::fan_out::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::replay::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::group_member::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::hooks::run(&client))).await.unwrap().unwrap();
     tokio::task::spawn_blocking(move || {
         let broker = broker;
         examples::blocking::run(&broker.address).unwrap()
@@ -93,7 +93,7 @@ fn restarted_static_member_waits_for_the_crashed_ones_session() {
             let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
             let mut member =
                 client.group_consumer("g", ["t"], GroupConsumerConfig::default().instance_id("one"));
-            assert_eq!(timeout(PATIENCE, member.next()).await.unwrap().unwrap().offset, Offset(0));
+            assert_eq!(timeout(TEST_TIMEOUT, member.next()).await.unwrap().unwrap().offset, Offset(0));
             member
         });
         drop(runtime);
@@ -110,8 +110,8 @@ async fn secured_example_runs() {
     broker.address = format!("sasl+tls://{address}");
     let files = [("cert", "node-1.pem"), ("key", "node-1.key"), ("ca", "ca.pem")]
         .map(|(key, name)| format!("--tls-{key}={out}/{name}"));
-    broker.start_unwell(&files.each_ref().map(String::as_str));
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    broker.start_no_wait(&files.each_ref().map(String::as_str));
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     while let Err(error) = examples::secured::run(&address, folder.path()).await {
         assert!(error.is::<ConnectError>() && tokio::time::Instant::now() < deadline, "{error}");
     }
@@ -165,10 +165,10 @@ async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
     tokio::spawn(async move { while timeout(Duration::from_millis(100), first.next()).await.is_err() {} });
 
     let mut second = client.group_consumer("g", ["t"], config);
-    let news = timeout(PATIENCE, told.recv()).await.unwrap().unwrap();
+    let news = timeout(TEST_TIMEOUT, told.recv()).await.unwrap().unwrap();
     assert_eq!((news.kind, news.partitions.len()), (RebalanceKind::Revoking, 1));
     records.iter().filter(|record| record.offset == Offset(0)).for_each(|record| done.acknowledge(record));
-    let record = timeout(PATIENCE, second.next()).await.unwrap().unwrap();
+    let record = timeout(TEST_TIMEOUT, second.next()).await.unwrap().unwrap();
     assert!(tokio::time::Instant::now().into_std() >= news.deadline, "the hook had its time");
     assert!(news.partitions.contains(&record.topic_partition()) && told.is_empty());
     assert_eq!(record.offset, Offset(1));
@@ -190,7 +190,7 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
     alone.resume("t", PartitionIndex(0)).unwrap();
     assert!(matches!(alone.next().await, Err(ConsumeError::TopicReplaced { .. })));
     assert!(member.commit().await.unwrap_err().to_string().contains("deleted and recreated"));
-    assert_eq!(timeout(PATIENCE, member.next()).await.unwrap().unwrap().offset, Offset(0));
+    assert_eq!(timeout(TEST_TIMEOUT, member.next()).await.unwrap().unwrap().offset, Offset(0));
     member.close().await.unwrap();
 }
 

@@ -6,7 +6,7 @@ use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use raftline_proto::time::Timestamp;
 use raftline_storage::{CompactionRule, Log, LogOptions, RealDisk};
 use raftline_tools::log::diff::compare;
-use raftline_tools::log::place::find;
+use raftline_tools::log::location::find;
 use raftline_tools::log::verify::check;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -72,7 +72,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
         CompactionRule { through: Index(9), tombstones_before: Offset::ZERO, memory_bytes_max: 1 << 20 };
     let job = log.compaction(rule).expect("durable").expect("something to do");
     let done = job.run().expect("compacted");
-    log.adopt(done).expect("adopted");
+    log.install_all(done).expect("adopted");
     drop(log);
 
     let places = [raw, compacted].map(|dir| find(dir, None).expect("a log").remove(0));

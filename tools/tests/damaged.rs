@@ -5,8 +5,8 @@ mod common;
 
 use common::Broker;
 use raftline_tools::log::diff::compare_all;
-use raftline_tools::log::place::find;
-use raftline_tools::log::verify::{Checked, check};
+use raftline_tools::log::location::find;
+use raftline_tools::log::verify::{LogCheck, check};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -36,7 +36,7 @@ fn damage(dir: &Path) {
     std::fs::write(file, bytes).expect("writable");
 }
 
-fn one(path: &Path) -> Checked {
+fn one(path: &Path) -> LogCheck {
     let mut places = find(path, None).expect("a log");
     assert_eq!(places.len(), 1);
     check(&places.remove(0))

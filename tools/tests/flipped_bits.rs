@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::three::{Three, until_said};
+use common::three::{ThreeBrokers, until_said};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -20,7 +20,7 @@ fn a_broker_recovers_from_a_flipped_bit_in_any_file_after_a_power_cut() {
 /// Above the durable floor, damage looks like an unfinished write. Only the leader knows that the entry was acknowledged.
 #[test]
 fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
-    let mut three = Three::start_all_with(1, &["--shards", "1"]);
+    let mut three = ThreeBrokers::start_all_with(1, &["--shards", "1"]);
     let directory = three.data_dir(3);
     let floors = directory.join("shard-0/floors");
     let mut written = Vec::new();
@@ -55,7 +55,7 @@ fn flip_a_bit_in_each_file(outage: Outage) {
     let seed = std::env::var("SEED")
         .map_or_else(|_| u64::from(std::process::id()), |seed| seed.parse().expect("a number"));
     println!("SEED={seed}");
-    let mut three = Three::start_all_with(2, &["--shards", "1"]);
+    let mut three = ThreeBrokers::start_all_with(2, &["--shards", "1"]);
     let directory = three.data_dir(3);
     let floors = directory.join("shard-0/floors");
     // The journal is created by the first fsync that covers two logs.

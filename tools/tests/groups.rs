@@ -14,7 +14,7 @@ use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
 /// A timeout that only a failing test reaches.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn numbers(range: std::ops::Range<u32>) -> Vec<u8> {
     range.map(|number| format!("{number}\n")).collect::<String>().into_bytes()
@@ -148,7 +148,7 @@ async fn produce(client: &Client, partitions: u32, values: std::ops::Range<u32>)
 }
 
 async fn read(consumer: &mut GroupConsumer) -> u32 {
-    let record = tokio::time::timeout(PATIENCE, consumer.next()).await.expect("a record comes");
+    let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await.expect("a record comes");
     value(&record.expect("readable"))
 }
 
@@ -169,7 +169,7 @@ async fn settle(first: &mut GroupConsumer, second: &mut GroupConsumer, counts: (
             }
         }
     };
-    tokio::time::timeout(PATIENCE, settled).await.expect("the partitions move");
+    tokio::time::timeout(TEST_TIMEOUT, settled).await.expect("the partitions move");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::three::{PATIENCE, Three};
+use common::three::{ThreeBrokers, WAIT_MAX};
 use raftline_tools::clock::monotonic;
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ const PARTITIONS: usize = 36;
 
 #[test]
 fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
-    let mut three = Three::start(PARTITIONS);
+    let mut three = ThreeBrokers::start(PARTITIONS);
     assert_eq!(three.under_replicated(), 0);
     let before = three.log(1).len();
     three.kill(3);
@@ -21,7 +21,7 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     assert_eq!(three.under_replicated(), PARTITIONS);
     let began = monotonic();
     while !three.log(1)[before..].contains("leaders changed") {
-        assert!(began.elapsed() < PATIENCE, "{}", three.log(1));
+        assert!(began.elapsed() < WAIT_MAX, "{}", three.log(1));
     }
     let log = three.log(1)[before..].to_owned();
     let lines = |what: &str| log.lines().filter(|line| line.contains(what)).count();
@@ -43,7 +43,7 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     let began = monotonic();
     let said = |log: &str| log.matches("cannot be reached").count();
     while said(&three.log(3)[before..]) < 2 {
-        assert!(began.elapsed() < PATIENCE, "{}", three.log(3));
+        assert!(began.elapsed() < WAIT_MAX, "{}", three.log(3));
     }
     three.start_one(1, &[]);
     three.start_one(2, &[]);
@@ -53,7 +53,7 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
 
 #[test]
 fn health_reports_each_problem_of_a_broker() {
-    let mut three = Three::start(PARTITIONS);
+    let mut three = ThreeBrokers::start(PARTITIONS);
     // Another group's segment in a log closes the replica. Unlike corruption, this does not trigger a rebuild.
     let (_, described) = three.run(&["topic", "describe", "t"]);
     let group = described["partitions"][4]["group"].as_u64().expect("a group");
@@ -100,7 +100,7 @@ fn health_reports_each_problem_of_a_broker() {
             || log.contains("failed to append to the log")
     };
     while !waits(&three.log(1)) {
-        assert!(began.elapsed() < PATIENCE, "{}", three.log(1));
+        assert!(began.elapsed() < WAIT_MAX, "{}", three.log(1));
     }
     limit(own.maximum);
     three.until_named(&["node 2 has closed t/4", "node 1: logs waited for a file descriptor"], &others);
@@ -108,13 +108,13 @@ fn health_reports_each_problem_of_a_broker() {
 
 #[test]
 fn health_warns_if_one_broker_leads_all_partitions() {
-    let three = Three::start(PARTITIONS);
+    let three = ThreeBrokers::start(PARTITIONS);
     for partition in 0..PARTITIONS {
         let place = format!("t/{partition}");
         let began = monotonic();
         while three.run(&["partition", "transfer", &place, "--to", "1"]).0 != Some(0) {
             // Another transfer was in progress. A transfer to the current leader succeeds.
-            assert!(began.elapsed() < PATIENCE);
+            assert!(began.elapsed() < WAIT_MAX);
         }
     }
     let (code, health) = three.run(&["cluster", "health"]);

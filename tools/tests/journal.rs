@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::three::{Three, until_said};
+use common::three::{ThreeBrokers, until_said};
 use raftline_storage::{Overlay, RealDisk};
 use std::fs::File;
 use std::io::Write;
@@ -26,7 +26,7 @@ fn lose_unsynced(data_dir: &Path) -> usize {
 }
 
 /// Produces the next 500 numbers, spread over all partitions.
-fn write_more(cluster: &Three, written: &mut u32) {
+fn write_more(cluster: &ThreeBrokers, written: &mut u32) {
     for _ in 0..5 {
         let lines: Vec<String> =
             (*written..*written + 100).map(|number| format!("{number}:{number}\n")).collect();
@@ -39,7 +39,7 @@ fn write_more(cluster: &Three, written: &mut u32) {
 
 #[test]
 fn records_only_in_journals_are_verified_restored_and_served() {
-    let (mut cluster, mut written) = (Three::start(16), 0);
+    let (mut cluster, mut written) = (ThreeBrokers::start(16), 0);
     // Retry, because a journal is created on first need and a checkpoint may have just emptied it.
     for attempt in 0.. {
         assert!(attempt < 10, "nothing goes through the journals");
@@ -72,7 +72,7 @@ fn records_only_in_journals_are_verified_restored_and_served() {
 
 #[test]
 fn killed_brokers_restart_with_a_different_shard_count() {
-    let (mut cluster, mut written) = (Three::start_all_with(16, &["--shards", "1"]), 0);
+    let (mut cluster, mut written) = (ThreeBrokers::start_all_with(16, &["--shards", "1"]), 0);
     // First one broker at a time, while its peers remember how much it had recorded.
     for node in 1..=3 {
         write_more(&cluster, &mut written);

@@ -4,7 +4,7 @@
 mod common;
 
 use common::Broker;
-use common::three::{PATIENCE, until_said};
+use common::three::{WAIT_MAX, until_said};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
@@ -83,12 +83,12 @@ fn until_end_stops_after_compaction_removed_the_last_records() {
 }
 
 /// A command that runs in the background until it is dropped.
-struct Staying {
+struct Background {
     child: Child,
     lines: mpsc::Receiver<String>,
 }
 
-impl Staying {
+impl Background {
     fn start(line: &str) -> Self {
         let mut child = Command::new(RAFTLINE)
             .args(line.split(' '))
@@ -105,13 +105,13 @@ impl Staying {
 
     /// Waits for the next output line that contains `words`.
     fn until(&self, words: &str) -> String {
-        std::iter::repeat_with(|| self.lines.recv_timeout(PATIENCE).expect(words))
+        std::iter::repeat_with(|| self.lines.recv_timeout(WAIT_MAX).expect(words))
             .find(|line| line.contains(words))
             .unwrap()
     }
 }
 
-impl Drop for Staying {
+impl Drop for Background {
     fn drop(&mut self) {
         let _ = kill_process(Pid::from_child(&self.child), Signal::TERM);
         let _ = self.child.wait();
@@ -122,14 +122,14 @@ impl Drop for Staying {
 fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let start = || {
-        let dev = Staying::start(&format!(
+        let dev = Background::start(&format!(
             "dev --port 0 --restart-after 4 -o json --data-dir {}",
             folder.path().display()
         ));
         (dev.until("ready").parse::<Value>().unwrap(), dev)
     };
     let run = |ready: &Value, line: &str| {
-        Staying::start(&format!("{line} --brokers {}", ready["brokers"].as_str().unwrap()))
+        Background::start(&format!("{line} --brokers {}", ready["brokers"].as_str().unwrap()))
     };
     let (ready, dev) = start();
     let kill = |index: usize| {
@@ -166,7 +166,7 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
 #[test]
 fn brokers_exit_when_dev_is_killed() {
     let folder = tempfile::tempdir().unwrap();
-    let mut dev = Staying::start(&format!("dev --port 0 -o json --data-dir {}", folder.path().display()));
+    let mut dev = Background::start(&format!("dev --port 0 -o json --data-dir {}", folder.path().display()));
     let ready: Value = dev.until("ready").parse().unwrap();
     dev.child.kill().unwrap();
     for address in ready["brokers"].as_str().unwrap().split(',') {

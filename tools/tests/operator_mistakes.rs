@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::three::{Three, until_said};
+use common::three::{ThreeBrokers, until_said};
 use raftline_client::descriptions::PartitionRecovery;
 use raftline_client::{Client, ClientConfig};
 use std::os::unix::fs::FileExt;
@@ -11,7 +11,7 @@ use std::process::Command;
 /// Sends the request that `partition recover --empty` sends when it cannot reach the partition's brokers.
 #[test]
 fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,2"]));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -38,8 +38,8 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
 }
 
 /// Returns a cluster whose topic `t` has 2,000 records in several segments, and a flipped bit in this byte of node 1's first segment.
-fn with_a_flipped_bit(at: u64) -> Three {
-    let three = Three::start(1);
+fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
+    let three = ThreeBrokers::start(1);
     assert_eq!(three.run(&["topic", "alter", "t", "--config", "segment.bytes=1048576"]).0, Some(0));
     // Node 1 must not read its log for a client or a follower, which would find the corruption.
     until_said("led by node 2", || three.text(&["partition", "transfer", "t/0", "--to", "2"]));
@@ -72,7 +72,7 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
 
 #[test]
 fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,2"]));
     three.write("t", "1\n2\n");
     three.kill(1);
@@ -89,7 +89,7 @@ fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
 
 #[test]
 fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
-    let mut cluster = Three::unstarted();
+    let mut cluster = ThreeBrokers::unstarted();
     let alone = [format!("--grpc={}", cluster.addresses[0])];
     cluster.start_with(1, &alone, &[]);
     [2, 3].into_iter().for_each(|node| cluster.join(node, 1));
@@ -145,14 +145,14 @@ fn a_token_adopts_one_copy_once() {
 
 #[test]
 fn adopt_copy_flag_logs_a_warning() {
-    let mut cluster = Three::unstarted();
+    let mut cluster = ThreeBrokers::unstarted();
     cluster.start_one(1, &["--adopt-copy"]);
     until_said("--adopt-copy disables the check", || cluster.log(1));
 }
 
 #[test]
 fn a_replica_that_failed_to_open_opens_once_the_cause_is_gone() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.kill(3);
     // A link to itself cannot be listed, even by root.

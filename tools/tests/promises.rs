@@ -17,21 +17,21 @@ fn stopped() -> Broker {
 }
 
 /// Asserts that the broker starts and still has the stored records.
-fn is_whole(broker: &mut Broker, more: &[&str]) {
+fn assert_intact(broker: &mut Broker, more: &[&str]) {
     broker.start_again(more);
     assert_eq!(broker.ok(&["consume", "t", "--until-end"], b""), RECORDS, "{more:?}");
     broker.kill();
 }
 
 /// Asserts that the broker fails to start, with a message that contains everything in `named`.
-fn says(broker: &Broker, named: &[&str]) {
+fn assert_start_fails(broker: &Broker, named: &[&str]) {
     let log = broker.refuses_to_start();
     for what in named {
         assert!(log.contains(what), "{log} should name `{what}`");
     }
 }
 
-fn aside(file: &Path) -> PathBuf {
+fn back_up(file: &Path) -> PathBuf {
     let kept = file.with_extension("kept");
     std::fs::copy(file, &kept).expect("copied");
     kept
@@ -44,29 +44,29 @@ fn restored_identity_file_can_be_adopted() {
     let kept = broker.data().join("identity.kept");
     std::fs::copy(&file, &kept).expect("copied");
     std::fs::remove_file(&file).expect("there");
-    says(&broker, &["no identity file", "--adopt-copy"]);
+    assert_start_fails(&broker, &["no identity file", "--adopt-copy"]);
     std::fs::write(&file, b"nonsense").expect("written");
-    says(&broker, &["is damaged", "made since the broker's last start", "--adopt-copy"]);
+    assert_start_fails(&broker, &["is damaged", "made since the broker's last start", "--adopt-copy"]);
     std::fs::remove_file(&file).expect("there");
     std::fs::copy(&kept, &file).expect("copied");
-    says(&broker, &["is a copy", "--adopt-copy"]);
-    is_whole(&mut broker, &["--adopt-copy"]);
-    is_whole(&mut broker, &[]);
+    assert_start_fails(&broker, &["is a copy", "--adopt-copy"]);
+    assert_intact(&mut broker, &["--adopt-copy"]);
+    assert_intact(&mut broker, &[]);
 }
 
 #[test]
 fn restored_state_file_lets_the_broker_start() {
     let mut broker = stopped();
     let file = broker.data().join("data/shard-0/state");
-    let kept = aside(&file);
+    let kept = back_up(&file);
     std::fs::remove_file(&file).expect("there");
-    says(&broker, &["is missing", "restore the file"]);
+    assert_start_fails(&broker, &["is missing", "restore the file"]);
     let mut bytes = std::fs::read(&kept).expect("readable");
     bytes.truncate(bytes.len() / 2 - 1);
     std::fs::write(&file, bytes).expect("written");
-    says(&broker, &["the file was shortened", "restore the file"]);
+    assert_start_fails(&broker, &["the file was shortened", "restore the file"]);
     std::fs::rename(&kept, &file).expect("renamed");
-    is_whole(&mut broker, &[]);
+    assert_intact(&mut broker, &[]);
 }
 
 #[test]
@@ -77,16 +77,16 @@ fn restored_segment_reopens_the_replica() {
     let group = described["partitions"][0]["group"].as_u64().expect("a group");
     broker.kill();
     let file = broker.data().join(format!("data/groups/{group}/0000000000000001.segment"));
-    let kept = aside(&file);
+    let kept = back_up(&file);
     let mut bytes = std::fs::read(&file).expect("readable");
     bytes[0] ^= 1;
     std::fs::write(&file, bytes).expect("written");
-    broker.start_unwell(&[]);
+    broker.start_no_wait(&[]);
     let health = broker.unhealthy("has closed t/0");
     assert!(health.contains("put the file back as it was, and start it"), "{health}");
     broker.kill();
     std::fs::rename(&kept, &file).expect("renamed");
-    is_whole(&mut broker, &[]);
+    assert_intact(&mut broker, &[]);
 }
 
 /// Returns the words after `raftline` in every command that a message, comment or page quotes in backticks.

@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::three::{Three, until_said};
+use common::three::{ThreeBrokers, until_said};
 use raftline_client::{AdminError, Client, ClientConfig, Removal};
 use raftline_executor::readmission::{WaitingLog, floors_of};
 use raftline_proto::ids::GroupId;
@@ -12,7 +12,7 @@ use std::io::{BufRead, BufReader};
 
 #[test]
 fn a_lost_data_directory_is_replaced_by_one_command() {
-    let mut three = Three::start(4);
+    let mut three = ThreeBrokers::start(4);
     let lines: String = (0..500).map(|number| format!("{number}\n")).collect();
     three.write("t", &lines);
     three.run(&["topic", "create", "large", "--partitions", "1", "--config", "segment.bytes=1048576"]);
@@ -45,7 +45,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
 
 #[test]
 fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
     three.run(&["topic", "create", "double", "--partitions", "3", "--replication", "2"]);
@@ -73,7 +73,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
 
 #[test]
 fn broker_is_removed_once_others_have_its_replicas() {
-    let mut three = Three::start(2);
+    let mut three = ThreeBrokers::start(2);
     let stuck = three.text(&["cluster", "remove", "2"]);
     assert!(stuck.contains("nothing was moved") && stuck.contains("t/0"), "{stuck}");
     assert!(
@@ -92,7 +92,7 @@ fn broker_is_removed_once_others_have_its_replicas() {
 
 #[test]
 fn drain_waits_for_replicas_that_are_already_moving() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.join(4, 1);
     until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
@@ -118,7 +118,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
 
 #[test]
 fn a_cordoned_broker_gets_no_new_replicas() {
-    let three = Three::start(1);
+    let three = ThreeBrokers::start(1);
     assert!(three.text(&["cluster", "cordon", "9"]).contains("there is no broker 9"));
     assert!(three.text(&["cluster", "cordon", "2"]).contains("node 2 gets no new replicas"));
     assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
@@ -134,7 +134,7 @@ fn a_cordoned_broker_gets_no_new_replicas() {
 }
 
 /// Waits until every replica of t/0 has a high watermark of `records`.
-fn until_all_hold(three: &Three, records: u64) {
+fn until_all_hold(three: &ThreeBrokers, records: u64) {
     let holds = |replica: &serde_json::Value| replica["high_watermark"] == records;
     until_said("true", || {
         three.run(&["partition", "describe", "t/0"]).1["replicas"]
@@ -146,7 +146,7 @@ fn until_all_hold(three: &Three, records: u64) {
 
 #[test]
 fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
     assert!(three.text(&["cluster", "recover"]).contains("a majority is reachable"));
     assert!(
@@ -185,8 +185,8 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
 
 #[test]
 fn new_cluster_is_restored_from_backups_of_different_ages() {
-    let mut three = Three::start(2);
-    let id = |three: &Three| three.run(&["cluster", "status"]).1["cluster_id"].clone();
+    let mut three = ThreeBrokers::start(2);
+    let id = |three: &ThreeBrokers| three.run(&["cluster", "status"]).1["cluster_id"].clone();
     let (old_id, folder) = (id(&three), tempfile::tempdir().expect("a folder"));
     three.write("t", "1\n2\n");
     three.kill(3);
@@ -214,7 +214,7 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
 }
 
 /// Flips a bit of a file in a node's data directory.
-fn flip(three: &Three, node: usize, file: &str, at: impl Fn(&[u8]) -> Option<usize>) {
+fn flip(three: &ThreeBrokers, node: usize, file: &str, at: impl Fn(&[u8]) -> Option<usize>) {
     let path = three.data_dir(node).join(file);
     let mut bytes = std::fs::read(&path).expect("readable");
     let at = at(&bytes).expect("a place");
@@ -224,7 +224,7 @@ fn flip(three: &Three, node: usize, file: &str, at: impl Fn(&[u8]) -> Option<usi
 
 #[test]
 fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
-    let mut three = Three::start(3);
+    let mut three = ThreeBrokers::start(3);
     three.write("t", "1\n");
     for (node, file, says) in [
         (1, "shard-0/state", "readmitted"),
@@ -247,7 +247,7 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
 
 #[test]
 fn broker_without_its_votes_is_readmitted_while_another_is_down() {
-    let mut three = Three::start(2);
+    let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"]));
     three.write("t", "1\n2\n");
@@ -263,7 +263,7 @@ fn broker_without_its_votes_is_readmitted_while_another_is_down() {
 #[test]
 fn cluster_survives_lost_votes_of_different_shards_on_a_majority() {
     let shards = ["--shards", "2"];
-    let mut three = Three::start_all_with(4, &shards);
+    let mut three = ThreeBrokers::start_all_with(4, &shards);
     three.write("t", "1\n2\n3\n4\n");
     [1, 2].into_iter().for_each(|node| three.kill(node));
     flip(&three, 1, "shard-0/state", |_| Some(20));
@@ -280,7 +280,7 @@ fn cluster_survives_lost_votes_of_different_shards_on_a_majority() {
 #[test]
 fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
     let shards = ["--shards", "2"];
-    let mut three = Three::start_all_with(1, &shards);
+    let mut three = ThreeBrokers::start_all_with(1, &shards);
     three.write("t", "1\n2\n");
     (1..=3).for_each(|node| three.kill(node));
     for node in 1..=3 {
@@ -296,7 +296,7 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
 
 #[test]
 fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
-    let mut three = Three::start(2);
+    let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,4"]));
     three.write("t", "1\n2\n");
@@ -317,7 +317,7 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
 
 #[test]
 fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
     three.write("t", "1\n2\n");
@@ -334,7 +334,7 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
 
 #[test]
 fn replicas_corrupted_at_different_places_repair_each_other() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     (7_000_000..7_000_012).for_each(|number| three.write("t", &format!("{number}\n")));
     until_all_hold(&three, 12);
     (1..=3).for_each(|node| three.kill(node));
@@ -357,7 +357,7 @@ fn replicas_corrupted_at_different_places_repair_each_other() {
 
 #[test]
 fn corrupt_voteless_log_is_not_offered_for_recovery() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
     ["first\n", "second\n", "third\n"].into_iter().for_each(|line| three.write("t", line));
@@ -375,7 +375,7 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
 }
 
 /// Leaves w/0 running on one copy and a witness. Returns the killed, stale node, the current one and the witness.
-fn leave_a_copy_behind(three: &mut Three) -> [usize; 3] {
+fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
     three.run(&["topic", "create", "w", "--partitions", "1", "--replication", "2"]);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
     let [first, second]: [usize; 2] = serde_json::from_value(placed[0]["replicas"].clone()).expect("two");
@@ -399,7 +399,7 @@ fn leave_a_copy_behind(three: &mut Three) -> [usize; 3] {
 
 #[test]
 fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     let [behind, whole, _] = leave_a_copy_behind(&mut three);
     three.kill(whole);
     three.start_one(behind, &[]);
@@ -412,7 +412,7 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
 /// Node 3 was down when the topic was created, and gets the request before it can catch up.
 #[test]
 fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
     until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
     three.run(&["cluster", "cordon", "3"]);
@@ -453,7 +453,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
 
 #[test]
 fn witness_votes_but_stores_no_records() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     let [first, second, witness] = leave_a_copy_behind(&mut three);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
     // One of the two remaining voters loses its votes.
@@ -477,7 +477,7 @@ fn witness_votes_but_stores_no_records() {
 
 #[test]
 fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
     ["first\n", "second\n"].into_iter().for_each(|line| three.write("one", line));
     let placed = three.run(&["partition", "list", "--topic", "one"]).1;
@@ -494,7 +494,7 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
 #[test]
 fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
     for shards in [["--shards", "1"], ["--shards", "2"]] {
-        let mut three = Three::start_all_with(2, &shards);
+        let mut three = ThreeBrokers::start_all_with(2, &shards);
         three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
         three.write("one", "first\n");
         let placed = three.run(&["partition", "list", "--topic", "one"]).1;
@@ -517,7 +517,7 @@ fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
 
 #[test]
 fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
     three.until_healthy();
     for node in [2, 3] {
@@ -546,8 +546,8 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
 }
 
 /// Recovers the metadata on node 1, whose only copy of t/0 is corrupt. The others rejoin with empty disks.
-fn with_a_damaged_last_copy() -> Three {
-    let mut three = Three::start(1);
+fn with_a_damaged_last_copy() -> ThreeBrokers {
+    let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
     until_all_hold(&three, 2);
     let group = three.run(&["partition", "list", "--topic", "t"]).1[0]["group"].to_string();

@@ -3,15 +3,15 @@
 
 mod common;
 
-use common::three::{Three, until_said};
+use common::three::{ThreeBrokers, until_said};
 use raftline_broker::free_addresses::free_addresses;
 use raftline_client::{Client, ClientConfig};
 use raftline_proto::ids::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Returns a cluster of nodes 4, 5 and 6, from which the three founding brokers have been removed.
-fn without_founders() -> Three {
-    let mut cluster = Three::start(1);
+fn without_founders() -> ThreeBrokers {
+    let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     for node in 4..=6 {
         cluster.join(node, 1);
@@ -62,7 +62,7 @@ fn joined_brokers_restart_at_new_addresses() {
 
 #[test]
 fn founder_restarts_at_an_address_that_no_peer_has_configured() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     let (before, now) = (cluster.addresses[2].clone(), free_addresses(1).expect("a free port").remove(0));
     cluster.kill(3);
@@ -83,7 +83,7 @@ fn founder_restarts_at_an_address_that_no_peer_has_configured() {
 
 #[test]
 fn founders_that_all_moved_find_each_other_through_their_flags() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     (1..=3).for_each(|node| cluster.kill(node));
     cluster.addresses.rotate_left(1);
@@ -94,7 +94,7 @@ fn founders_that_all_moved_find_each_other_through_their_flags() {
 
 #[test]
 fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sole_voter() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
     until_said("Recovered the metadata", || cluster.typing(&["cluster", "recover"], "accept data loss"));
@@ -127,7 +127,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
 /// The partitions are idle and the voteless broker has all their records, so their leaders see no problem.
 #[test]
 fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
-    let mut cluster = Three::start(30);
+    let mut cluster = ThreeBrokers::start(30);
     cluster.kill(3);
     std::fs::remove_file(cluster.data_dir(3).join("shard-0/state")).expect("removed");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -151,7 +151,7 @@ fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
 
 #[test]
 fn directory_in_place_of_a_segment_is_moved_aside() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
     let groups = cluster.data_dir(3).join("groups");
@@ -166,7 +166,7 @@ fn directory_in_place_of_a_segment_is_moved_aside() {
 
 #[test]
 fn broker_that_lost_its_votes_and_metadata_recovers_by_itself() {
-    let mut cluster = Three::start(2);
+    let mut cluster = ThreeBrokers::start(2);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
     for part in ["shard-0", "groups/0"] {
@@ -181,7 +181,7 @@ fn broker_that_lost_its_votes_and_metadata_recovers_by_itself() {
 
 #[test]
 fn founder_that_lost_its_votes_finds_its_peers_through_join() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     for node in [3, 2] {
         cluster.kill(node);
@@ -200,7 +200,7 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
 
 #[test]
 fn segment_of_another_group_is_moved_aside() {
-    let mut cluster = Three::start(2);
+    let mut cluster = ThreeBrokers::start(2);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
     let groups = cluster.data_dir(3).join("groups");
@@ -218,7 +218,7 @@ fn segment_of_another_group_is_moved_aside() {
 #[test]
 fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
     let shards = ["--shards", "2"];
-    let mut cluster = Three::start_all_with(2, &shards);
+    let mut cluster = ThreeBrokers::start_all_with(2, &shards);
     cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
     cluster.write("one", "1\n2\n");
     let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
@@ -235,7 +235,7 @@ fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
 #[test]
 fn former_leader_without_a_majority_is_not_reported_as_leader() {
     for loses_votes in [false, true] {
-        let mut cluster = Three::start(1);
+        let mut cluster = ThreeBrokers::start(1);
         cluster.join(4, 1);
         until_said("node 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
         until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"]));
@@ -251,14 +251,14 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
         });
         // Query each broker separately, as a client would.
         for (address, node) in cluster.addresses.iter().zip(1..=3) {
-            until_said(&format!("({node}, None)"), || format!("{:?}", leader_told_by(address)));
+            until_said(&format!("({node}, None)"), || format!("{:?}", leader_reported_by(address)));
         }
         cluster.until_named(&["t/0 has no leader"], &["node 4", "t/0"]);
     }
 }
 
 /// Returns the id of the broker at `address`, and the leader that it reports for `t/0`.
-fn leader_told_by(address: &str) -> (u32, Option<u32>) {
+fn leader_reported_by(address: &str) -> (u32, Option<u32>) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let client = Client::connect([address], ClientConfig::default()).await.expect("it is up");
@@ -270,7 +270,7 @@ fn leader_told_by(address: &str) -> (u32, Option<u32>) {
 #[test]
 fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     let shards = ["--shards", "2"];
-    let mut cluster = Three::start_all_with(1, &shards);
+    let mut cluster = ThreeBrokers::start_all_with(1, &shards);
     cluster.write("t", "1\n2\n");
     cluster.until_healthy();
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
@@ -287,7 +287,7 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
 
 #[test]
 fn original_replica_that_lost_its_log_does_not_lead_alone() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
     cluster.write("one", "1\n");
     let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
@@ -309,7 +309,7 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
 
 #[test]
 fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.join(4, 1);
     until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "1,2", "--witness", "4"]));
     cluster.write("t", "1\n");
@@ -329,7 +329,7 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
 
 #[test]
 fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
-    let mut cluster = Three::start(1);
+    let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     cluster.kill(3);
     let shard = cluster.data_dir(3).join("shard-0");
@@ -344,7 +344,7 @@ fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
 
 #[test]
 fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
-    let mut three = Three::start(2);
+    let mut three = ThreeBrokers::start(2);
     three.write("t", "1\n2\n3\n4\n");
     three.until_healthy();
     let segment = |node, group| three.data_dir(node).join(format!("groups/{group}/0000000000000001.segment"));
@@ -362,7 +362,7 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
 
 #[test]
 fn broker_with_an_emptied_directory_exits_with_advice() {
-    let mut three = Three::start(1);
+    let mut three = ThreeBrokers::start(1);
     until_said("has lost its identity file", || {
         // Repeat the deletion, since a broker that has just started may write the file again.
         drop(std::fs::remove_file(three.data_dir(3).join("identity")));

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::three::{PATIENCE, Three, until_said};
+use common::three::{ThreeBrokers, WAIT_MAX, until_said};
 use raftline_broker::free_addresses::free_addresses;
 use raftline_client::{Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig};
 use raftline_proto::access::ScramMechanism;
@@ -20,25 +20,25 @@ const PASSWORD: &str = "planted-password";
 const ADMIN: &str = "--ca-cert @/ca.pem --client-cert @/admin.pem";
 
 /// A cluster with certificates. In a command line, `@` stands for their directory.
-struct Securing {
-    three: Three,
+struct SecuredCluster {
+    three: ThreeBrokers,
     folder: PathBuf,
 }
 
-impl Securing {
+impl SecuredCluster {
     fn start() -> Self {
-        let three = Three::start(1);
+        let three = ThreeBrokers::start(1);
         let securing = Self { folder: three.data_dir(1).with_file_name("certs"), three };
-        assert!(securing.say("cert dev --out @ --cluster health --nodes 4").contains("wrote"));
+        assert!(securing.run("cert dev --out @ --cluster health --nodes 4").contains("wrote"));
         securing
     }
 
     /// Runs a command with the password on its stdin, and returns all its output.
-    fn say(&self, line: &str) -> String {
-        self.three.typing(&self.placed(line).split(' ').collect::<Vec<_>>(), PASSWORD)
+    fn run(&self, line: &str) -> String {
+        self.three.typing(&self.expand(line).split(' ').collect::<Vec<_>>(), PASSWORD)
     }
 
-    fn placed(&self, line: &str) -> String {
+    fn expand(&self, line: &str) -> String {
         line.replace('@', self.folder.to_str().unwrap())
     }
 
@@ -47,7 +47,7 @@ impl Securing {
     }
 
     fn flags(&self, node: usize, scheme: &str, more: &str) -> String {
-        self.placed(&format!(
+        self.expand(&format!(
             "--grpc={scheme}://{} --kafka={scheme}://127.0.0.1:0 --http=127.0.0.1:0 --tls-ca=@/ca.pem --tls-cert=@/node-{node}.pem \
              --tls-key=@/node-{node}.key --super-users=User:CN=admin --sasl-session-max-ms=3000 {more}",
             self.three.addresses[node - 1]
@@ -60,13 +60,13 @@ impl Securing {
             .flags(node, "sasl+tls", "--acls=enforce")
             .replace("--tls-cert", "--peer-tls-cert")
             .replace("--tls-key", "--peer-tls-key")
-            + &self.placed(" --tls-cert=@/node-1.pem --tls-key=@/node-1.key");
+            + &self.expand(" --tls-cert=@/node-1.pem --tls-key=@/node-1.key");
         self.three.start_with(node, place, &flags.split(' ').collect::<Vec<_>>());
     }
 
     /// Repeats a command as the super user, confirming any prompt, until its output contains `words`.
     fn until(&self, line: &str, words: &str) -> String {
-        let line = self.placed(&format!("{line} {ADMIN}"));
+        let line = self.expand(&format!("{line} {ADMIN}"));
         until_said(words, || self.three.typing(&line.split(' ').collect::<Vec<_>>(), "accept data loss"))
     }
 
@@ -83,14 +83,14 @@ impl Securing {
         for node in 1..=3 {
             self.signal(node, Signal::TERM);
             assert!(self.three.brokers[node - 1].take().unwrap().wait().unwrap().success());
-            load.goes_on();
+            load.wait_for_progress();
             self.three.start_one(node, &self.flags(node, scheme, more).split(' ').collect::<Vec<_>>());
-            until_said(r#""healthy":true"#, || self.say(format!("cluster health -o json {asking}").trim()));
+            until_said(r#""healthy":true"#, || self.run(format!("cluster health -o json {asking}").trim()));
         }
     }
 
     /// Sends plaintext to a listener of the first broker, and returns the response up to the close or `bytes_max`.
-    fn plainly(&self, listener: &str, request: &[u8], bytes_max: u64) -> String {
+    fn send_plaintext(&self, listener: &str, request: &[u8], bytes_max: u64) -> String {
         let address =
             std::fs::read_to_string(self.three.data_dir(1).join(format!("{listener}.addr"))).unwrap();
         let (mut stream, mut said) = (std::net::TcpStream::connect(address.trim()).unwrap(), Vec::new());
@@ -99,7 +99,7 @@ impl Securing {
     }
 
     fn kafka_is_open(&self) -> bool {
-        !self.plainly("kafka", b"\0\0\0\x0e\0\x03\0\x01\0\0\0\0\0\0\0\0\0\0", 4).is_empty()
+        !self.send_plaintext("kafka", b"\0\0\0\x0e\0\x03\0\x01\0\0\0\0\0\0\0\0\0\0", 4).is_empty()
     }
 }
 
@@ -112,7 +112,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(three: &Three, config: ClientConfig, mut next: u32) -> Self {
+    fn start(three: &ThreeBrokers, config: ClientConfig, mut next: u32) -> Self {
         let (runtime, (progress, acknowledged), ends) =
             (Runtime::new().unwrap(), watch::channel(next), Arc::new(AtomicBool::new(false)));
         let (addresses, is_over) = (three.addresses.clone(), Arc::clone(&ends));
@@ -129,10 +129,10 @@ impl Load {
         Self { runtime, acknowledged, ends, task }
     }
 
-    fn goes_on(&self) {
+    fn wait_for_progress(&self) {
         let (mut acknowledged, before) = (self.acknowledged.clone(), *self.acknowledged.borrow());
         self.runtime.block_on(async {
-            tokio::time::timeout(PATIENCE, acknowledged.wait_for(|now| *now > before + 20))
+            tokio::time::timeout(WAIT_MAX, acknowledged.wait_for(|now| *now > before + 20))
                 .await
                 .unwrap()
                 .map(drop)
@@ -148,18 +148,18 @@ impl Load {
 
 #[test]
 fn security_is_enabled_under_load_without_leaking_secrets() {
-    let mut cluster = Securing::start();
+    let mut cluster = SecuredCluster::start();
     let load = Load::start(&cluster.three, ClientConfig::default(), 0);
     cluster.roll(&load, ("optional+sasl+tls", "--peer-tls=optional --acls=log"), "");
-    load.goes_on();
+    load.wait_for_progress();
     assert!(cluster.kafka_is_open());
     until_said(r#""outcome":"would-be-denied","principal":"User:ANONYMOUS","resource":"topic:t""#, || {
-        cluster.say(&format!("consume __audit --until-end {ADMIN}"))
+        cluster.run(&format!("consume __audit --until-end {ADMIN}"))
     });
 
-    assert_eq!(cluster.say(&format!("user create ann --password-stdin {ADMIN}")), "Created user ann\n");
+    assert_eq!(cluster.run(&format!("user create ann --password-stdin {ADMIN}")), "Created user ann\n");
     assert!(
-        cluster.say(&format!("acl create ann write topic:t {ADMIN}")).contains("ACLs are not enforced until")
+        cluster.run(&format!("acl create ann write topic:t {ADMIN}")).contains("ACLs are not enforced until")
     );
     let tls = Some(TlsConfig::from_files(Some(&cluster.folder.join("ca.pem")), None).unwrap());
     let credentials = Some(Credentials::Scram {
@@ -174,10 +174,10 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     cluster.roll(&load, ("sasl+tls", "--acls=enforce"), ADMIN);
     cluster.signal(1, Signal::HUP);
     until_said("certificates reloaded", || cluster.three.log(1));
-    load.goes_on();
+    load.wait_for_progress();
     let expected: String = (0..load.end()).map(|number| format!("{number}\n")).collect();
     assert!(
-        cluster.say(&format!("consume t --until-end {ADMIN}")) == expected,
+        cluster.run(&format!("consume t --until-end {ADMIN}")) == expected,
         "each record once, and in order"
     );
 
@@ -185,31 +185,31 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     let flags =
         cluster.flags(1, "sasl+tls", "--acls=enforce --log-level=trace").replace("--http=", "--http=sasl://");
     cluster.three.start_one(1, &flags.split(' ').collect::<Vec<_>>());
-    until_said(r#""healthy":true"#, || cluster.say(&format!("cluster health -o json {ADMIN}")));
+    until_said(r#""healthy":true"#, || cluster.run(&format!("cluster health -o json {ADMIN}")));
     for (flags, said) in [
         ("context create c --ca-cert @/ca.pem", "Created context c"),
         ("topic list --context c", "needs a login"),
     ] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command.args(cluster.placed(flags).split(' ')).args(["--brokers", &cluster.three.addresses[0]]);
+        command.args(cluster.expand(flags).split(' ')).args(["--brokers", &cluster.three.addresses[0]]);
         let told = command
             .env("XDG_CONFIG_HOME", &cluster.folder)
             .env("RAFTLINE_TOKEN", "of-another-cluster")
             .output();
         assert!(format!("{told:?}").contains(said), "{told:?}");
     }
-    let mut output = the_commands_do_what_they_say(&cluster);
+    let mut output = check_security_commands(&cluster);
     // The Base64 form of `ann:planted-password`.
     let basic = "YW5uOnBsYW50ZWQtcGFzc3dvcmQ";
     for authorization in ["Bearer planted-token".to_owned(), format!("Basic {basic}=")] {
-        output += &cluster.plainly(
+        output += &cluster.send_plaintext(
             "http",
             format!("GET /metrics HTTP/1.0\r\nAuthorization: {authorization}\r\n\r\n").as_bytes(),
             u64::MAX,
         );
     }
-    output += &cluster.say(&format!("broker --print-config {flags}"));
-    output += &cluster.say(&format!("consume __audit --until-end {ADMIN}"));
+    output += &cluster.run(&format!("broker --print-config {flags}"));
+    output += &cluster.run(&format!("consume __audit --until-end {ADMIN}"));
     output.extend((1..=3).map(|node| cluster.three.log(node)));
     for there in
         ["raftline_logins_total", "command line", r#""action":"set-credential""#, "TRACE", "loopback only"]
@@ -223,7 +223,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
 }
 
 /// Runs the security commands, checks each result, and returns their combined output.
-fn the_commands_do_what_they_say(cluster: &Securing) -> String {
+fn check_security_commands(cluster: &SecuredCluster) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, PASSWORD).unwrap();
     let login =
@@ -273,7 +273,7 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         (ADMIN, "acl create ann describe cluster", "kafka-cluster"),
     ];
     let said = steps.map(|(who, line, expected)| {
-        let said = cluster.say(&format!("{line} {who}"));
+        let said = cluster.run(&format!("{line} {who}"));
         assert!(said.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected), "{line}: {said}");
         said
     });
@@ -282,8 +282,8 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
 
 #[test]
 fn permissions_survive_join_recovery_and_restore_which_are_audited() {
-    let mut cluster = Securing::start();
-    let mode = |cluster: &Securing| {
+    let mut cluster = SecuredCluster::start();
+    let mode = |cluster: &SecuredCluster| {
         std::fs::metadata(cluster.three.data_dir(1)).unwrap().permissions().mode() & 0o777
     };
     assert_eq!(mode(&cluster), 0o700);
@@ -301,8 +301,9 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     ] {
         cluster.until(line, "ann");
     }
-    let lists =
-        |cluster: &Securing| ["user list", "acl list", "quota list"].map(|line| cluster.until(line, "ann "));
+    let lists = |cluster: &SecuredCluster| {
+        ["user list", "acl list", "quota list"].map(|line| cluster.until(line, "ann "))
+    };
     let before = lists(&cluster);
 
     cluster.three.addresses.extend(free_addresses(1).unwrap());
@@ -312,7 +313,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     cluster.until("cluster remove 4", "Removed node 4");
     cluster.until_audited("remove-broker", "broker:4");
     for node in [2, 1] {
-        cluster.say(&format!("partition transfer t/0 --to {node} {ADMIN}"));
+        cluster.run(&format!("partition transfer t/0 --to {node} {ADMIN}"));
     }
     cluster.until_audited("transfer-leadership", "partition:t/0");
     assert_eq!(cluster.until("consume __audit --until-end", "admit").matches("broker:3").count(), 0);
@@ -328,7 +329,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     let directory = cluster.three.data_dir(1);
     assert!(
         cluster
-            .say(&format!("cluster restore {} --to @/new", directory.display()))
+            .run(&format!("cluster restore {} --to @/new", directory.display()))
             .contains("the original TLS")
     );
     std::fs::remove_dir_all(&directory).unwrap();

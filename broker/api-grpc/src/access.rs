@@ -6,7 +6,7 @@ use raftline_proto::access::{
     AccessRecord, Acl, Operation, QuotaRate, Resource, ResourceType, ScramMechanism,
 };
 use raftline_proto::api::{self as pb, AdminReply, Error, ErrorCode};
-use raftline_services::admission::rights::Ground;
+use raftline_services::admission::permissions::AclDecision;
 use raftline_services::cluster::access::credential;
 use raftline_services::request::RequestContext;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub(crate) async fn set_user(
     context: &RequestContext,
     mut request: pb::SetUserRequest,
 ) -> Result<AdminReply, Error> {
-    broker.admission.demand_credential(context, &request.name).map_err(errors::not_authorized)?;
+    broker.admission.require_credential_change(context, &request.name).map_err(errors::not_authorized)?;
     let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
         let made = request
             .credentials
@@ -94,19 +94,19 @@ pub(crate) async fn test_acl(
         .transpose()
         .map_err(|_| invalid("the host must be an IP address"))?;
     let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
-    let ground = broker.admission.ground(
+    let ground = broker.admission.evaluate_acls(
         &access.acls,
         (&request.principal, address),
         operation,
         Resource { resource_type, name: &request.resource_name },
     );
     let (reason, acl) = match ground {
-        Ground::SuperUser => ("the principal is among the super-users".to_owned(), None),
-        Ground::Acl(acl) => (format!("by the ACL `{acl}`"), Some(acl.into())),
-        Ground::Uncovered => {
+        AclDecision::SuperUser => ("the principal is among the super-users".to_owned(), None),
+        AclDecision::Acl(acl) => (format!("by the ACL `{acl}`"), Some(acl.into())),
+        AclDecision::Uncovered => {
             ("no ACL covers the resource, and allow-everyone-if-no-acl-found is set".to_owned(), None)
         }
-        Ground::NothingAllows => ("no ACL allows it".to_owned(), None),
+        AclDecision::NothingAllows => ("no ACL allows it".to_owned(), None),
     };
     Ok(pb::TestAclReply {
         allowed: ground.allows(),

@@ -10,8 +10,8 @@ use raftline_proto::api::{
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::time::Monotonic;
-use raftline_shard::coordinator::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning, Removal};
+use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
+use raftline_shard::types::{ControllerCommand, ControllerReply, Pinning, Removal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,10 +21,14 @@ pub(crate) async fn create_topic(
     deadline: Option<Monotonic>,
 ) -> CreateTopicReply {
     let numbers = (request.partitions, request.replication);
-    let creation =
-        broker.cluster.creation(request.name, numbers, request.configs, assignment(request.assignment));
+    let creation = broker.cluster.create_topic_command(
+        request.name,
+        numbers,
+        request.configs,
+        assignment(request.assignment),
+    );
     let error = match broker.cluster.execute(creation, deadline).await {
-        Ok(CoordinatorReply::TopicCreated { id, partitions }) => {
+        Ok(ControllerReply::TopicCreated { id, partitions }) => {
             return CreateTopicReply { id: id.to_string(), partitions, error: None };
         }
         Ok(other) => errors::unexpected(&other),
@@ -40,9 +44,9 @@ pub(crate) async fn delete_topic(
 ) -> AdminReply {
     let id = match request.id.as_str() {
         "" => Ok(None),
-        id => topic_id(id).map(Some),
+        id => parse_topic_id(id).map(Some),
     };
-    execute(broker, id.map(|id| CoordinatorCommand::DeleteTopic { name: request.name, id }), deadline).await
+    execute(broker, id.map(|id| ControllerCommand::DeleteTopic { name: request.name, id }), deadline).await
 }
 
 pub(crate) async fn add_partitions(
@@ -51,7 +55,7 @@ pub(crate) async fn add_partitions(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let AddPartitionsRequest { name, total, assignment: replicas } = request;
-    let command = CoordinatorCommand::AddPartitions { name, total, assignment: assignment(replicas) };
+    let command = ControllerCommand::AddPartitions { name, total, assignment: assignment(replicas) };
     execute(broker, Ok(command), deadline).await
 }
 
@@ -60,7 +64,7 @@ pub(crate) async fn move_partition(
     request: MovePartitionRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let command = CoordinatorCommand::PlacePartition {
+    let command = ControllerCommand::PlacePartition {
         pinning: match request.pinning() {
             api::Pinning::Pinned => Pinning::Pinned,
             api::Pinning::Unpinned => Pinning::Unpinned,
@@ -82,11 +86,11 @@ pub(crate) async fn remove_broker(
     let RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss } = request;
     let (node, removal) = (NodeId(node), Removal::from_flags(is_lost, accepts_loss));
     let command = async {
-        let incarnation = disk(&incarnation)?;
+        let incarnation = parse_incarnation(&incarnation)?;
         if removal != Removal::Drained {
             broker.disk_loss.check_loss((node, incarnation), deadline).await.map_err(errors::rejection)?;
         }
-        Ok(CoordinatorCommand::RemoveBroker { node, incarnation, removal })
+        Ok(ControllerCommand::RemoveBroker { node, incarnation, removal })
     };
     execute(broker, command.await, deadline).await
 }
@@ -96,7 +100,7 @@ pub(crate) async fn snapshot_metadata(
     _: SnapshotMetadataRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    execute(broker, Ok(CoordinatorCommand::SnapshotMetadata), deadline).await
+    execute(broker, Ok(ControllerCommand::SnapshotMetadata), deadline).await
 }
 
 pub(crate) async fn count_voters(
@@ -104,7 +108,7 @@ pub(crate) async fn count_voters(
     request: CountVotersRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    execute(broker, Ok(CoordinatorCommand::CountVoters { wanted: request.wanted }), deadline).await
+    execute(broker, Ok(ControllerCommand::SetVoterCount { wanted: request.wanted }), deadline).await
 }
 
 pub(crate) async fn cordon_broker(
@@ -113,7 +117,7 @@ pub(crate) async fn cordon_broker(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let configs = [(CORDONED_LOG_DIRS.name.to_owned(), request.cordoned.then(|| "*".to_owned()))].into();
-    execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
+    execute(broker, Ok(ControllerCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
         .await
 }
 
@@ -123,7 +127,7 @@ pub(crate) async fn prioritize_broker(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let configs = [(LEADER_PRIORITY.name.to_owned(), Some(request.leader_priority.to_string()))].into();
-    execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
+    execute(broker, Ok(ControllerCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
         .await
 }
 
@@ -132,12 +136,12 @@ pub(crate) async fn recover_partition(
     request: RecoverPartitionRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let command = CoordinatorCommand::RecoverPartition {
+    let command = ControllerCommand::RecoverPartition {
         name: request.topic,
         index: PartitionIndex(request.partition),
         survivor: NodeId(request.node),
         term: Term(request.term),
-        wish: request.change,
+        assignment_epoch: request.change,
     };
     let checked = broker.recovery.check_recovery(&command).await.map_err(errors::rejection);
     execute(broker, checked.map(|()| command), deadline).await
@@ -148,9 +152,12 @@ pub(crate) async fn recover_metadata(
     request: RecoverMetadataRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let lost: Result<_, Error> =
-        request.lost.iter().map(|lost| Ok((NodeId(lost.node), disk(&lost.incarnation)?))).collect();
-    execute(broker, lost.map(|lost| CoordinatorCommand::RecoverCoordinator { lost }), deadline).await
+    let lost: Result<_, Error> = request
+        .lost
+        .iter()
+        .map(|lost| Ok((NodeId(lost.node), parse_incarnation(&lost.incarnation)?)))
+        .collect();
+    execute(broker, lost.map(|lost| ControllerCommand::RecoverMetadata { lost }), deadline).await
 }
 
 pub(crate) async fn alter_topic(
@@ -167,9 +174,9 @@ pub(crate) async fn alter_topic(
         }
     }
     let command = match twice {
-        None => Ok(CoordinatorCommand::AlterTopic { name: request.name, configs }),
+        None => Ok(ControllerCommand::AlterTopic { name: request.name, configs }),
         Some(name) => {
-            let text = format!("config `{}` is both set and reset: choose one", errors::shown(&name));
+            let text = format!("config `{}` is both set and reset: choose one", errors::display_name(&name));
             Err(errors::error(ErrorCode::InvalidRequest, text))
         }
     };
@@ -181,9 +188,9 @@ pub(crate) async fn finalize_upgrade(
     request: FinalizeUpgradeRequest,
     deadline: Option<Monotonic>,
 ) -> FinalizeUpgradeReply {
-    let command = CoordinatorCommand::RaiseFeatureLevel { level: request.feature_level };
+    let command = ControllerCommand::RaiseFeatureLevel { level: request.feature_level };
     let error = match broker.cluster.execute(command, deadline).await {
-        Ok(CoordinatorReply::FeatureLevel(feature_level)) => {
+        Ok(ControllerReply::FeatureLevel(feature_level)) => {
             return FinalizeUpgradeReply { feature_level, error: None };
         }
         Ok(other) => errors::unexpected(&other),
@@ -204,7 +211,7 @@ pub(crate) async fn init_producer(broker: &Broker) -> InitProducerReply {
 /// Executes a command whose reply carries only success or an error.
 async fn execute(
     broker: &Broker,
-    command: Result<CoordinatorCommand, Error>,
+    command: Result<ControllerCommand, Error>,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let error = match command {
@@ -219,7 +226,7 @@ fn assignment(replicas: Vec<Replicas>) -> Vec<Vec<NodeId>> {
 }
 
 /// Parses a topic id in the hexadecimal form that metadata replies use.
-fn topic_id(id: &str) -> Result<TopicId, Error> {
+fn parse_topic_id(id: &str) -> Result<TopicId, Error> {
     let parsed = u128::from_str_radix(id, 16);
     parsed.map(TopicId).map_err(|_| {
         let text = format!("`{id}` is not a topic id: expected 32 hexadecimal digits");
@@ -228,9 +235,10 @@ fn topic_id(id: &str) -> Result<TopicId, Error> {
 }
 
 /// Parses a broker's incarnation (its disk id) in the hexadecimal form that metadata replies use.
-fn disk(name: &str) -> Result<Incarnation, Error> {
+fn parse_incarnation(name: &str) -> Result<Incarnation, Error> {
     u64::from_str_radix(name, 16).map(Incarnation).map_err(|_| {
-        let text = format!("`{}` is not a disk id: expected 16 hexadecimal digits", errors::shown(name));
+        let text =
+            format!("`{}` is not a disk id: expected 16 hexadecimal digits", errors::display_name(name));
         errors::error(ErrorCode::InvalidRequest, text)
     })
 }

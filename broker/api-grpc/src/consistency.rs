@@ -7,7 +7,11 @@ use raftline_shard::types::{Assurance, FetchError};
 
 /// Waits until the local replica can be read at the level `asked`, a [`Consistency`], and returns the level reached. An
 /// unknown level is treated as linearizable.
-pub(crate) async fn reach(broker: &Broker, group: GroupId, asked: i32) -> Result<Consistency, FetchError> {
+pub(crate) async fn await_consistency(
+    broker: &Broker,
+    group: GroupId,
+    asked: i32,
+) -> Result<Consistency, FetchError> {
     let assurance = match Consistency::try_from(asked) {
         Ok(asked @ (Consistency::Default | Consistency::Local)) => return Ok(asked),
         Ok(Consistency::Lease) => Assurance::Lease,

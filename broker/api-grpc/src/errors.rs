@@ -5,10 +5,10 @@ use raftline_proto::api::{self, Error, ErrorCode};
 use raftline_proto::batch::BatchError;
 use raftline_proto::ids::NodeId;
 use raftline_services::admission::logins::LoginError;
-use raftline_services::admission::rights::Denial;
-use raftline_services::cluster::{NoTopic, Reason, Refused};
+use raftline_services::admission::permissions::Denial;
+use raftline_services::cluster::{Reason, Refused, TopicError};
 use raftline_services::request::RequestContext;
-use raftline_shard::types::{CoordinatorError, FetchError, ProduceError, Shown};
+use raftline_shard::types::{ControllerError, DisplayName, FetchError, ProduceError};
 use std::fmt;
 
 /// A topic name and partition index from a request. Displays as `topic/partition`.
@@ -20,17 +20,17 @@ pub(crate) struct PartitionName<'a> {
 
 impl fmt::Display for PartitionName<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}", shown(self.topic), self.partition)
+        write!(formatter, "{}/{}", display_name(self.topic), self.partition)
     }
 }
 
 /// Escapes and shortens a name from a client, for use in a message.
-pub(crate) fn shown(name: &str) -> String {
-    Shown(name).to_string()
+pub(crate) fn display_name(name: &str) -> String {
+    DisplayName(name).to_string()
 }
 
 /// A reply message that has an `error` field.
-pub(crate) trait Refusable {
+pub(crate) trait ErrorReply {
     fn refused(error: Error) -> Self;
     fn is_refusal(&self) -> bool;
 }
@@ -41,7 +41,7 @@ pub(crate) struct HasError;
 
 macro_rules! refusable {
     ($($reply:ident)+) => {
-        $(impl Refusable for api::$reply {
+        $(impl ErrorReply for api::$reply {
             #[allow(clippy::needless_update, reason = "some replies have nothing but an error")]
             fn refused(error: Error) -> Self {
                 Self { error: Some(error), ..Self::default() }
@@ -89,30 +89,30 @@ pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {
 }
 
 pub(crate) fn unknown_topic(name: &str) -> Error {
-    coordinator(CoordinatorError::UnknownTopic { name: name.to_owned() })
+    controller_error(ControllerError::UnknownTopic { name: name.to_owned() })
 }
 
-pub(crate) fn no_topic(name: &str, why: NoTopic) -> Error {
+pub(crate) fn no_topic(name: &str, why: TopicError) -> Error {
     match why {
-        NoTopic::Unknown => unknown_topic(name),
-        NoTopic::PerhapsThere => error(
+        TopicError::Unknown => unknown_topic(name),
+        TopicError::MetadataStale => error(
             ErrorCode::NotCoordinator,
             format!(
                 "this broker's metadata is not current, so it cannot confirm whether topic `{}` exists: \
                  try again, or use another broker",
-                shown(name)
+                display_name(name)
             ),
         ),
-        NoTopic::Denied => error(
+        TopicError::Denied => error(
             ErrorCode::UnknownTopicOrPartition,
-            format!("there is no topic `{}`, and you lack permission to create it", shown(name)),
+            format!("there is no topic `{}`, and you lack permission to create it", display_name(name)),
         ),
-        NoTopic::Refused(refused) => rejection(refused),
+        TopicError::Refused(refused) => rejection(refused),
     }
 }
 
 pub(crate) fn internal_topic(name: &str, reason: &'static str) -> Error {
-    coordinator(CoordinatorError::InternalTopic { name: name.to_owned(), reason })
+    controller_error(ControllerError::InternalTopic { name: name.to_owned(), reason })
 }
 
 pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
@@ -120,7 +120,7 @@ pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> 
         ErrorCode::UnknownTopicOrPartition,
         format!(
             "topic `{}` has partitions 0 to {}, there is no partition {}",
-            shown(place.topic),
+            display_name(place.topic),
             partitions.saturating_sub(1),
             place.partition
         ),
@@ -139,7 +139,7 @@ pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Err
 }
 
 pub(crate) fn busy() -> Error {
-    coordinator(CoordinatorError::Busy)
+    controller_error(ControllerError::Busy)
 }
 
 pub(crate) fn stopping() -> Error {
@@ -275,7 +275,7 @@ pub(crate) fn rejection(found: Refused) -> Error {
     Error { leader_node: found.leader.map(|node| node.0), ..error(code, found.text) }
 }
 
-fn coordinator(found: CoordinatorError) -> Error {
+fn controller_error(found: ControllerError) -> Error {
     rejection(found.into())
 }
 
@@ -312,8 +312,8 @@ mod tests {
     #[test]
     fn error_messages_give_a_next_step() {
         let texts = [
-            coordinator(CoordinatorError::InvalidPartitions { asked: 0, min: 1, max: 10 }).message,
-            coordinator(CoordinatorError::InvalidReplication { asked: 5, brokers: 3 }).message,
+            controller_error(ControllerError::InvalidPartitions { asked: 0, min: 1, max: 10 }).message,
+            controller_error(ControllerError::InvalidReplication { asked: 5, brokers: 3 }).message,
             produce(PLACE, &ProduceError::DiskFull { free_bytes: 1, reserve_bytes: 2 }).message,
             produce(PLACE, &ProduceError::TooLarge { batch_bytes: 9, bytes_max: 5 }).message,
         ];

@@ -1,6 +1,6 @@
 //! Fetch, subscribe and offset queries.
 
-use super::consistency::reach;
+use super::consistency::await_consistency;
 use super::errors::{self, PartitionName};
 use super::fetch_body::ReplyPieces;
 use super::{Broker, find_group};
@@ -46,7 +46,7 @@ pub(crate) async fn fetch(broker: &Broker, context: &RequestContext, request: Fe
         Ok(resolved) => {
             match read(broker, place, resolved.within(broker.admission.fetch_bytes_max(context))).await {
                 Ok(batches) => {
-                    pay(broker, context, &batches).await;
+                    charge_quota(broker, context, &batches).await;
                     reply(resolved, batches)
                 }
                 Err(error) => failed(broker, context, error),
@@ -112,7 +112,7 @@ pub(crate) async fn subscribe(
                 }
             };
             tokio::select! {
-                () = pay(&broker, &context, &batches) => room.send(reply(resolved, batches)),
+                () = charge_quota(&broker, &context, &batches) => room.send(reply(resolved, batches)),
                 () = replies.closed() => return,
             }
         }
@@ -133,16 +133,16 @@ async fn admit(
     }
     broker
         .admission
-        .demand(context, Operation::Read, Resource::topic(place.topic))
+        .require(context, Operation::Read, Resource::topic(place.topic))
         .map_err(errors::not_authorized)?;
-    broker.admission.admit_in_time(context).await.map_err(|Denied| errors::denied(context))
+    broker.admission.admit_after_throttle(context).await.map_err(|Denied| errors::denied(context))
 }
 
 /// Charges the records to the client's fetch quota, and waits out any throttle.
-async fn pay(broker: &Broker, context: &RequestContext, found: &FetchedBatches) {
+async fn charge_quota(broker: &Broker, context: &RequestContext, found: &FetchedBatches) {
     let bytes = found.batches.iter().map(|batch| batch.len()).sum();
     if bytes > 0 {
-        broker.admission.hold_up(broker.admission.charge(context, QuotaKind::Fetch, bytes)).await;
+        broker.admission.throttle(broker.admission.charge(context, QuotaKind::Fetch, bytes)).await;
     }
 }
 
@@ -151,8 +151,9 @@ pub(crate) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> 
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     let found = async {
         let group = find_group(broker, place)?;
-        let freshness =
-            reach(broker, group, request.consistency).await.map_err(|why| errors::fetch(place, &why))?;
+        let freshness = await_consistency(broker, group, request.consistency)
+            .await
+            .map_err(|why| errors::fetch(place, &why))?;
         let query = match request.at {
             Some(At::Start(_)) => OffsetQuery::Earliest,
             Some(At::End(_)) => OffsetQuery::Latest,
@@ -175,8 +176,9 @@ async fn resolve(
     request: &FetchRequest,
 ) -> Result<ResolvedFetch, Error> {
     let group = find_group(broker, place)?;
-    let freshness =
-        reach(broker, group, request.consistency).await.map_err(|why| errors::fetch(place, &why))?;
+    let freshness = await_consistency(broker, group, request.consistency)
+        .await
+        .map_err(|why| errors::fetch(place, &why))?;
     let from = match request.from {
         Some(FetchFrom::Offset(offset)) => Offset(offset),
         Some(FetchFrom::TimestampMs(ms)) => {

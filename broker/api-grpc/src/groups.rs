@@ -1,9 +1,9 @@
 //! Consumer group requests. Any broker serves them, and forwards them to the group's coordinator if needed.
 //!
-//! In reading order: `requests` (requests about one group), `listing` (the groups of all brokers), `refusals` (errors).
+//! In reading order: `requests` (requests about one group), `listing` (the groups of all brokers), `group_errors` (errors).
 
+mod group_errors;
 mod listing;
-mod refusals;
 mod requests;
 
 pub(crate) use listing::list;

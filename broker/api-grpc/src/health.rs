@@ -18,7 +18,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 #[derive(Clone)]
 pub struct HealthService(pub Arc<Broker>);
 
-/// How often a `Watch` stream checks for a status change.
+/// How often a `KeepAliveTimer` stream checks for a status change.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
@@ -34,7 +34,7 @@ impl Health for HealthService {
             let text = format!("unknown service `{service}`: leave the name empty, or use `{SERVICE_NAME}`");
             return Err(Status::not_found(text));
         }
-        Ok(Response::new(told(status(&self.0))))
+        Ok(Response::new(health_response(status(&self.0))))
     }
 
     async fn watch(
@@ -47,9 +47,9 @@ impl Health for HealthService {
         tokio::spawn(async move {
             let mut last = None;
             loop {
-                // The protocol requires `Watch` to report an unknown service as a status, not as an error.
+                // The protocol requires `KeepAliveTimer` to report an unknown service as a status, not as an error.
                 let now = if is_known { status(&broker) } else { ServingStatus::ServiceUnknown };
-                if last != Some(now) && sender.send(Ok(told(now))).await.is_err() {
+                if last != Some(now) && sender.send(Ok(health_response(now))).await.is_err() {
                     return;
                 }
                 last = Some(now);
@@ -73,6 +73,6 @@ fn status(broker: &Broker) -> ServingStatus {
     if broker.health.not_ready().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
-fn told(status: ServingStatus) -> HealthCheckResponse {
+fn health_response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }

@@ -1,47 +1,47 @@
 //! The gRPC API (`api.proto`), also called the native API. It translates requests into service calls, and their results
 //! into replies.
 //!
-//! In reading order: this file (the service and shared helpers), `gated` (the checks before every request), `login`,
-//! `rights`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
+//! In reading order: this file (the service and shared helpers), `middleware` (the checks before every request), `login`,
+//! `permissions`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
 //! (consumer groups), `schemas`, `access`, `status`, `health`.
 
 mod access;
 mod admin;
-pub mod brokers;
 mod consistency;
 mod deletion;
 pub(crate) mod errors;
 mod fetch;
 mod fetch_body;
-pub mod frames;
-pub mod gated;
+pub mod forwarding;
 mod groups;
 mod health;
 mod limits;
 mod login;
 mod message_reader;
 mod metadata;
+pub mod middleware;
+pub mod peer_frames;
+mod permissions;
 mod produce;
-mod rights;
 mod schemas;
 mod status;
 
-use errors::{PartitionName, Refusable};
+use errors::{ErrorReply, PartitionName};
 use fetch_body::FetchBody;
-use gated::context;
 pub use health::HealthService;
 pub use login::LoginService;
 use message_reader::ReaderExtension;
-use raftline_peer::forwarding::{CLIENT_HOST, PASSED_ON};
+use middleware::context;
+use permissions::RequiresPermissions;
+use raftline_peer::forwarding::{CLIENT_HOST, FORWARDED_HEADER};
 use raftline_proto::api as pb;
 use raftline_proto::ids::GroupId;
 use raftline_services::broker::Broker;
 use raftline_services::metrics::exposition::ExpositionFormat;
-use raftline_services::partitions::NotHere;
+use raftline_services::partitions::NotHosted;
 use raftline_services::request::RequestContext;
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::FORWARDING_LEVEL;
-use rights::NeedsRights;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio_stream::Stream;
@@ -59,13 +59,13 @@ fn find_group(broker: &Broker, place: PartitionName<'_>) -> Result<GroupId, pb::
 /// Like `find_group`, for a topic that was already looked up.
 fn hosted_group(broker: &Broker, topic: &TopicImage, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
     broker.partitions.find(topic, place.partition).map(|record| record.group).map_err(|why| match why {
-        NotHere::Unknown => errors::unknown_partition(place, topic.partitions.len()),
-        NotHere::Elsewhere(record) => errors::not_leader(place, record.replicas.first().copied()),
+        NotHosted::Unknown => errors::unknown_partition(place, topic.partitions.len()),
+        NotHosted::Elsewhere(record) => errors::not_leader(place, record.replicas.first().copied()),
     })
 }
 
 /// The gRPC `Broker` service. tonic clones it for every connection.
-/// It must be wrapped in `Gated`, which attaches a context to each request and a body to each fetch reply.
+/// It must be wrapped in `GatedService`, which attaches a context to each request and a body to each fetch reply.
 #[derive(Clone)]
 pub struct BrokerService(pub Arc<Broker>);
 
@@ -92,12 +92,12 @@ impl pb::broker_server::Broker for BrokerService {
         let context = context(&request)?;
         // The request is admitted and counted like one request of a produce stream.
         let traced = produce::trace(Arc::clone(&self.0), context, request.into_inner()).await;
-        Ok(Response::new(traced.unwrap_or_else(Refusable::refused)))
+        Ok(Response::new(traced.unwrap_or_else(ErrorReply::refused)))
     }
 
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchReply>, Status> {
         let (sender, body) = FetchBody::channel();
-        let context = self.allowed(&request)?;
+        let context = self.authorize(&request)?;
         drop(sender.try_send(fetch::fetch(&self.0, &context, request.into_inner()).await));
         Ok(body.respond(pb::FetchReply::default()))
     }
@@ -116,7 +116,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::ListOffsetRequest>,
     ) -> Result<Response<pb::ListOffsetReply>, Status> {
-        self.allowed(&request)?;
+        self.authorize(&request)?;
         Ok(respond(fetch::list_offset(&self.0, request.into_inner()).await))
     }
 
@@ -124,15 +124,15 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DeleteRecordsRequest>,
     ) -> Result<Response<pb::DeleteRecordsReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
-        Ok(or_refused(deletion::delete_records(&self.0, request.into_inner(), deadline).await))
+        let deadline = self.authorize(&request)?.deadline;
+        Ok(respond_with_result(deletion::delete_records(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn metadata(
         &self,
         request: Request<pb::MetadataRequest>,
     ) -> Result<Response<pb::MetadataReply>, Status> {
-        let (broker, context) = (Arc::clone(&self.0), gated::context(&request)?);
+        let (broker, context) = (Arc::clone(&self.0), middleware::context(&request)?);
         // The request may auto-create several topics. It runs in its own task, so that all are created even if the
         // client stops waiting.
         let asked = async move {
@@ -148,7 +148,8 @@ impl pb::broker_server::Broker for BrokerService {
             })??);
         // A client asks for an invalid topic name to get only the broker list. That does not count as an error.
         let is_refused = |topic: &pb::TopicInfo| {
-            topic.error.is_some() && raftline_shard::coordinator::names::check_topic_name(&topic.name).is_ok()
+            topic.error.is_some()
+                && raftline_shard::controller::topic_names::check_topic_name(&topic.name).is_ok()
         };
         if response.get_ref().topics.iter().any(is_refused) {
             response.extensions_mut().insert(errors::HasError);
@@ -160,7 +161,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::InitProducerRequest>,
     ) -> Result<Response<pb::InitProducerReply>, Status> {
-        self.allowed(&request)?;
+        self.authorize(&request)?;
         Ok(respond(admin::init_producer(&self.0).await))
     }
 
@@ -168,7 +169,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::CreateTopicRequest>,
     ) -> Result<Response<pb::CreateTopicReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
+        let deadline = self.authorize(&request)?.deadline;
         Ok(respond(admin::create_topic(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -176,7 +177,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DeleteTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
+        let deadline = self.authorize(&request)?.deadline;
         Ok(respond(admin::delete_topic(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -184,7 +185,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::AlterTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
+        let deadline = self.authorize(&request)?.deadline;
         Ok(respond(admin::alter_topic(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -192,7 +193,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::AddPartitionsRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
+        let deadline = self.authorize(&request)?.deadline;
         Ok(respond(admin::add_partitions(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -208,7 +209,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DescribeTopicRequest>,
     ) -> Result<Response<pb::DescribeTopicReply>, Status> {
-        let context = self.allowed(&request)?;
+        let context = self.authorize(&request)?;
         Ok(respond(metadata::describe_topic(&self.0, &context, &request.into_inner())))
     }
 
@@ -323,7 +324,7 @@ impl pb::broker_server::Broker for BrokerService {
     ) -> Result<Response<pb::ListConsumerGroupsReply>, Status> {
         let context = context(&request)?;
         // A broker of an older version collects the lists of all brokers itself.
-        let here_only = self.passed_on(&request);
+        let here_only = self.is_forwarded(&request);
         Ok(respond(groups::list(&self.0, &context, request.into_inner(), here_only).await))
     }
 
@@ -331,81 +332,85 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DescribeConsumerGroupRequest>,
     ) -> Result<Response<pb::DescribeConsumerGroupReply>, Status> {
-        let context = self.allowed(&request)?;
-        Ok(or_refused(groups::describe_consumer_group(&self.0, &context, request.into_inner()).await))
+        let context = self.authorize(&request)?;
+        Ok(respond_with_result(
+            groups::describe_consumer_group(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn consumer_group_heartbeat(
         &self,
         request: Request<pb::ConsumerGroupHeartbeatRequest>,
     ) -> Result<Response<pb::ConsumerGroupHeartbeatReply>, Status> {
-        let context = self.allowed(&request)?;
+        let context = self.authorize(&request)?;
         let host = self.client_host(&request).unwrap_or_else(|| context.host());
-        Ok(or_refused(groups::consumer_group_heartbeat(&self.0, &context, request.into_inner(), host).await))
+        Ok(respond_with_result(
+            groups::consumer_group_heartbeat(&self.0, &context, request.into_inner(), host).await,
+        ))
     }
 
     async fn hold_heartbeat(
         &self,
         request: Request<pb::HoldHeartbeatRequest>,
     ) -> Result<Response<pb::HoldHeartbeatReply>, Status> {
-        let context = self.allowed(&request)?;
-        Ok(or_refused(groups::hold_heartbeat(&self.0, &context, request.into_inner()).await))
+        let context = self.authorize(&request)?;
+        Ok(respond_with_result(groups::hold_heartbeat(&self.0, &context, request.into_inner()).await))
     }
 
     async fn commit_offsets(
         &self,
         request: Request<pb::CommitOffsetsRequest>,
     ) -> Result<Response<pb::CommitOffsetsReply>, Status> {
-        let context = self.allowed(&request)?;
-        Ok(or_refused(groups::commit_offsets(&self.0, &context, request.into_inner()).await))
+        let context = self.authorize(&request)?;
+        Ok(respond_with_result(groups::commit_offsets(&self.0, &context, request.into_inner()).await))
     }
 
     async fn fetch_offsets(
         &self,
         request: Request<pb::FetchOffsetsRequest>,
     ) -> Result<Response<pb::FetchOffsetsReply>, Status> {
-        let context = self.allowed(&request)?;
-        Ok(or_refused(groups::fetch_offsets(&self.0, &context, request.into_inner()).await))
+        let context = self.authorize(&request)?;
+        Ok(respond_with_result(groups::fetch_offsets(&self.0, &context, request.into_inner()).await))
     }
 
     async fn delete_offsets(
         &self,
         request: Request<pb::DeleteOffsetsRequest>,
     ) -> Result<Response<pb::DeleteOffsetsReply>, Status> {
-        let context = self.allowed(&request)?;
-        Ok(or_refused(groups::delete_offsets(&self.0, &context, request.into_inner()).await))
+        let context = self.authorize(&request)?;
+        Ok(respond_with_result(groups::delete_offsets(&self.0, &context, request.into_inner()).await))
     }
 
     async fn delete_consumer_group(
         &self,
         request: Request<pb::DeleteConsumerGroupRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let context = self.allowed(&request)?;
-        Ok(or_refused(groups::delete_consumer_group(&self.0, &context, request.into_inner()).await))
+        let context = self.authorize(&request)?;
+        Ok(respond_with_result(groups::delete_consumer_group(&self.0, &context, request.into_inner()).await))
     }
 
     async fn register_schema(
         &self,
         request: Request<pb::RegisterSchemaRequest>,
     ) -> Result<Response<pb::RegisterSchemaReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
-        Ok(or_refused(schemas::register_schema(&self.0, request.into_inner(), deadline).await))
+        let deadline = self.authorize(&request)?.deadline;
+        Ok(respond_with_result(schemas::register_schema(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn check_schema(
         &self,
         request: Request<pb::CheckSchemaRequest>,
     ) -> Result<Response<pb::CheckSchemaReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
-        Ok(or_refused(schemas::check_schema(&self.0, request.into_inner(), deadline).await))
+        let deadline = self.authorize(&request)?.deadline;
+        Ok(respond_with_result(schemas::check_schema(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn get_schema(
         &self,
         request: Request<pb::GetSchemaRequest>,
     ) -> Result<Response<pb::GetSchemaReply>, Status> {
-        let context = self.allowed(&request)?;
-        Ok(or_refused(schemas::get_schema(&self.0, &context, request.into_inner()).await))
+        let context = self.authorize(&request)?;
+        Ok(respond_with_result(schemas::get_schema(&self.0, &context, request.into_inner()).await))
     }
 
     async fn list_subjects(
@@ -413,112 +418,116 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::ListSubjectsRequest>,
     ) -> Result<Response<pb::ListSubjectsReply>, Status> {
         let context = context(&request)?;
-        Ok(or_refused(schemas::list_subjects(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(schemas::list_subjects(&self.0, &context, request.into_inner()).await))
     }
 
     async fn delete_schema(
         &self,
         request: Request<pb::DeleteSchemaRequest>,
     ) -> Result<Response<pb::DeleteSchemaReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
-        Ok(or_refused(schemas::delete_schema(&self.0, request.into_inner(), deadline).await))
+        let deadline = self.authorize(&request)?.deadline;
+        Ok(respond_with_result(schemas::delete_schema(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn describe_subject(
         &self,
         request: Request<pb::DescribeSubjectRequest>,
     ) -> Result<Response<pb::DescribeSubjectReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
-        Ok(or_refused(schemas::describe_subject(&self.0, request.into_inner(), deadline).await))
+        let deadline = self.authorize(&request)?.deadline;
+        Ok(respond_with_result(schemas::describe_subject(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn alter_subject(
         &self,
         request: Request<pb::AlterSubjectRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = self.allowed(&request)?.deadline;
-        Ok(or_refused(schemas::alter_subject(&self.0, request.into_inner(), deadline).await))
+        let deadline = self.authorize(&request)?.deadline;
+        Ok(respond_with_result(schemas::alter_subject(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn list_users(
         &self,
         request: Request<pb::ListUsersRequest>,
     ) -> Result<Response<pb::ListUsersReply>, Status> {
-        Ok(or_refused(access::list_users(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(access::list_users(&self.0, &*context(&request)?, request.into_inner()).await))
     }
 
     async fn set_user(
         &self,
         request: Request<pb::SetUserRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(or_refused(access::set_user(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(access::set_user(&self.0, &*context(&request)?, request.into_inner()).await))
     }
 
     async fn list_acls(
         &self,
         request: Request<pb::ListAclsRequest>,
     ) -> Result<Response<pb::ListAclsReply>, Status> {
-        Ok(or_refused(access::list_acls(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(access::list_acls(&self.0, &*context(&request)?, request.into_inner()).await))
     }
 
     async fn alter_acls(
         &self,
         request: Request<pb::AlterAclsRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(or_refused(access::alter_acls(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(access::alter_acls(&self.0, &*context(&request)?, request.into_inner()).await))
     }
 
     async fn test_acl(
         &self,
         request: Request<pb::TestAclRequest>,
     ) -> Result<Response<pb::TestAclReply>, Status> {
-        Ok(or_refused(access::test_acl(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(access::test_acl(&self.0, &*context(&request)?, request.into_inner()).await))
     }
 
     async fn list_quotas(
         &self,
         request: Request<pb::ListQuotasRequest>,
     ) -> Result<Response<pb::ListQuotasReply>, Status> {
-        Ok(or_refused(access::list_quotas(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(
+            access::list_quotas(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
     }
 
     async fn alter_quotas(
         &self,
         request: Request<pb::AlterQuotasRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(or_refused(access::alter_quotas(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(
+            access::alter_quotas(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
     }
 }
 
 impl BrokerService {
     /// Checks that the client has permission for every resource that the request names, and returns the request's
     /// context.
-    fn allowed(&self, request: &Request<impl NeedsRights>) -> Result<Arc<RequestContext>, Status> {
+    fn authorize(&self, request: &Request<impl RequiresPermissions>) -> Result<Arc<RequestContext>, Status> {
         let context = context(request)?;
-        request.get_ref().demand(&self.0, &context).map_err(errors::denial_status)?;
+        request.get_ref().check_permissions(&self.0, &context).map_err(errors::denial_status)?;
         Ok(context)
     }
 
     /// Returns true if a broker of an older version forwarded the request. The header is ignored once the feature level
     /// rules out such brokers.
-    fn passed_on<T>(&self, request: &Request<T>) -> bool {
+    fn is_forwarded<T>(&self, request: &Request<T>) -> bool {
         let may_be_older = self.0.view.image().feature_level < FORWARDING_LEVEL;
-        may_be_older && request.metadata().contains_key(PASSED_ON)
+        may_be_older && request.metadata().contains_key(FORWARDED_HEADER)
     }
 
     /// Returns the original client's host, for a request that a broker of an older version forwarded.
     fn client_host<T>(&self, request: &Request<T>) -> Option<String> {
-        let told = request.metadata().get(CLIENT_HOST).filter(|_| self.passed_on(request))?;
+        let told = request.metadata().get(CLIENT_HOST).filter(|_| self.is_forwarded(request))?;
         told.to_str().ok().map(str::to_owned)
     }
 }
 
 /// Wraps a result in a response. An error becomes a reply with its `error` field set.
-fn or_refused<R: Refusable>(decided: Result<R, pb::Error>) -> Response<R> {
+fn respond_with_result<R: ErrorReply>(decided: Result<R, pb::Error>) -> Response<R> {
     respond(decided.unwrap_or_else(R::refused))
 }
 
-fn respond<R: Refusable>(reply: R) -> Response<R> {
+fn respond<R: ErrorReply>(reply: R) -> Response<R> {
     let mut response = Response::new(reply);
     if response.get_ref().is_refusal() {
         response.extensions_mut().insert(errors::HasError);

@@ -42,4 +42,4 @@ pub const GRPC_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
 /// The maximum size of a gRPC request, other than a produce, that must be decoded to be authorised. Decoding can take
 /// forty times this memory.
-pub const NAMING_REQUEST_BYTES_MAX: usize = 4 << 20;
+pub const AUTHORIZED_REQUEST_BYTES_MAX: usize = 4 << 20;

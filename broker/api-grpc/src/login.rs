@@ -1,7 +1,7 @@
 //! The `Authentication` service: a SCRAM exchange that issues a login ticket.
 
 use super::errors::login_status;
-use super::gated::context;
+use super::middleware::context;
 use super::{Broker, ReplyStream};
 use raftline_proto::api::authentication_server::Authentication;
 use raftline_proto::api::{AuthenticateReply, AuthenticateRequest};

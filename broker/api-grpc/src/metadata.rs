@@ -1,6 +1,6 @@
 //! Metadata and DescribeTopic, served from this broker's metadata image and the leaders that it knows of.
 
-use super::consistency::reach;
+use super::consistency::await_consistency;
 use super::{Broker, errors, find_topic};
 use crate::limits;
 use raftline_proto::access::{Operation, Resource};
@@ -12,9 +12,9 @@ use raftline_proto::ids::{GroupId, PartitionIndex};
 use raftline_proto::metadata::PLAINTEXT;
 use raftline_services::replicas::replicas;
 use raftline_services::request::RequestContext;
-use raftline_shard::coordinator::broker_configs::{is_cordoned, leader_priority};
-use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
-use raftline_shard::coordinator::names::check_topic_name;
+use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
+use raftline_shard::controller::configs::{CONFIG_KEYS, effective};
+use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::TopicImage;
 use tonic::Status;
 
@@ -25,7 +25,7 @@ pub(crate) async fn metadata(
     request: MetadataRequest,
 ) -> Result<MetadataReply, Status> {
     broker.view.current().await;
-    let freshness = reach(broker, GroupId::COORDINATOR, request.consistency).await.map_err(|_| {
+    let freshness = await_consistency(broker, GroupId::COORDINATOR, request.consistency).await.map_err(|_| {
 Status::unavailable("a majority could not confirm that this broker's metadata is current: try again, use another broker, or \
  request CONSISTENCY_LOCAL") })?;
     let applied = broker.view.image().applied.0;
@@ -37,7 +37,7 @@ Status::unavailable("a majority could not confirm that this broker's metadata is
                 .image()
                 .topics
                 .iter()
-                .filter(|topic| broker.admission.shows_topic(context, &topic.name))
+                .filter(|topic| broker.admission.may_see_topic(context, &topic.name))
                 .map(|topic| topic_info(broker, context, topic)),
         );
         topics.sort_by(|left, right| left.name.cmp(&right.name));
@@ -47,7 +47,8 @@ Status::unavailable("a majority could not confirm that this broker's metadata is
         let found = if too_many {
             Err(too_many_topics())
         } else if check_topic_name(&name).is_ok()
-            && let Err(denial) = broker.admission.demand(context, Operation::Describe, Resource::topic(&name))
+            && let Err(denial) =
+                broker.admission.require(context, Operation::Describe, Resource::topic(&name))
         {
             Err(errors::not_authorized(denial))
         } else {
@@ -68,7 +69,7 @@ Status::unavailable("a majority could not confirm that this broker's metadata is
     let alive = broker.view.alive();
     let own = broker.identity.node();
     let voters =
-        image.coordinators.as_ref().map_or_else(|| broker.identity.members(), |now| now.voters.clone());
+        image.metadata_voters.as_ref().map_or_else(|| broker.identity.members(), |now| now.voters.clone());
     let brokers = image.brokers.values().map(|record| BrokerInfo {
         node: record.node.0,
         grpc_address: record.grpc_address.clone(),
@@ -141,8 +142,8 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
             witnesses: record.witnesses().iter().map(|node| node.0).collect(),
             pinned: topic.pinned.contains(&PartitionIndex(partition)),
             destination: record.destination().into_iter().map(|node| node.0).collect(),
-            adding: record.told_as_adding().map(|node| node.0).collect(),
-            removing: record.told_as_removing().map(|node| node.0).collect(),
+            adding: record.reported_adding().map(|node| node.0).collect(),
+            removing: record.reported_removing().map(|node| node.0).collect(),
             awaited: record.awaited().map(|node| node.0).collect(),
         }
     });

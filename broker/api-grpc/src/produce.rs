@@ -12,13 +12,13 @@ use raftline_proto::api::{self, ErrorCode, ProduceReply, ProduceRequest};
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::admission::trace::{Trace, TraceStage};
 use raftline_services::admission::{Admitted, Denied};
-use raftline_services::batches::scanning::ScanBudget;
+use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use raftline_services::partitions::{
-    Append, OutReply, ProduceFlow, ReplySink, Writable, calling_once, produced,
+    Append, OutReply, ProduceFlow, ReplySink, Writable, produced, with_batched_wakes,
 };
 use raftline_services::request::RequestContext;
-use raftline_shard::coordinator::internal::is_internal;
+use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::types::Durability;
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -31,8 +31,8 @@ use tonic::Status;
 
 /// Spawns the task that reads one produce stream, and returns the stream of replies.
 pub(crate) fn serve(broker: Arc<Broker>, context: Arc<RequestContext>, requests: MessageReader) -> Replies {
-    let (reader, replies) = halves(broker, context);
-    tokio::spawn(calling_once(reader.run(requests)));
+    let (reader, replies) = new_stream(broker, context);
+    tokio::spawn(with_batched_wakes(reader.run(requests)));
     replies
 }
 
@@ -44,7 +44,7 @@ pub(crate) async fn trace(
 ) -> Result<api::TraceProduceReply, api::Error> {
     let ((listener, traced), leader_node) = (oneshot::channel(), broker.identity.node().0);
     let trace = Some(Trace::begin(("grpc", context.api), broker.clock.monotonic(), Some(listener)));
-    let (reader, mut replies) = halves(broker, context);
+    let (reader, mut replies) = new_stream(broker, context);
     Box::pin(ProduceReader { trace, ..reader }.run_one(request)).await;
     let base_offset =
         match replies.next().await.and_then(|reply| reply.ok()?.result).ok_or_else(errors::stopping)? {
@@ -68,7 +68,7 @@ pub(crate) async fn trace(
     })
 }
 
-fn halves(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceReader, Replies) {
+fn new_stream(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceReader, Replies) {
     let (decided, decided_here) = mpsc::unbounded_channel();
     let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
     let flight = Arc::new(Mutex::new(HashMap::new()));
@@ -79,12 +79,12 @@ fn halves(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceReader, 
         context,
         decided,
         refused,
-        flight: Arc::clone(&flight),
-        places,
+        in_flight_requests: Arc::clone(&flight),
+        in_flight_permits: places,
         next_tag: 0,
         trace: None,
     };
-    (reader, Replies { decided: decided_here, refused: refused_here, flight })
+    (reader, Replies { decided: decided_here, refused: refused_here, in_flight_requests: flight })
 }
 
 /// The state of a request that awaits its reply.
@@ -95,11 +95,11 @@ struct InFlight {
     /// Time for which quotas delayed the request.
     throttled: Duration,
     /// Released when the reply is sent.
-    held: Held,
+    held: RequestPermits,
 }
 
 /// The resources that a request holds until its reply: an in-flight permit of the stream, and its admission.
-type Held = (OwnedSemaphorePermit, Admitted);
+type RequestPermits = (OwnedSemaphorePermit, Admitted);
 
 type InFlightRequests = Arc<Mutex<HashMap<u64, InFlight>>>;
 
@@ -110,8 +110,8 @@ struct ProduceReader {
     context: Arc<RequestContext>,
     decided: mpsc::UnboundedSender<(u64, OutReply)>,
     refused: mpsc::Sender<Result<ProduceReply, Status>>,
-    flight: InFlightRequests,
-    places: Arc<Semaphore>,
+    in_flight_requests: InFlightRequests,
+    in_flight_permits: Arc<Semaphore>,
     flow: ProduceFlow,
     next_tag: u64,
     /// The trace to attach to the next request.
@@ -133,8 +133,8 @@ impl ProduceReader {
 
     /// Serves a stream that consists of one request.
     async fn run_one(mut self, request: ProduceRequest) {
-        if let Ok(place) = Arc::clone(&self.places).acquire_owned().await {
-            self.answer(request, place, None).await;
+        if let Ok(place) = Arc::clone(&self.in_flight_permits).acquire_owned().await {
+            self.handle_request(request, place, None).await;
         }
     }
 
@@ -143,7 +143,7 @@ impl ProduceReader {
     async fn read(&mut self, mut requests: MessageReader) {
         let stop = self.broker.stop.clone();
         loop {
-            let Ok(place) = Arc::clone(&self.places).acquire_owned().await else { return };
+            let Ok(place) = Arc::clone(&self.in_flight_permits).acquire_owned().await else { return };
             let request = tokio::select! {
                 request = requests.decode_next::<ProduceRequest>() => request,
                 () = stop.cancelled() => return,
@@ -154,7 +154,7 @@ impl ProduceReader {
                     drop((request, memory));
                     return self.refuse(correlation_id, errors::login_expired()).await;
                 }
-                Ok(Some((request, memory))) => self.answer(request, place, memory).await,
+                Ok(Some((request, memory))) => self.handle_request(request, place, memory).await,
                 Ok(None) => return,
                 Err(status) => {
                     // A malformed or oversized message ends the stream, and so does a lost connection.
@@ -166,14 +166,14 @@ impl ProduceReader {
     }
 
     /// Submits a request to its shard, or sends an error reply.
-    async fn answer(
+    async fn handle_request(
         &mut self,
         request: ProduceRequest,
         place: OwnedSemaphorePermit,
         memory: Option<ReceiveMemory>,
     ) {
         let correlation_id = request.correlation_id;
-        let taken = self.take(request, place).await;
+        let taken = self.admit_and_submit(request, place).await;
         // The batch is now freed or counted by the produce budget. Sending an error reply can block on the client.
         drop(memory);
         if let Err(error) = taken {
@@ -181,11 +181,15 @@ impl ProduceReader {
         }
     }
 
-    async fn take(&mut self, request: ProduceRequest, place: OwnedSemaphorePermit) -> Result<(), api::Error> {
+    async fn admit_and_submit(
+        &mut self,
+        request: ProduceRequest,
+        place: OwnedSemaphorePermit,
+    ) -> Result<(), api::Error> {
         let mut admitted = self
             .broker
             .admission
-            .admit_in_time(&mut self.context)
+            .admit_after_throttle(&mut self.context)
             .await
             .map_err(|Denied| errors::denied(&self.context))?;
         if self.trace.is_some() {
@@ -193,10 +197,10 @@ impl ProduceReader {
         }
         let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
         let for_bytes = broker.admission.charge(&context, QuotaKind::Produce, request.batch.len());
-        broker.admission.hold_up(for_bytes).await;
+        broker.admission.throttle(for_bytes).await;
         broker
             .admission
-            .demand(&context, Operation::Write, Resource::topic(&request.topic))
+            .require(&context, Operation::Write, Resource::topic(&request.topic))
             .map_err(errors::not_authorized)?;
         broker
             .admission
@@ -220,7 +224,7 @@ impl ProduceReader {
     async fn submit(
         &mut self,
         request: ProduceRequest,
-        held: Held,
+        held: RequestPermits,
         throttled: Duration,
     ) -> Result<(), api::Error> {
         let durability = durability(request.durability)?;
@@ -250,12 +254,12 @@ impl ProduceReader {
         let (tag, arrival) = (self.next_tag, held.1.arrival.clone());
         self.next_tag += 1;
         let in_flight = InFlight { correlation_id, topic, partition, throttled, held };
-        self.flight.lock().insert(tag, in_flight);
+        self.in_flight_requests.lock().insert(tag, in_flight);
         let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
         let append = Append { group, bytes, info, durability, deadline, arrival };
         partitions.append(writable, append, sink).await.map_err(|_| {
-            self.flight.lock().remove(&tag);
+            self.in_flight_requests.lock().remove(&tag);
             errors::stopping()
         })
     }
@@ -279,12 +283,12 @@ fn durability(wanted: i32) -> Result<Durability, api::Error> {
 pub(crate) struct Replies {
     decided: mpsc::UnboundedReceiver<(u64, OutReply)>,
     refused: mpsc::Receiver<Result<ProduceReply, Status>>,
-    flight: InFlightRequests,
+    in_flight_requests: InFlightRequests,
 }
 
 impl Replies {
     fn reply(&self, tag: u64, answer: OutReply) -> Option<ProduceReply> {
-        let in_flight = self.flight.lock().remove(&tag)?;
+        let in_flight = self.in_flight_requests.lock().remove(&tag)?;
         let place = PartitionName { topic: &in_flight.topic, partition: in_flight.partition };
         let result = match produced(answer) {
             Ok(produced) => ReplyResult::Produced(api::Produced {
@@ -340,11 +344,7 @@ mod tests {
     }
 
     fn context() -> RequestContext {
-        RequestContext {
-            api: "Produce",
-            work: Work::Produce,
-            ..RequestContext::of_stranger(GRPC.into(), None)
-        }
+        RequestContext { api: "Produce", work: Work::Produce, ..RequestContext::anonymous(GRPC.into(), None) }
     }
 
     #[tokio::test]
@@ -372,12 +372,12 @@ mod tests {
             context,
             decided,
             refused,
-            flight: Arc::clone(&flight),
-            places: Arc::clone(&places),
+            in_flight_requests: Arc::clone(&flight),
+            in_flight_permits: Arc::clone(&places),
             next_tag: 1,
             trace: None,
         };
-        let replies = Replies { decided: decided_here, refused: refused_here, flight };
+        let replies = Replies { decided: decided_here, refused: refused_here, in_flight_requests: flight };
         let mut reading = stepped(reader.run(requests));
         assert!(reading.poll().is_pending(), "the reader waits for a permit");
         assert_eq!(places.available_permits(), 0);

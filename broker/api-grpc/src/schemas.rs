@@ -40,17 +40,20 @@ fn schema_error(found: SchemaRefusal) -> Error {
         SchemaRefusal::SubjectDeleted(subject) => {
             format!(
                 "all versions of `{}` are already soft-deleted: delete them permanently",
-                errors::shown(subject)
+                errors::display_name(subject)
             )
         }
         SchemaRefusal::VersionDeleted(subject, version) => {
             format!(
                 "version {version} of `{}` is already soft-deleted: delete it permanently",
-                errors::shown(subject)
+                errors::display_name(subject)
             )
         }
         SchemaRefusal::SubjectNotDeleted(subject) | SchemaRefusal::VersionNotDeleted(subject, _) => {
-            format!("`{}` must be soft-deleted before it can be deleted permanently", errors::shown(subject))
+            format!(
+                "`{}` must be soft-deleted before it can be deleted permanently",
+                errors::display_name(subject)
+            )
         }
         found => found.to_string(),
     };
@@ -66,7 +69,7 @@ pub(crate) async fn register_schema(
     let draft = draft(request.schema)?;
     let registered =
         broker.schemas.register(subject, draft, request.normalize, deadline).await.map_err(schema_error)?;
-    Ok(pb::RegisterSchemaReply { registered: Some(told(&registered)), error: None })
+    Ok(pb::RegisterSchemaReply { registered: Some(encode_registered(&registered)), error: None })
 }
 
 pub(crate) async fn check_schema(
@@ -98,14 +101,16 @@ pub(crate) async fn get_schema(
                 0 => WhichVersion::Latest,
                 version => WhichVersion::Number(version),
             };
-            told(&find(&image.schemas, normal_name(&request.subject), which, deleted).map_err(schema_error)?)
+            encode_registered(
+                &find(&image.schemas, normal_name(&request.subject), which, deleted).map_err(schema_error)?,
+            )
         }
         id => {
             let (schema, within) =
                 broker.schemas.by_id(None, SchemaId(id), deadline).await.map_err(schema_error)?;
             broker
                 .admission
-                .demand_schema(context, [(&*within, SchemaId(id))])
+                .require_schema(context, [(&*within, SchemaId(id))])
                 .map_err(errors::not_authorized)?;
             pb::RegisteredSchema { id, schema: Some(text(&schema)), ..pb::RegisteredSchema::default() }
         }
@@ -120,7 +125,7 @@ pub(crate) async fn list_subjects(
 ) -> Result<pb::ListSubjectsReply, Error> {
     let image = broker.schemas.current(context.deadline).await.map_err(schema_error)?;
     let subjects = image.schemas.subjects("").filter(|(name, _)| {
-        has_prefix(name, &request.prefix) && broker.admission.shows_subject(context, name)
+        has_prefix(name, &request.prefix) && broker.admission.may_see_subject(context, name)
     });
     let subjects = subjects.filter_map(|(name, _)| {
         let versions = versions(&image.schemas, name, deleted(request.deleted)).ok()?;
@@ -134,7 +139,7 @@ pub(crate) async fn delete_schema(
     request: pb::DeleteSchemaRequest,
     deadline: Deadline,
 ) -> Result<pb::DeleteSchemaReply, Error> {
-    let deletion = if request.permanent { Deletion::ForGood } else { Deletion::Marks };
+    let deletion = if request.permanent { Deletion::Permanent } else { Deletion::Soft };
     let which = Some(request.version).filter(|version| *version > 0).map(WhichVersion::Number);
     let versions = broker
         .schemas
@@ -167,7 +172,7 @@ pub(crate) async fn alter_subject(
 ) -> Result<pb::AdminReply, Error> {
     let (schemas, scope) = (&broker.schemas, normal_name(&request.subject));
     let invalid = |what, name: &str, known| {
-        let text = format!("unknown {what} `{}`: choose one of {known}", errors::shown(name));
+        let text = format!("unknown {what} `{}`: choose one of {known}", errors::display_name(name));
         errors::error(ErrorCode::InvalidRequest, text)
     };
     let compatibility = match request.compatibility.as_str() {
@@ -204,7 +209,7 @@ pub(crate) async fn alter_subject(
 }
 
 const fn deleted(is_included: bool) -> Deleted {
-    if is_included { Deleted::Included } else { Deleted::LeftOut }
+    if is_included { Deleted::Included } else { Deleted::Excluded }
 }
 
 fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
@@ -212,8 +217,10 @@ fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
     let language = match language.as_str() {
         "" => Language::Avro,
         name => Language::named(name).ok_or_else(|| {
-            let text =
-                format!("unknown schema type `{}`: choose AVRO, JSON or PROTOBUF", errors::shown(name));
+            let text = format!(
+                "unknown schema type `{}`: choose AVRO, JSON or PROTOBUF",
+                errors::display_name(name)
+            );
             errors::error(ErrorCode::InvalidRequest, text)
         })?,
     };
@@ -223,7 +230,7 @@ fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
     Ok(SchemaDraft { language, text, references, details: Details::default(), id: None, version: None })
 }
 
-fn told(registered: &RegisteredSchema) -> pb::RegisteredSchema {
+fn encode_registered(registered: &RegisteredSchema) -> pb::RegisteredSchema {
     let RegisteredSchema { subject, version, id, schema } = registered;
     pb::RegisteredSchema { subject: subject.clone(), version: *version, id: id.0, schema: Some(text(schema)) }
 }

@@ -11,7 +11,7 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_raft::types::Role;
 use raftline_services::health::TROUBLE_KEPT;
 use raftline_services::host;
-use raftline_services::leadership::NotHandedOver;
+use raftline_services::leadership::TransferFailure;
 use raftline_services::replicas::{ReplicaReport, WaitingLog};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
@@ -87,7 +87,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         spent: Some(Spent {
             boot: broker.peers.boot().0,
             cpu_us: host::cpu_time().as_micros().try_into().unwrap_or(u64::MAX),
-            sync_rounds: broker.view.counts.syncs.measured().count,
+            sync_rounds: broker.view.counts.syncs.snapshot().count,
             synced_files: broker.view.counts.synced_files.get(),
             appended_bytes: broker.view.counts.appended_bytes.get(),
         }),
@@ -126,9 +126,9 @@ fn replica(
 ) -> ReplicaStatus {
     let mut status = match report {
         ReplicaReport::Open(description) => describe(*description),
-        ReplicaReport::Opening => untold(group, "opening"),
-        ReplicaReport::Stuck => untold(group, "stuck"),
-        ReplicaReport::Busy => untold(group, "busy"),
+        ReplicaReport::Opening => status_without_details(group, "opening"),
+        ReplicaReport::Stuck => status_without_details(group, "stuck"),
+        ReplicaReport::Busy => status_without_details(group, "busy"),
     };
     if let Some(failure) = broker.view.failure(group) {
         status.failure = failure;
@@ -149,7 +149,7 @@ fn replica(
 }
 
 /// Returns the status of a replica that is not closed but provided no details.
-fn untold(group: GroupId, role: &str) -> ReplicaStatus {
+fn status_without_details(group: GroupId, role: &str) -> ReplicaStatus {
     ReplicaStatus { group: group.0, role: role.to_owned(), ..ReplicaStatus::default() }
 }
 
@@ -203,23 +203,23 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
     let invalid = |text| errors::error(ErrorCode::InvalidRequest, text);
     let wanted = to.map_or_else(String::new, |node| node.to_string());
     broker.leadership.transfer_leadership(group, to).await.map(drop).map_err(|why| match why {
-        NotHandedOver::NoReplica(replicas) => {
+        TransferFailure::NoReplica(replicas) => {
             let replicas: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
             invalid(format!("node {wanted} has no replica of {place}: choose one of {}", replicas.join(", ")))
         }
-        NotHandedOver::Closed(why) => {
+        TransferFailure::Closed(why) => {
             let why = why.map_or_else(String::new, |why| format!(" ({why})"));
             invalid(format!(
                 "the replica of {place} on node {wanted} is closed, so it cannot lead{why}: see `raftline cluster \
                  health`"
             ))
         }
-        NotHandedOver::Leads(node) => invalid(format!("node {node} leads {place} already")),
-NotHandedOver::Nobody if to.is_some() => invalid(format!("{place} was not handed over: node {wanted} is down, is still catching up, or is a witness")),
-NotHandedOver::Nobody => {
+        TransferFailure::AlreadyLeader(node) => invalid(format!("node {node} leads {place} already")),
+TransferFailure::NoCandidate if to.is_some() => invalid(format!("{place} was not handed over: node {wanted} is down, is still catching up, or is a witness")),
+TransferFailure::NoCandidate => {
             invalid(format!("{place} was not handed over: no other replica that could lead is up"))
         }
-        NotHandedOver::NotLeader(leader) => errors::not_leader(place, leader),
-        NotHandedOver::Busy => errors::busy(),
+        TransferFailure::NotLeader(leader) => errors::not_leader(place, leader),
+        TransferFailure::Busy => errors::busy(),
     })
 }

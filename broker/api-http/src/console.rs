@@ -1,34 +1,34 @@
 //! The web console at `/console`, and the JSON API behind it (docs/console.md). Its static files are in
 //! `broker/node/console`.
 //!
-//! In reading order: this file (routes, and the viewer's identity), `sessions` (cookies), `live` (views as event
+//! In reading order: this file (routes, and the viewer's identity), `sessions` (cookies), `event_stream` (views as event
 //! streams), `views`, `groups`, `records`, `changes`.
 
 mod changes;
+mod event_stream;
 mod groups;
-mod live;
 mod records;
 mod sessions;
 mod views;
 
-use super::Paths;
-use super::answers::{HttpRefusal, Params};
+use super::Routes;
+use super::json::{HttpError, QueryParams};
 use crate::limits::ROWS_MAX;
 use axum::Extension;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, put};
 use parking_lot::Mutex;
-use raftline_listener::visitor::Visitor;
+use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_services::admission::logins::Login;
-use raftline_services::admission::rights::Right::{self, ByName, OnCluster, Public};
+use raftline_services::admission::permissions::RequiredPermission::{self, ByName, OnCluster, Public};
 use raftline_services::broker::Broker;
-use raftline_services::groups::routing::AllGroups;
+use raftline_services::groups::router::AllGroups;
 use raftline_services::inquiry::json_text;
-use raftline_services::inspection::ToldLog;
-use raftline_services::inspection::recent::RecentAnswers;
+use raftline_services::inspection::ReplicaLogState;
+use raftline_services::inspection::answer_cache::RecentAnswers;
 use raftline_services::request::RequestContext;
 use raftline_services::request::Work::{Alter, Describe, Fetch};
 use raftline_shard::image::TopicImage;
@@ -46,16 +46,16 @@ pub(crate) struct Console {
     /// The principal of each open event stream. An entry expires when its stream ends.
     streams: Mutex<Vec<Weak<Arc<str>>>>,
     /// Allows one decompression at a time, because a batch can expand a thousandfold.
-    unpacking: Arc<tokio::sync::Mutex<()>>,
+    decompression_lock: Arc<tokio::sync::Mutex<()>>,
     /// The cached broker configs view, which does not change while the broker runs.
     broker_configs: OnceLock<String>,
     /// Recent replica states, keyed by the Raft groups on one page of partitions.
-    replicas: RecentAnswers<Vec<u64>, ToldLogs>,
+    replicas: RecentAnswers<Vec<u64>, ReplicaLogStates>,
     groups: RecentAnswers<(), AllGroups>,
 }
 
 /// Each broker's response: one replica state per requested group, or an error.
-type ToldLogs = BTreeMap<NodeId, Result<Vec<Option<ToldLog>>, String>>;
+type ReplicaLogStates = BTreeMap<NodeId, Result<Vec<Option<ReplicaLogState>>, String>>;
 
 /// An admitted console request and the identity of its user.
 #[derive(Clone)]
@@ -63,8 +63,8 @@ pub(crate) struct Viewer {
     pub(crate) broker: Arc<Broker>,
     pub(crate) context: Arc<RequestContext>,
     pub(crate) console: Arc<Console>,
-    pub(crate) visitor: Arc<Visitor>,
-    pub(crate) right: Right,
+    pub(crate) identity: Arc<ClientIdentity>,
+    pub(crate) right: RequiredPermission,
     /// The session, if the request authenticated with a cookie.
     pub(crate) session: Option<Arc<BrowserSession>>,
     /// The login, if the request authenticated with an `Authorization` header.
@@ -91,7 +91,7 @@ struct ViewQuery {
 }
 
 /// A rendered view: one line of JSON, or an error.
-type Viewed = Result<String, HttpRefusal>;
+type ViewResult = Result<String, HttpError>;
 
 /// A list view whose rows are serialised directly to text.
 #[derive(Serialize)]
@@ -104,7 +104,7 @@ struct ListView<Row> {
 
 /// A function that renders a view. It may advance the query's cursor for the next refresh.
 type ConsoleView =
-    for<'a> fn(&'a Viewer, &'a mut ViewQuery) -> Pin<Box<dyn Future<Output = Viewed> + Send + 'a>>;
+    for<'a> fn(&'a Viewer, &'a mut ViewQuery) -> Pin<Box<dyn Future<Output = ViewResult> + Send + 'a>>;
 
 macro_rules! view {
     ($make:path) => {
@@ -112,7 +112,7 @@ macro_rules! view {
     };
 }
 
-pub(crate) fn paths(paths: Paths) -> Paths {
+pub(crate) fn routes(paths: Routes) -> Routes {
     paths
         .serve("/console", ("ConsoleFile", Describe, Public), get(file))
         .serve("/console/{file}", ("ConsoleFile", Describe, Public), get(file))
@@ -161,15 +161,17 @@ pub(crate) fn paths(paths: Paths) -> Paths {
 }
 
 fn route(view: ConsoleView) -> MethodRouter<Arc<Broker>> {
-    get(move |Extension(viewer), Params(query), headers| live::respond(view, viewer, query, headers))
+    get(move |Extension(viewer), QueryParams(query), headers| {
+        event_stream::respond(view, viewer, query, headers)
+    })
 }
 
 /// Returns a schema as one document. A schema never changes, so it needs no stream.
 async fn schema(
     Extension(viewer): Extension<Viewer>,
-    Params(query): Params<ViewQuery>,
-) -> Result<Response, HttpRefusal> {
-    views::schema(&viewer, &query).await.map(live::document)
+    QueryParams(query): QueryParams<ViewQuery>,
+) -> Result<Response, HttpError> {
+    views::schema(&viewer, &query).await.map(event_stream::document)
 }
 
 async fn file(uri: Uri) -> Response {
@@ -196,7 +198,7 @@ async fn file(uri: Uri) -> Response {
 
 /// Adds security headers to every console response, including errors. Names and records are untrusted input, and
 /// Trusted Types prevents any text from becoming markup.
-pub(crate) fn harden(headers: &mut HeaderMap) {
+pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                           form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
     for (name, value) in [
@@ -216,8 +218,8 @@ pub(crate) fn harden(headers: &mut HeaderMap) {
 
 impl Viewer {
     /// Looks up a topic. The permission is checked first, so that a denial does not reveal whether the topic exists.
-    fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpRefusal> {
-        self.broker.admission.demand(&self.context, operation, Resource::topic(name))?;
+    fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpError> {
+        self.broker.admission.require(&self.context, operation, Resource::topic(name))?;
         self.broker.cluster.topic(name).ok_or_else(|| not_found(format!("there is no topic `{name:.255}`")))
     }
 
@@ -244,10 +246,10 @@ fn list_view(rows: impl IntoIterator<Item: Serialize>, rest: Value) -> String {
     json_text(&ListView { rows: rows.into_iter().collect(), rest })
 }
 
-fn not_found(why: impl Into<String>) -> HttpRefusal {
-    HttpRefusal::new(StatusCode::NOT_FOUND, 404, why)
+fn not_found(why: impl Into<String>) -> HttpError {
+    HttpError::new(StatusCode::NOT_FOUND, 404, why)
 }
 
-fn unavailable(why: impl Into<String>) -> HttpRefusal {
-    HttpRefusal::new(StatusCode::SERVICE_UNAVAILABLE, 503, why)
+fn unavailable(why: impl Into<String>) -> HttpError {
+    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, 503, why)
 }

@@ -1,6 +1,6 @@
 //! Health endpoints for supervisors and orchestrators. They return 200, or 503 with the reasons.
 
-use super::Paths;
+use super::Routes;
 use axum::Extension;
 use axum::Json;
 use axum::extract::State;
@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use raftline_proto::access::{Operation, Resource};
-use raftline_services::admission::rights::Right;
+use raftline_services::admission::permissions::RequiredPermission;
 use raftline_services::broker::Broker;
 use raftline_services::health::Health;
 use raftline_services::request::Work::Describe;
@@ -16,21 +16,25 @@ use raftline_services::request::{ANONYMOUS, RequestContext};
 use serde::Serialize;
 use std::sync::Arc;
 
-pub(crate) fn paths(paths: Paths) -> Paths {
+pub(crate) fn routes(paths: Routes) -> Routes {
     let at = |judge: fn(&Health) -> Vec<String>| {
         get(async move |State(broker): State<Arc<Broker>>, client: HealthClient| {
-            told(&broker, &client, judge(&broker.health))
+            health_response(&broker, &client, judge(&broker.health))
         })
     };
     let safe_to_stop = get(async |State(broker): State<Arc<Broker>>, client: HealthClient| {
-        told(&broker, &client, broker.health.not_safe_to_stop().await)
+        health_response(&broker, &client, broker.health.not_safe_to_stop().await)
     });
     paths
-        .serve("/health/live", ("DescribeHealth", Describe, Right::Public), at(Health::not_live))
-        .serve("/health/ready", ("DescribeHealth", Describe, Right::Public), at(Health::not_ready))
+        .serve("/health/live", ("DescribeHealth", Describe, RequiredPermission::Public), at(Health::not_live))
+        .serve(
+            "/health/ready",
+            ("DescribeHealth", Describe, RequiredPermission::Public),
+            at(Health::not_ready),
+        )
         .serve(
             "/health/safe-to-stop",
-            ("DescribeHealth", Describe, Right::OnCluster(Operation::Describe)),
+            ("DescribeHealth", Describe, RequiredPermission::OnCluster(Operation::Describe)),
             safe_to_stop,
         )
 }
@@ -39,7 +43,11 @@ type HealthClient = Extension<Arc<RequestContext>>;
 
 /// Builds a health response. A client that is not logged in, or may not describe the cluster, gets the status without
 /// the reasons.
-fn told(broker: &Broker, client: &RequestContext, reasons: Vec<String>) -> impl IntoResponse + use<> {
+fn health_response(
+    broker: &Broker,
+    client: &RequestContext,
+    reasons: Vec<String>,
+) -> impl IntoResponse + use<> {
     #[derive(Serialize)]
     struct HealthBody {
         ok: bool,

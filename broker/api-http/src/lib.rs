@@ -1,20 +1,19 @@
 //! The HTTP API: a Confluent-compatible schema registry, health checks, metrics and the web console.
 //!
-//! In reading order: this file (connections and request admission), `answers` (JSON and errors), `schemas` (the
-//! registry's routes), `paths` (path aliases), `health`, `metrics`, `console`, `origins` (cross-site checks),
-//! `patience` (the write timeout).
+//! In reading order: this file (connections and request admission), `json` (JSON and errors), `schemas` (the
+//! registry's routes), `paths` (path aliases), `health`, `metrics`, `console`, `cross_origin` (cross-site checks),
+//! `write_timeout` (the write timeout).
 
-mod answers;
 mod console;
+mod cross_origin;
 mod health;
+mod json;
 mod limits;
 mod metrics;
-mod origins;
-mod paths;
-mod patience;
+mod path_aliases;
 mod schemas;
+mod write_timeout;
 
-use answers::HttpRefusal;
 use axum::RequestExt;
 use axum::Router;
 use axum::body::HttpBody;
@@ -27,14 +26,14 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use patience::Patient;
+use json::HttpError;
 use raftline_config::security::TlsMode;
-use raftline_listener::incoming::{Connection, Incoming};
-use raftline_listener::securing::Reception;
-use raftline_listener::visitor::Visitor;
-use raftline_listener::wrong_door::{Caller, Signposts, go_away};
+use raftline_listener::acceptor::{Connection, Incoming};
+use raftline_listener::client_identity::ClientIdentity;
+use raftline_listener::connection_security::ConnectionSetup;
+use raftline_listener::protocol_mismatch::{ClientProtocol, ListenerHints, go_away};
 use raftline_services::admission::logins::LoginError;
-use raftline_services::admission::rights::Right;
+use raftline_services::admission::permissions::RequiredPermission;
 use raftline_services::broker::Broker;
 use raftline_services::request::{HTTP, RequestContext, Work};
 use std::sync::Arc;
@@ -43,12 +42,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
+use write_timeout::WriteTimeout;
 
 /// Serves the listener's connections until `closes` is cancelled, and then finishes the requests in progress.
 pub async fn serve(
     mut incoming: Incoming,
     broker: Arc<Broker>,
-    signposts: Arc<Signposts>,
+    signposts: Arc<ListenerHints>,
     closes: CancellationToken,
 ) {
     let router = router(&broker);
@@ -61,7 +61,7 @@ pub async fn serve(
         };
         // A failed connection does not affect the listener.
         let Some(Ok(connection)) = accepted else { continue };
-        connections.spawn(connected(
+        connections.spawn(serve_connection(
             Arc::clone(&broker),
             connection,
             router.clone(),
@@ -79,42 +79,42 @@ pub async fn serve(
     drop(timeout(limits::HTTP_REQUEST_TIMEOUT, all).await);
 }
 
-async fn connected(
+async fn serve_connection(
     broker: Arc<Broker>,
     mut connection: Connection,
     router: Router,
-    signposts: Arc<Signposts>,
+    signposts: Arc<ListenerHints>,
     closes: CancellationToken,
 ) {
     let from = connection.peer();
 
     let Some(reception) =
-        Reception::begin(&broker, HTTP.into(), broker.security.config.http, &mut connection).await
+        ConnectionSetup::begin(&broker, HTTP.into(), broker.security.config.http, &mut connection).await
     else {
         return;
     };
     let caller = tokio::select! {
         // Prefer reading: a request that was sent before the listener closed is still served.
         biased;
-        said = timeout(limits::HTTP_HEADER_TIMEOUT, connection.caller()) => said,
+        said = timeout(limits::HTTP_HEADER_TIMEOUT, connection.detect_protocol()) => said,
         () = closes.cancelled() => return,
     };
     // The client sent nothing in time, or disconnected.
     let Ok(Ok(caller)) = caller else { return };
     if let Some(why) = signposts.at_http(caller)
-        && (caller != Caller::Tls || broker.security.config.http.tls == TlsMode::Off)
+        && (caller != ClientProtocol::Tls || broker.security.config.http.tls == TlsMode::Off)
     {
         signposts.warn_at_http(from, &why);
-        if caller == Caller::Grpc {
-            drop(timeout(limits::WRONG_DOOR_WAIT, connection.write_all(&go_away(&why))).await);
+        if caller == ClientProtocol::Grpc {
+            drop(timeout(limits::PROTOCOL_MISMATCH_WAIT, connection.write_all(&go_away(&why))).await);
         }
         return;
     }
     let Some(connection) = reception.finish(connection).await else { return };
-    let visitor = Arc::clone(&connection.visitor);
+    let visitor = Arc::clone(&connection.identity);
     let service = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
-        paths::make_plain(request.uri_mut());
+        path_aliases::canonicalize(request.uri_mut());
         request.extensions_mut().insert(Arc::clone(&visitor));
         service.call(request)
     });
@@ -123,7 +123,7 @@ async fn connected(
         .timer(TokioTimer::new())
         .header_read_timeout(limits::HTTP_HEADER_TIMEOUT)
         .max_buf_size(limits::HTTP_HEADER_BYTES_MAX);
-    let patient = Patient::new(connection, limits::HTTP_WRITE_TIMEOUT);
+    let patient = WriteTimeout::new(connection, limits::HTTP_WRITE_TIMEOUT);
     let mut serving = std::pin::pin!(server.serve_connection(TokioIo::new(patient), service));
     let served = tokio::select! {
         biased;
@@ -139,16 +139,18 @@ async fn connected(
 }
 
 fn router(broker: &Arc<Broker>) -> Router {
-    let paths = Paths { broker: Arc::clone(broker), router: Router::new(), audience: Audience::Programs };
-    let paths =
-        schemas::paths(Paths { audience: Audience::RegistryClients, ..metrics::paths(health::paths(paths)) });
-    let paths = console::paths(Paths { audience: Audience::Browsers(Arc::default()), ..paths });
+    let paths = Routes { broker: Arc::clone(broker), router: Router::new(), audience: Audience::Programs };
+    let paths = schemas::routes(Routes {
+        audience: Audience::RegistryClients,
+        ..metrics::routes(health::routes(paths))
+    });
+    let paths = console::routes(Routes { audience: Audience::Browsers(Arc::default()), ..paths });
     let router = paths.router.with_state(Arc::clone(broker));
-    router.method_not_allowed_fallback(answers::no_such_method).fallback(answers::no_such_path)
+    router.method_not_allowed_fallback(json::no_such_method).fallback(json::no_such_path)
 }
 
 /// Builds the router. Every route that it adds passes admission; there is no way to add one that does not.
-struct Paths {
+struct Routes {
     broker: Arc<Broker>,
     router: Router<Arc<Broker>>,
     /// The audience of the routes that are added next.
@@ -165,26 +167,26 @@ enum Audience {
 }
 
 impl Audience {
-    fn recognize(
+    fn browser_session(
         &self,
         broker: &Broker,
         request: &Request,
-    ) -> Result<Option<Arc<console::BrowserSession>>, HttpRefusal> {
-        origins::check(broker, request, matches!(self, Self::Browsers(_)))?;
+    ) -> Result<Option<Arc<console::BrowserSession>>, HttpError> {
+        cross_origin::check(broker, request, matches!(self, Self::Browsers(_)))?;
         match self {
-            Self::Browsers(console) => console.recognize(broker, request),
+            Self::Browsers(console) => console.find_session(broker, request),
             Self::Programs | Self::RegistryClients => Ok(None),
         }
     }
 }
 
-impl Paths {
+impl Routes {
     /// Adds a route for `methods` of `path`. Admission receives the route's API name, kind of work and required
     /// permission.
     fn serve(
         mut self,
         path: &str,
-        (api, work, right): (&'static str, Work, Right),
+        (api, work, right): (&'static str, Work, RequiredPermission),
         methods: MethodRouter<Arc<Broker>>,
     ) -> Self {
         let asked =
@@ -200,7 +202,7 @@ struct Endpoint {
     broker: Arc<Broker>,
     api: &'static str,
     work: Work,
-    right: Right,
+    right: RequiredPermission,
     audience: Audience,
 }
 
@@ -208,16 +210,17 @@ struct Endpoint {
 /// below it.
 async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> Response {
     let is_for_browsers = matches!(asked.audience, Audience::Browsers(_));
-    let mut response = answer(asked, request, next).await;
+    let mut response = handle_request(asked, request, next).await;
     if is_for_browsers {
-        console::harden(response.headers_mut());
+        console::add_security_headers(response.headers_mut());
     }
     response
 }
 
-async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
+async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Response {
     let Endpoint { broker, api, work, right, audience } = asked;
-    let visitor: Arc<Visitor> = request.extensions_mut().remove().expect("its connection has put it there");
+    let visitor: Arc<ClientIdentity> =
+        request.extensions_mut().remove().expect("its connection has put it there");
     let deadline = Some(broker.clock.after(limits::HTTP_REQUEST_TIMEOUT));
     let mut context = RequestContext {
         client_id: header_text(request.headers(), "user-agent").into(),
@@ -227,19 +230,19 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         ..visitor.client.clone()
     };
     let authorization = request.headers_mut().remove(header::AUTHORIZATION);
-    let session = match audience.recognize(&broker, &request) {
+    let session = match audience.browser_session(&broker, &request) {
         Ok(session) => session.filter(|_| authorization.is_none()),
         Err(refusal) => {
-            broker.admission.count_stranger(&context);
+            broker.admission.count_unadmitted(&context);
             return refusal.into_response();
         }
     };
-    let needed = if session.is_some() { Right::Public } else { right };
+    let needed = if session.is_some() { RequiredPermission::Public } else { right };
     if let Err(error) = visitor
         .identify(&broker, &mut context, needed, authorization.as_ref().map(|value| value.as_bytes()))
         .await
     {
-        broker.admission.count_stranger(&context);
+        broker.admission.count_unadmitted(&context);
         return not_logged_in(&visitor, error);
     }
     if let Some(session) = &session {
@@ -247,17 +250,17 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         visitor.trusted.cancel();
     }
     let mut context = Arc::new(context);
-    let Ok(admitted) = broker.admission.admit_in_time(&mut context).await else {
+    let Ok(admitted) = broker.admission.admit_after_throttle(&mut context).await else {
         let text = format!("{} is not authorized for this request ({api})", context.principal);
-        return HttpRefusal::new(StatusCode::FORBIDDEN, 40301, text).into_response();
+        return HttpError::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
     let named = request.extract_parts::<RawPathParams>().await;
     let subject = named.iter().flatten().find(|(name, _)| *name == "subject");
     if let Err(denial) =
-        broker.admission.demand_declared(&context, right, subject.map(|(_, subject)| subject))
+        broker.admission.require_declared(&context, right, subject.map(|(_, subject)| subject))
     {
         admitted.count_error();
-        return HttpRefusal::from(denial).into_response();
+        return HttpError::from(denial).into_response();
     }
     request.extensions_mut().insert(Arc::clone(&context));
     let negotiates = matches!(audience, Audience::RegistryClients);
@@ -268,7 +271,7 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
             broker,
             context,
             console,
-            visitor,
+            identity: visitor,
             right,
             session,
             login,
@@ -282,7 +285,7 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
                 broker.admission.reserve_memory(&broker.budgets.http_bodies, &context.principal, bytes).await,
             ),
         };
-        if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await }
+        if negotiates { json::negotiate_media_type(request, next).await } else { next.run(request).await }
     };
     match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.admission.serve(&context, std::pin::pin!(answer)))
         .await
@@ -295,7 +298,7 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         Err(_) => {
             admitted.count_error();
             let text = "the request timed out and may or may not have taken effect: check, then try again";
-            HttpRefusal::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
+            HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
         }
     }
 }
@@ -306,18 +309,18 @@ fn body_bytes_max(request: &Request) -> usize {
     announced.unwrap_or(usize::MAX).min(limits::HTTP_BODY_BYTES_MAX)
 }
 
-fn not_logged_in(visitor: &Visitor, error: LoginError) -> Response {
+fn not_logged_in(visitor: &ClientIdentity, error: LoginError) -> Response {
     match error {
         LoginError::Unavailable => {
-            HttpRefusal::new(StatusCode::SERVICE_UNAVAILABLE, 503, error.to_string()).into_response()
+            HttpError::new(StatusCode::SERVICE_UNAVAILABLE, 503, error.to_string()).into_response()
         }
         // Sends no password challenge: the password would travel in plain text and be rejected anyway.
         LoginError::Refused(why) if visitor.refusal.is_some() => {
-            HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why).into_response()
+            HttpError::new(StatusCode::FORBIDDEN, 40301, why).into_response()
         }
         LoginError::Refused(why) => (
             [(header::WWW_AUTHENTICATE, r#"Basic realm="raftline", charset="UTF-8""#)],
-            HttpRefusal::new(StatusCode::UNAUTHORIZED, 401, why),
+            HttpError::new(StatusCode::UNAUTHORIZED, 401, why),
         )
             .into_response(),
     }

@@ -1,6 +1,6 @@
 //! The sizes, counts and timeouts that this crate enforces.
 
-pub(crate) use raftline_listener::limits::{UNCOUNTED_BYTES_MAX, WRONG_DOOR_WAIT};
+pub(crate) use raftline_listener::limits::{PROTOCOL_MISMATCH_WAIT, UNCOUNTED_BYTES_MAX};
 pub(crate) use raftline_services::limits::{
     ENDS_MAX, HTTP_BODY_BYTES_MAX, INQUIRY_WAIT, ROWS_MAX, STREAMS_MAX,
 };

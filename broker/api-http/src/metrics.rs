@@ -1,21 +1,21 @@
 //! `/metrics`, in OpenMetrics format if the client accepts it, and otherwise in the Prometheus text format.
 
-use super::Paths;
+use super::Routes;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use raftline_proto::access::Operation;
-use raftline_services::admission::rights::Right;
+use raftline_services::admission::permissions::RequiredPermission;
 use raftline_services::broker::Broker;
 use raftline_services::metrics::exposition::ExpositionFormat;
 use raftline_services::request::Work::Describe;
 use std::sync::Arc;
 
-pub(crate) fn paths(paths: Paths) -> Paths {
+pub(crate) fn routes(paths: Routes) -> Routes {
     paths.serve(
         "/metrics",
-        ("DescribeMetrics", Describe, Right::OnCluster(Operation::Describe)),
+        ("DescribeMetrics", Describe, RequiredPermission::OnCluster(Operation::Describe)),
         get(metrics),
     )
 }

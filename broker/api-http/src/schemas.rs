@@ -1,20 +1,20 @@
 //! The schema registry's routes, as in version 1 of Confluent's API reference.
 //!
-//! In reading order: this file (the routes), `shapes` (request and response types), `subjects`, `ids`, `settings`.
+//! In reading order: this file (the routes), `json_types` (request and response types), `subjects`, `ids`, `settings`.
 
 mod ids;
+mod json_types;
 mod settings;
-mod shapes;
 mod subjects;
 
-use super::Paths;
-use super::answers::{Answer, HttpRefusal};
+use super::Routes;
+use super::json::{HttpError, RegistryJson};
 use axum::Extension;
 use axum::extract::State;
 use axum::routing::{delete, get, post, put};
 use raftline_proto::access::Operation;
 use raftline_schemas::Language;
-use raftline_services::admission::rights::Right::{self, ByName};
+use raftline_services::admission::permissions::RequiredPermission::{self, ByName};
 use raftline_services::broker::Broker;
 use raftline_services::request::RequestContext;
 use raftline_services::request::Work::{Alter, Describe};
@@ -22,12 +22,12 @@ use raftline_services::schemas::WhichVersion;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-pub(crate) fn paths(mut paths: Paths) -> Paths {
+pub(crate) fn routes(mut paths: Routes) -> Routes {
     const SUBJECT: &str = "/subjects/{subject}";
     const VERSIONS: &str = "/subjects/{subject}/versions";
     const VERSION: &str = "/subjects/{subject}/versions/{version}";
     paths = paths
-        .serve("/", ("DescribeRegistry", Describe, ByName), get(async || Answer(json!({}))))
+        .serve("/", ("DescribeRegistry", Describe, ByName), get(async || RegistryJson(json!({}))))
         .serve("/v1/metadata/id", ("DescribeRegistry", Describe, ByName), get(cluster_id))
         .serve("/v1/metadata/version", ("DescribeRegistry", Describe, ByName), get(server_version))
         .serve("/schemas/types", ("ListSchemaTypes", Describe, ByName), get(types))
@@ -78,15 +78,15 @@ pub(crate) fn paths(mut paths: Paths) -> Paths {
     paths
 }
 
-const READS: Right = Right::OnSubject(Operation::Describe);
-const WRITES: Right = Right::OnSubject(Operation::Write);
-const DELETES: Right = Right::OnSubject(Operation::Delete);
-const READS_CONFIGS: Right = Right::OnSubject(Operation::DescribeConfigs);
-const CONFIGURES: Right = Right::OnSubject(Operation::AlterConfigs);
+const READS: RequiredPermission = RequiredPermission::OnSubject(Operation::Describe);
+const WRITES: RequiredPermission = RequiredPermission::OnSubject(Operation::Write);
+const DELETES: RequiredPermission = RequiredPermission::OnSubject(Operation::Delete);
+const READS_CONFIGS: RequiredPermission = RequiredPermission::OnSubject(Operation::DescribeConfigs);
+const CONFIGURES: RequiredPermission = RequiredPermission::OnSubject(Operation::AlterConfigs);
 
 type BrokerState = State<Arc<Broker>>;
 type Context = Extension<Arc<RequestContext>>;
-type Told<T> = Result<Answer<T>, HttpRefusal>;
+type JsonResult<T> = Result<RegistryJson<T>, HttpError>;
 
 /// Formats a context name for a response: `.context`, or `.` for the default context.
 fn context_name(within: &str) -> String {
@@ -94,24 +94,24 @@ fn context_name(within: &str) -> String {
 }
 
 /// Reports the Kafka cluster's id. The registry has no id of its own, so it uses Confluent's default.
-async fn cluster_id(State(broker): BrokerState) -> Answer<Value> {
+async fn cluster_id(State(broker): BrokerState) -> RegistryJson<Value> {
     let id = broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default();
     let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": "schema-registry" });
-    Answer(json!({ "scope": { "path": [], "clusters": clusters }, "id": "" }))
+    RegistryJson(json!({ "scope": { "path": [], "clusters": clusters }, "id": "" }))
 }
 
-async fn server_version() -> Answer<Value> {
-    Answer(
+async fn server_version() -> RegistryJson<Value> {
+    RegistryJson(
         json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": raftline_common::build::Build::current().commit }),
     )
 }
 
-async fn types() -> Answer<Vec<&'static str>> {
-    Answer(Language::ALL.iter().rev().map(|language| language.name()).collect())
+async fn types() -> RegistryJson<Vec<&'static str>> {
+    RegistryJson(Language::ALL.iter().rev().map(|language| language.name()).collect())
 }
 
 /// Parses a version: `latest`, `-1`, or a number from 1.
-fn which_version(text: &str) -> Result<WhichVersion, HttpRefusal> {
+fn parse_version(text: &str) -> Result<WhichVersion, HttpError> {
     match text {
         "latest" | "-1" => Ok(WhichVersion::Latest),
         _ => text.parse().ok().filter(|number| (1..=i32::MAX.unsigned_abs()).contains(number)).map(WhichVersion::Number).ok_or_else(|| {
@@ -119,7 +119,7 @@ fn which_version(text: &str) -> Result<WhichVersion, HttpRefusal> {
                 "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and the \
                  string \"latest\""
             );
-            HttpRefusal::unprocessable(42202, text)
+            HttpError::unprocessable(42202, text)
         }),
     }
 }

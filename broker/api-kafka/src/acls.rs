@@ -2,7 +2,7 @@
 //! Kafka broker without an authorizer.
 
 use super::call::Call;
-use super::errors::{self, Refusal, invalid, outcome};
+use super::errors::{self, KafkaError, invalid, outcome};
 use super::listener::{ListenerState, text};
 use raftline_config::security::AclMode;
 use raftline_kafka::error::ErrorCode;
@@ -76,7 +76,12 @@ pub(crate) async fn create(
     });
     let asked: Vec<_> = asked.collect();
     let changes: Vec<_> = asked.iter().flatten().cloned().map(AccessRecord::AclCreated).collect();
-    let done = listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused);
+    let done = listener
+        .broker
+        .cluster
+        .change_access(&call.context, &changes)
+        .await
+        .map_err(errors::controller_error);
     let results = asked.into_iter().map(|acl| {
         let (error, why) = outcome(acl.and(done.clone()));
         AclCreationResult::default().with_error_code(error).with_error_message(why)
@@ -109,7 +114,7 @@ pub(crate) async fn delete(
             .cluster
             .change_access(&call.context, &changes)
             .await
-            .map_err(errors::refused)
+            .map_err(errors::controller_error)
             .and(found);
         let result = DeleteAclsFilterResult::default()
             .with_matching_acls(found.iter().flatten().map(deleted).collect());
@@ -132,7 +137,7 @@ fn deleted(acl: &Acl) -> DeleteAclsMatchingAcl {
         .with_permission_type(permission)
 }
 
-fn check_mode(listener: &ListenerState) -> Result<(), Refusal> {
+fn check_mode(listener: &ListenerState) -> Result<(), KafkaError> {
     match listener.broker.security.config.acls {
         AclMode::Off => Err((
             ErrorCode::SecurityDisabled,
@@ -142,17 +147,17 @@ fn check_mode(listener: &ListenerState) -> Result<(), Refusal> {
     }
 }
 
-async fn current(listener: &ListenerState, call: &Call) -> Result<Access, Refusal> {
+async fn current(listener: &ListenerState, call: &Call) -> Result<Access, KafkaError> {
     check_mode(listener)?;
-    listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused)
+    listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error)
 }
 
 /// Returns the ACLs that match a filter, whose fields are in the order of [`Acl::from_parts`].
 fn matching(
-    access: &Result<Access, Refusal>,
+    access: &Result<Access, KafkaError>,
     codes: [i8; 4],
     texts: [Option<StrBytes>; 3],
-) -> Result<Vec<Acl>, Refusal> {
+) -> Result<Vec<Acl>, KafkaError> {
     let access = access.as_ref().map_err(Clone::clone)?;
     if codes.iter().any(|code| *code < ANY) {
         return Err(invalid("a field of the filter is UNKNOWN: use ANY or a specific value"));

@@ -5,7 +5,7 @@ use super::configs::{BOOLEAN, INT, LIST, LONG, STRING, config_type};
 use super::listener::ListenerState;
 use super::metadata;
 use raftline_kafka::api_versions::KAFKA_VERSION;
-use raftline_shard::coordinator::configs::{ConfigKey, effective};
+use raftline_shard::controller::configs::{ConfigKey, effective};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,21 +23,21 @@ pub(crate) struct BrokerConfig {
 }
 
 /// A config's name, value, type code and documentation.
-type Given = (&'static str, String, i8, &'static str);
+type ConfigRow = (&'static str, String, i8, &'static str);
 
 /// Returns all broker configs, sorted by name.
 pub(crate) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
     let config = |is_default| {
         move |(name, value, kind, meaning)| BrokerConfig { name, value, kind, meaning, is_default }
     };
-    let given = given(listener).into_iter().map(config(false));
+    let given = startup_configs(listener).into_iter().map(config(false));
     let mut all: Vec<_> = given.chain(built_in().map(config(true))).chain(topic_defaults(listener)).collect();
     all.sort_unstable();
     all
 }
 
 /// Returns the configs that can be set at startup.
-fn given(listener: &ListenerState) -> Vec<Given> {
+fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
     let (broker, groups) = (&listener.broker, listener.groups.config());
     let node = broker.identity.node();
     let ms = |duration: Duration| duration.as_millis().to_string();
@@ -153,7 +153,7 @@ fn given(listener: &ListenerState) -> Vec<Given> {
 }
 
 /// Returns the configs that cannot be changed.
-fn built_in() -> impl Iterator<Item = Given> {
+fn built_in() -> impl Iterator<Item = ConfigRow> {
     let fixed = [
         (
             "auto.leader.rebalance.enable",

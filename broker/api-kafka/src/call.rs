@@ -1,7 +1,7 @@
 //! A Kafka request handler's input, apart from the request body, and its output.
 
-use super::gaps::OwnGaps;
-use super::sessions::ConnectionId;
+use super::fetch_sessions::ConnectionId;
+use super::sequence_gaps::SequenceGaps;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_kafka::messages;
@@ -28,7 +28,7 @@ pub(crate) struct Call {
     /// The connection that the request arrived on.
     pub(crate) connection: ConnectionId,
     /// The producer sequence gaps that this broker has caused on that connection.
-    pub(crate) gaps: Arc<Mutex<OwnGaps>>,
+    pub(crate) gaps: Arc<Mutex<SequenceGaps>>,
     /// The budgets that a produce holds until its last batch completes.
     pub(crate) permits: Option<Permits>,
 }
@@ -56,58 +56,59 @@ impl Call {
 pub(crate) type ResponseFrames = Vec<Bytes>;
 
 /// A response that completes later.
-pub(crate) type Later = Pin<Box<dyn Future<Output = Result<ResponseFrames, Close>> + Send>>;
+pub(crate) type PendingResponse = Pin<Box<dyn Future<Output = Result<ResponseFrames, CloseReason>> + Send>>;
 
 /// The return value of a handler.
-pub(crate) trait Decision {
+pub(crate) trait HandlerOutput {
     /// Converts the value into the future of its encoded response.
-    fn later(self, call: &Call, admission: &Admission) -> Result<Later, Close>;
+    fn into_pending(self, call: &Call, admission: &Admission) -> Result<PendingResponse, CloseReason>;
 }
 
-impl<A: messages::Response> Decision for A {
-    fn later(mut self, call: &Call, admission: &Admission) -> Result<Later, Close> {
+impl<A: messages::Response> HandlerOutput for A {
+    fn into_pending(mut self, call: &Call, admission: &Admission) -> Result<PendingResponse, CloseReason> {
         if self.has_error() {
             admission.count_error(&call.context);
         }
-        self.tell_throttle(call.throttle_ms());
-        let frame = messages::encode(call.version(), call.correlation_id, &self).map_err(Close::refused)?;
+        self.set_throttle_time(call.throttle_ms());
+        let frame =
+            messages::encode(call.version(), call.correlation_id, &self).map_err(CloseReason::refused)?;
         Ok(Box::pin(ready(Ok(vec![frame]))))
     }
 }
 
 /// A response that its handler has already encoded, and counted if it is an error.
-pub(crate) struct Written(pub(super) Later);
+pub(crate) struct EncodedResponse(pub(super) PendingResponse);
 
-impl Written {
-    pub(crate) fn now(answer: Result<ResponseFrames, Close>) -> Self {
+impl EncodedResponse {
+    pub(crate) fn now(answer: Result<ResponseFrames, CloseReason>) -> Self {
         Self(Box::pin(ready(answer)))
     }
 }
 
-impl Decision for Written {
-    fn later(self, _: &Call, _: &Admission) -> Result<Later, Close> {
+impl HandlerOutput for EncodedResponse {
+    fn into_pending(self, _: &Call, _: &Admission) -> Result<PendingResponse, CloseReason> {
         Ok(self.0)
     }
 }
 
 /// The reason for closing a connection. Kafka clients respond to a closed connection by trying another broker.
 #[derive(Debug)]
-pub(crate) enum Close {
+pub(crate) enum CloseReason {
     /// The client disconnected, or the network failed.
     Gone(io::Error),
     /// The client sent something unacceptable, which the text describes.
     Refused(String),
     /// The client does not speak Kafka's protocol. This has already been logged.
-    WrongDoor,
+    WrongProtocol,
     /// The client failed to authenticate. This has already been recorded.
-    TurnedAway,
+    Unauthenticated,
     /// A produce with `acks=0` failed. Closing the connection is the only way to notify the client.
     Unacknowledged(String),
     /// The process is stopping.
     Stopping,
 }
 
-impl Close {
+impl CloseReason {
     pub(crate) fn refused(why: impl fmt::Display) -> Self {
         Self::Refused(why.to_string())
     }

@@ -28,7 +28,7 @@ pub(crate) async fn list(
         let shown = image
             .topics
             .iter()
-            .filter(|topic| listener.broker.admission.shows_topic(&call.context, &topic.name));
+            .filter(|topic| listener.broker.admission.may_see_topic(&call.context, &topic.name));
         resources.extend(shown.map(|topic| resource(TOPIC, &topic.name)));
     }
     if is_wanted(BROKER) {

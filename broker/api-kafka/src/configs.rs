@@ -2,7 +2,7 @@
 
 use super::broker_configs::{self, BrokerConfig};
 use super::call::Call;
-use super::errors::{self, OK, Refusal, outcome};
+use super::errors::{self, KafkaError, OK, outcome};
 use super::listener::{ListenerState, text};
 use super::metadata;
 use raftline_kafka::error::ErrorCode;
@@ -18,8 +18,8 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
-use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::coordinator::configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
+use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
+use raftline_shard::controller::configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
 /// Handles DescribeConfigs.
@@ -33,10 +33,10 @@ pub(crate) async fn describe(
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        let allowed = listener.demand(
+        let allowed = listener.require(
             call,
             Operation::DescribeConfigs,
-            guarded_as(resource.resource_type, &resource.resource_name),
+            acl_resource(resource.resource_type, &resource.resource_name),
         );
         match allowed.and_then(|()| described(listener, &resource, synonyms, documentation)) {
             Ok(configs) => result.with_error_code(OK).with_error_message(None).with_configs(configs),
@@ -51,7 +51,7 @@ fn described(
     resource: &DescribeConfigsResource,
     synonyms: bool,
     documentation: bool,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, KafkaError> {
     let asked = |name: &str| {
         resource.configuration_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| &**key == name))
     };
@@ -166,10 +166,10 @@ pub(crate) async fn alter(
         let wanted =
             configs.map(|config| (config.name.to_string(), config.value.map(|value| value.to_string())));
         let done = async {
-            listener.demand(
+            listener.require(
                 call,
                 Operation::AlterConfigs,
-                guarded_as(resource.resource_type, &resource.resource_name),
+                acl_resource(resource.resource_type, &resource.resource_name),
             )?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             let wanted = wanted.filter(|(name, value)| value.is_some() || is_known(owner, name)).collect();
@@ -190,7 +190,7 @@ pub(crate) async fn alter(
 }
 
 /// Handles IncrementalAlterConfigs. Configs that the request omits keep their values.
-pub(crate) async fn alter_some(
+pub(crate) async fn alter_incrementally(
     listener: &ListenerState,
     call: &Call,
     request: IncrementalAlterConfigsRequest,
@@ -215,12 +215,12 @@ pub(crate) async fn alter_some(
             };
             Ok((name, change))
         });
-        let changes: Result<Vec<_>, Refusal> = changes.collect();
+        let changes: Result<Vec<_>, KafkaError> = changes.collect();
         let done = async {
-            listener.demand(
+            listener.require(
                 call,
                 Operation::AlterConfigs,
-                guarded_as(resource.resource_type, &resource.resource_name),
+                acl_resource(resource.resource_type, &resource.resource_name),
             )?;
             let mut changes = changes?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
@@ -246,7 +246,7 @@ fn is_known(owner: ConfigOwner<'_>, name: &str) -> bool {
     matches!(owner, ConfigOwner::Broker(_)) || ConfigKey::find(name).is_some()
 }
 
-fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, Refusal> {
+fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
     let owner = match resource_type {
         TOPIC => Ok(ConfigOwner::Topic(name)),
         BROKER => name
@@ -259,7 +259,7 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, Refusal> {
 }
 
 /// Returns the ACL resource that guards a config resource. Broker configs are guarded by the cluster resource.
-const fn guarded_as(resource_type: i8, name: &str) -> Resource<'_> {
+const fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
     if resource_type == TOPIC { Resource::topic(name) } else { Resource::CLUSTER }
 }
 

@@ -5,13 +5,13 @@
 //! earlier ones have completed. The table of APIs gives each API's [`Overlap`]. While a request is being handled, at
 //! most one small buffer is read from the socket, which also detects a disconnect.
 
-use super::call::{Call, Close, Later, ResponseFrames};
-use super::dispatch::{Needs, Overlap};
-use super::gaps::OwnGaps;
+use super::call::{Call, CloseReason, PendingResponse, ResponseFrames};
+use super::dispatch::{ApiProperties, Overlap};
+use super::fetch_sessions::ConnectionId;
 use super::listener::ListenerState;
 use super::sasl::SaslSession;
-use super::sessions::ConnectionId;
-use super::{dispatch, metadata, rights};
+use super::sequence_gaps::SequenceGaps;
+use super::{dispatch, metadata, permissions};
 use crate::limits;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -21,15 +21,15 @@ use raftline_kafka::frame::Splitter;
 use raftline_kafka::limits::FRAME_RESERVE_BYTES_MIN;
 use raftline_kafka::messages::Body;
 use raftline_kafka::request::{self, Header, HeaderError};
-use raftline_kafka::{api_versions, refusals};
-use raftline_listener::incoming::Connection;
-use raftline_listener::securing::{SecuredConnection, secure};
-use raftline_listener::wrong_door::{Caller, go_away};
+use raftline_kafka::{api_versions, unauthorized};
+use raftline_listener::acceptor::Connection;
+use raftline_listener::connection_security::{SecuredConnection, secure};
+use raftline_listener::protocol_mismatch::{ClientProtocol, go_away};
 use raftline_proto::access::QuotaKind;
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::admission::{Admitted, Denied};
-use raftline_services::eager::eagerly;
-use raftline_services::partitions::{ProduceFlow, calling_once};
+use raftline_services::inline_waker::poll_inline;
+use raftline_services::partitions::{ProduceFlow, with_batched_wakes};
 use raftline_services::request::RequestContext;
 use raftline_storage::pages_lost;
 use std::future::{pending, ready};
@@ -52,9 +52,9 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
     else {
         return;
     };
-    let visitor = Arc::clone(&connection.visitor);
+    let visitor = Arc::clone(&connection.identity);
     if let Some(why) = visitor.refusal {
-        return listener.broker.admission.turn_away(&visitor.client, why);
+        return listener.broker.admission.reject_unauthenticated(&visitor.client, why);
     }
     let (reader, writer) = tokio::io::split(connection);
     let (answers, queue) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
@@ -73,28 +73,28 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         muted: Duration::ZERO,
         gaps: Arc::default(),
     };
-    let written = tokio::spawn(eagerly(write_answers(writer, queue)));
+    let written = tokio::spawn(poll_inline(write_responses(writer, queue)));
     let ended = tokio::select! {
-        ended = calling_once(inbound.run()) => ended,
-        () = listener.stop.cancelled() => Err(Close::Stopping),
+        ended = with_batched_wakes(inbound.run()) => ended,
+        () = listener.stop.cancelled() => Err(CloseReason::Stopping),
     };
     let ended = match written.await {
         Ok(Err(close)) => Err(close),
         Ok(Ok(())) | Err(_) => ended,
     };
     match ended {
-        Ok(()) | Err(Close::Stopping | Close::WrongDoor | Close::TurnedAway) => {}
-        Err(Close::Gone(error)) => {
+        Ok(()) | Err(CloseReason::Stopping | CloseReason::WrongProtocol | CloseReason::Unauthenticated) => {}
+        Err(CloseReason::Gone(error)) => {
             tracing::debug!(peer = address.map(tracing::field::display), %error, "Kafka connection lost")
         }
-        Err(Close::Refused(why)) => {
-            if let Some(left_out) = listener.closes.admit(listener.broker.clock.monotonic()) {
+        Err(CloseReason::Refused(why)) => {
+            if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
                 tracing::warn!(peer = address.map(tracing::field::display), %why, left_out, "Kafka connection closed");
             }
         }
-        Err(Close::Unacknowledged(why)) => {
-            if let Some(left_out) = listener.closes.admit(listener.broker.clock.monotonic()) {
+        Err(CloseReason::Unacknowledged(why)) => {
+            if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
                 let failed = "Kafka connection closed: a produce with acks=0 failed";
                 tracing::info!(peer = address.map(tracing::field::display), %why, left_out, "{failed}");
@@ -115,25 +115,25 @@ struct ConnectionReader {
     settled: Vec<QuotaKind>,
     reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
-    answers: mpsc::Sender<QueuedAnswer>,
+    answers: mpsc::Sender<QueuedResponse>,
     /// One permit is taken for each response that has not completed yet.
     undecided: Arc<Semaphore>,
     flow: ProduceFlow,
     /// How long to pause reading, because the client exceeded a quota. The response reported this throttle time.
     muted: Duration,
-    gaps: Arc<Mutex<OwnGaps>>,
+    gaps: Arc<Mutex<SequenceGaps>>,
 }
 
 /// A response that is queued for writing.
-struct QueuedAnswer {
-    later: Later,
+struct QueuedResponse {
+    later: PendingResponse,
     /// The value of [`pages_lost`] before any records were read for this response.
     lost_before: u64,
 }
 
 impl ConnectionReader {
-    async fn run(mut self) -> Result<(), Close> {
-        metadata::registered(&self.listener).await;
+    async fn run(mut self) -> Result<(), CloseReason> {
+        metadata::wait_until_registered(&self.listener).await;
 
         let answers = self.answers.clone();
         loop {
@@ -151,13 +151,16 @@ impl ConnectionReader {
                 () = answers.closed() => return Ok(()),
             };
             let Some((frame, permit)) = frame else { return Ok(()) };
-            self.take(&frame, permit).await?;
+            self.handle_frame(&frame, permit).await?;
         }
     }
 
     /// Reads the next frame, and returns it with the memory reserved for it. Returns `None` when the client closes the
     /// connection.
-    async fn frame(&mut self, splitter: Splitter) -> Result<Option<(Bytes, Option<ReceiveMemory>)>, Close> {
+    async fn frame(
+        &mut self,
+        splitter: Splitter,
+    ) -> Result<Option<(Bytes, Option<ReceiveMemory>)>, CloseReason> {
         if let Some(frame) = self.split(splitter).await? {
             return Ok(Some((frame, None)));
         }
@@ -194,10 +197,10 @@ impl ConnectionReader {
                 read.await
             };
             match read {
-                Ok(0) if begun => return Err(Close::Gone(io::ErrorKind::UnexpectedEof.into())),
+                Ok(0) if begun => return Err(CloseReason::Gone(io::ErrorKind::UnexpectedEof.into())),
                 Ok(0) => return Ok(None),
                 Ok(_) => {}
-                Err(error) => return Err(Close::Gone(error)),
+                Err(error) => return Err(CloseReason::Gone(error)),
             }
             if let Some(frame) = self.split(splitter).await? {
                 if frame.len() > limits::KAFKA_BUFFER_KEPT_BYTES_MAX {
@@ -209,72 +212,86 @@ impl ConnectionReader {
     }
 
     /// Splits off the first complete frame. An invalid frame size may be the start of another protocol.
-    async fn split(&mut self, splitter: Splitter) -> Result<Option<Bytes>, Close> {
+    async fn split(&mut self, splitter: Splitter) -> Result<Option<Bytes>, CloseReason> {
         let first = self.received.first_chunk::<4>().copied().unwrap_or_default();
         match splitter.next(&mut self.received) {
             Ok(frame) => Ok(frame),
-            Err(error) => {
-                Err(self.wrong_door(Caller::of(&first)).await.unwrap_or_else(|| Close::refused(error)))
-            }
+            Err(error) => Err(self
+                .report_wrong_protocol(ClientProtocol::of(&first))
+                .await
+                .unwrap_or_else(|| CloseReason::refused(error))),
         }
     }
 
     /// Logs that the client speaks another protocol, and sends the explanation to a gRPC client.
-    async fn wrong_door(&mut self, caller: Caller) -> Option<Close> {
-        let why = self.listener.signposts.at_kafka(caller)?;
-        self.listener.signposts.warn_at_kafka(self.address, &why);
-        if caller == Caller::Grpc && self.answer_now(vec![go_away(&why).into()]).await.is_ok() {
+    async fn report_wrong_protocol(&mut self, caller: ClientProtocol) -> Option<CloseReason> {
+        let why = self.listener.hints.at_kafka(caller)?;
+        self.listener.hints.warn_at_kafka(self.address, &why);
+        if caller == ClientProtocol::Grpc && self.respond_now(vec![go_away(&why).into()]).await.is_ok() {
             // Wait for the client to close after reading that. Closing first, with unread bytes, would reset the
             // connection and could discard the explanation.
             self.received.clear();
-            drop(timeout(limits::WRONG_DOOR_WAIT, watch(&mut self.reader, &mut self.received)).await);
+            drop(
+                timeout(
+                    limits::PROTOCOL_MISMATCH_WAIT,
+                    wait_for_disconnect(&mut self.reader, &mut self.received),
+                )
+                .await,
+            );
         }
-        Some(Close::WrongDoor)
+        Some(CloseReason::WrongProtocol)
     }
 
     /// Handles one request frame.
-    async fn take(&mut self, frame: &Bytes, memory: Option<ReceiveMemory>) -> Result<(), Close> {
+    async fn handle_frame(
+        &mut self,
+        frame: &Bytes,
+        memory: Option<ReceiveMemory>,
+    ) -> Result<(), CloseReason> {
         if self.session.is_bare()? {
-            let answer = Box::pin(self.session.take_bare(frame)).await?;
-            return self.answer_now(answer).await;
+            let answer = Box::pin(self.session.handle_bare_frame(frame)).await?;
+            return self.respond_now(answer).await;
         }
         let request = match request::open(frame, dispatch::SERVED) {
             Ok(request) => request,
             Err(HeaderError::ApiVersions { correlation_id, .. }) => {
                 let answer = api_versions::unsupported(correlation_id, dispatch::SERVED);
-                return self.answer_now(vec![answer]).await;
+                return self.respond_now(vec![answer]).await;
             }
-            Err(error) => return Err(Close::refused(error)),
+            Err(error) => return Err(CloseReason::refused(error)),
         };
-        if self.session.wants(request.header.api)? {
-            let (answer, goes_on) = Box::pin(self.session.take(&request)).await?;
-            return self.answer_now(answer).await.and(goes_on);
+        if self.session.intercepts(request.header.api)? {
+            let (answer, goes_on) = Box::pin(self.session.handle_request(&request)).await?;
+            return self.respond_now(answer).await.and(goes_on);
         }
-        let body = Body::decode(&request).map_err(Close::refused)?;
+        let body = Body::decode(&request).map_err(CloseReason::refused)?;
         let lost_before = pages_lost();
-        let needs = dispatch::needs(request.header.api);
-        let mut call = self.call(&request.header, needs, body.patience());
-        self.settle(request.header.api, &call.context).await?;
+        let properties = dispatch::properties(request.header.api);
+        let mut call = self.call(&request.header, properties, body.client_timeout());
+        self.wait_out_earlier_throttle(request.header.api, &call.context).await?;
         let admitted = match self.admit(&mut call, &body, frame.len()) {
             Ok(admitted) => admitted,
             Err(Denied) => {
                 self.listener.broker.admission.count_error(&call.context);
-                let refusal = refusals::refuse(body, call.version(), call.correlation_id, dispatch::SERVED);
-                let refusal = refusal.map_err(Close::refused)?;
+                let refusal = unauthorized::deny(body, call.version(), call.correlation_id, dispatch::SERVED);
+                let refusal = refusal.map_err(CloseReason::refused)?;
                 if refusal.is_empty() {
-                    return Err(Close::Unacknowledged(ErrorCode::TopicAuthorizationFailed.name().to_owned()));
+                    return Err(CloseReason::Unacknowledged(
+                        ErrorCode::TopicAuthorizationFailed.name().to_owned(),
+                    ));
                 }
-                return self.answer_now(refusal).await;
+                return self.respond_now(refusal).await;
             }
         };
 
-        if needs.overlap == Overlap::Overlaps {
-            let place = Arc::clone(&self.undecided).acquire_owned().await.map_err(|_| Close::Stopping)?;
+        if properties.overlap == Overlap::Overlaps {
+            let place =
+                Arc::clone(&self.undecided).acquire_owned().await.map_err(|_| CloseReason::Stopping)?;
             let share = self.flow.take(call.arrived, frame.len() as u64).await;
             // All batches that await a majority share one budget, including those of the gRPC API.
             let kibibytes = u32::try_from(frame.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
             let bytes = Arc::clone(&self.listener.broker.budgets.produce).acquire_many_owned(kibibytes).await;
-            let bytes = bytes.map_err(|_| Close::Stopping)?;
+            let bytes = bytes.map_err(|_| CloseReason::Stopping)?;
             call.permits = Some(Arc::new((share, bytes, memory)));
             let decided = self
                 .listener
@@ -288,24 +305,28 @@ impl ConnectionReader {
                 drop((place, admitted));
                 answer
             };
-            return self.queue(QueuedAnswer { later: Box::pin(later), lost_before }).await;
+            return self.queue(QueuedResponse { later: Box::pin(later), lost_before }).await;
         }
         // Once every permit has been returned, all earlier requests have completed.
         let all = u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX);
-        drop(self.undecided.acquire_many(all).await.map_err(|_| Close::Stopping)?);
+        drop(self.undecided.acquire_many(all).await.map_err(|_| CloseReason::Stopping)?);
         let context = Arc::clone(&call.context);
-        let later = self.serve(needs.overlap, call, body).await?;
+        let later = self.serve(properties.overlap, call, body).await?;
         if request.header.api == Api::Fetch {
             // The handler has already charged the response to the quota and reported the throttle time.
             self.muted = self.muted.max(self.listener.broker.admission.charge(&context, QuotaKind::Fetch, 0));
         }
         drop((memory, admitted));
-        self.queue(QueuedAnswer { later, lost_before }).await
+        self.queue(QueuedResponse { later, lost_before }).await
     }
 
     /// Waits out any throttle that the client incurred before this connection. Throttling happens after the response,
     /// so a client could otherwise evade its quotas by reconnecting for each request.
-    async fn settle(&mut self, api: Api, client: &RequestContext) -> Result<(), Close> {
+    async fn wait_out_earlier_throttle(
+        &mut self,
+        api: Api,
+        client: &RequestContext,
+    ) -> Result<(), CloseReason> {
         let kinds: &[_] = match api {
             Api::ApiVersions => &[],
             Api::Produce => &[QuotaKind::Produce, QuotaKind::RequestTime],
@@ -322,7 +343,7 @@ impl ConnectionReader {
         Ok(())
     }
 
-    /// Admits a request, charges a produce to its quota, and checks the permission that the whole request needs.
+    /// Admits a request, charges a produce to its quota, and checks the permission that the whole request properties.
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
         let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
@@ -331,14 +352,19 @@ impl ConnectionReader {
             call.throttle(broker.admission.charge(&call.context, QuotaKind::Produce, frame_bytes));
         }
         self.muted = call.context.throttled;
-        if let Some((operation, resource)) = rights::of_whole(body) {
-            broker.admission.demand(&call.context, operation, resource).or(Err(Denied))?;
+        if let Some((operation, resource)) = permissions::required_by_request(body) {
+            broker.admission.require(&call.context, operation, resource).or(Err(Denied))?;
         }
         Ok(admitted)
     }
 
     /// Builds the call for a request from its header.
-    fn call(&mut self, header: &Header, Needs { name, work, .. }: Needs, patience: Option<Duration>) -> Call {
+    fn call(
+        &mut self,
+        header: &Header,
+        ApiProperties { name, work, .. }: ApiProperties,
+        client_timeout: Option<Duration>,
+    ) -> Call {
         let client_id = header.client_id.as_deref().unwrap_or_default();
         if *self.client_id != *client_id {
             self.settled.clear();
@@ -355,7 +381,8 @@ impl ConnectionReader {
             version: header.version,
             work,
             // A client whose timeout is shorter than an election usually waits longer than it says.
-            deadline: patience.map(|patience| arrived + patience.max(limits::ELECTION_PATIENCE)),
+            deadline: client_timeout
+                .map(|client_timeout| arrived + client_timeout.max(limits::LEADER_WAIT_MIN)),
             throttled: Duration::ZERO,
         };
         tracing::trace!(?context, correlation = header.correlation_id, "Kafka request");
@@ -372,34 +399,39 @@ impl ConnectionReader {
     }
 
     /// Handles a request that cannot overlap with others on its connection.
-    async fn serve(&mut self, overlap: Overlap, call: Call, body: Body) -> Result<Later, Close> {
+    async fn serve(
+        &mut self,
+        overlap: Overlap,
+        call: Call,
+        body: Body,
+    ) -> Result<PendingResponse, CloseReason> {
         let handled = pin!(dispatch::handle(&self.listener, &call, body));
         let deciding = self.listener.broker.admission.serve(&call.context, handled);
-        if overlap == Overlap::RunsOut {
+        if overlap == Overlap::RunsToCompletion {
             return deciding.await;
         }
         tokio::select! {
             decided = deciding => decided,
-            gone = watch(&mut self.reader, &mut self.received) => Err(Close::Gone(gone)),
-            () = self.answers.closed() => Err(Close::Gone(io::ErrorKind::BrokenPipe.into())),
+            gone = wait_for_disconnect(&mut self.reader, &mut self.received) => Err(CloseReason::Gone(gone)),
+            () = self.answers.closed() => Err(CloseReason::Gone(io::ErrorKind::BrokenPipe.into())),
         }
     }
 
-    async fn answer_now(&mut self, answer: ResponseFrames) -> Result<(), Close> {
-        self.queue(QueuedAnswer { later: Box::pin(ready(Ok(answer))), lost_before: pages_lost() }).await
+    async fn respond_now(&mut self, answer: ResponseFrames) -> Result<(), CloseReason> {
+        self.queue(QueuedResponse { later: Box::pin(ready(Ok(answer))), lost_before: pages_lost() }).await
     }
 
-    async fn queue(&mut self, answer: QueuedAnswer) -> Result<(), Close> {
-        let gone = |_| Close::Gone(io::ErrorKind::BrokenPipe.into());
+    async fn queue(&mut self, answer: QueuedResponse) -> Result<(), CloseReason> {
+        let gone = |_| CloseReason::Gone(io::ErrorKind::BrokenPipe.into());
         self.answers.send(answer).await.map_err(gone)
     }
 }
 
 /// Pauses the connection for a throttle time. A disconnect is not noticed during the pause, so after `MUTE_MAX` the
 /// connection is closed.
-async fn mute(listener: &ListenerState, time: Duration) -> Result<(), Close> {
-    listener.broker.admission.hold_up(time.min(limits::MUTE_MAX)).await;
-    if time > limits::MUTE_MAX { Err(Close::refused("the client is far over a quota")) } else { Ok(()) }
+async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReason> {
+    listener.broker.admission.throttle(time.min(limits::MUTE_MAX)).await;
+    if time > limits::MUTE_MAX { Err(CloseReason::refused("the client is far over a quota")) } else { Ok(()) }
 }
 
 /// Returns the size prefix of the frame at the start of `received`, or 0 if the prefix is incomplete or negative.
@@ -409,7 +441,7 @@ fn announced(received: &BytesMut) -> usize {
 }
 
 /// Reads ahead by a small amount to detect a disconnect. Returns only when the client is gone.
-async fn watch(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut) -> io::Error {
+async fn wait_for_disconnect(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut) -> io::Error {
     while received.len() < FRAME_RESERVE_BYTES_MIN {
         received.reserve(FRAME_RESERVE_BYTES_MIN - received.len());
         match reader.read_buf(received).await {
@@ -422,24 +454,24 @@ async fn watch(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut
 }
 
 /// The writing half: awaits and writes each response in order. Ends once the reader has ended and the queue is empty.
-async fn write_answers(
+async fn write_responses(
     mut writer: WriteHalf<SecuredConnection>,
-    mut queue: mpsc::Receiver<QueuedAnswer>,
-) -> Result<(), Close> {
-    while let Some(QueuedAnswer { later, lost_before }) = queue.recv().await {
+    mut queue: mpsc::Receiver<QueuedResponse>,
+) -> Result<(), CloseReason> {
+    while let Some(QueuedResponse { later, lost_before }) = queue.recv().await {
         let answer = later.await?;
         if pages_lost() != lost_before {
             // Some of the response's bytes may now be zeros, and not every client verifies checksums.
             let why = "a log page became unreadable while the response was queued";
-            return Err(Close::refused(why));
+            return Err(CloseReason::refused(why));
         }
         let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;
         match written {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => return Err(Close::Gone(error)),
+            Ok(Err(error)) => return Err(CloseReason::Gone(error)),
             Err(_) => {
                 let why = "the client is not reading its responses";
-                return Err(Close::Gone(io::Error::new(io::ErrorKind::TimedOut, why)));
+                return Err(CloseReason::Gone(io::Error::new(io::ErrorKind::TimedOut, why)));
             }
         }
     }

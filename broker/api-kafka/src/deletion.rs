@@ -14,7 +14,7 @@ use raftline_proto::access::Operation;
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
 use raftline_services::partitions::Writable;
-use raftline_shard::coordinator::internal::is_internal;
+use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::DeleteUpTo;
 use std::time::Duration;
@@ -32,14 +32,16 @@ pub(crate) async fn delete(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = listener
-            .demand_topic(call, Operation::Delete, &topic.name)
+            .require_topic(call, Operation::Delete, &topic.name)
             .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
             let result = DeleteRecordsPartitionResult::default().with_partition_index(wanted.partition_index);
             let place: (&str, i32) = (&topic.name, wanted.partition_index);
-            let deleted =
-                async { one(listener, image.clone()?.as_deref(), place, wanted.offset, deadline).await };
+            let deleted = async {
+                delete_from_partition(listener, image.clone()?.as_deref(), place, wanted.offset, deadline)
+                    .await
+            };
             partitions.push(match deleted.await {
                 Ok(low) => {
                     let low = i64::try_from(low.0).unwrap_or(i64::MAX);
@@ -54,7 +56,7 @@ pub(crate) async fn delete(
 }
 
 /// Deletes records from one partition, and returns its new log start offset.
-async fn one(
+async fn delete_from_partition(
     listener: &ListenerState,
     topic: Option<&TopicImage>,
     (name, index): (&str, i32),
@@ -67,7 +69,7 @@ async fn one(
     };
     let topic = topic.ok_or(missing)?;
     let writable = Writable::of(topic).ok_or(ErrorCode::InvalidTopicException)?;
-    let record = metadata::here(listener, Some(topic), index)?;
+    let record = metadata::hosted_partition(listener, Some(topic), index)?;
     let up_to = match offset {
         ALL => DeleteUpTo::HighWatermark,
         offset => {

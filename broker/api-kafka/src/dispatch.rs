@@ -1,13 +1,13 @@
 //! The table of supported Kafka APIs and their handlers.
 
-use super::call::{Call, Close, Decision, Later, Written};
+use super::call::{Call, CloseReason, EncodedResponse, HandlerOutput, PendingResponse};
 use super::listener::ListenerState;
 use super::{
-    acls, commits, config_resources, configs, consumers, deletion, elections, fetch, groups, log_dirs,
-    metadata, offsets, produce, quorum, quotas, reassignments, registrations, sasl, topic_pages, topics,
-    users,
+    acls, committed_offsets, config_resources, configs, consumer_protocol, deletion, elections, fetch,
+    groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments, sasl, topic_pages, topics,
+    unregister_broker, users,
 };
-use raftline_kafka::api::{Api, Served};
+use raftline_kafka::api::{Api, ServedApis};
 use raftline_kafka::api_versions::ApiVersionsRequest;
 use raftline_kafka::messages::Body;
 use raftline_services::request::Work;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// The properties of an API, apart from its handler.
 #[derive(Clone, Copy)]
-pub(crate) struct Needs {
+pub(crate) struct ApiProperties {
     /// The API's name in Kafka.
     pub(crate) name: &'static str,
     pub(crate) work: Work,
@@ -30,7 +30,7 @@ pub(crate) enum Overlap {
     /// Runs alone, and is cancelled if the client disconnects.
     EndsWithClient,
     /// Runs alone, and finishes even if the client disconnects, because it makes several changes in sequence.
-    RunsOut,
+    RunsToCompletion,
 }
 
 /// Boxes the futures of all handlers but Produce and Fetch. The future of [`handle`] is as large as its largest inline
@@ -48,24 +48,24 @@ macro_rules! placed {
 }
 
 /// Generates the dispatch code from one row per API in [`Body`]: its handler, its kind of work and its overlap. Each
-/// handler is `async fn(&ListenerState, &Call, Request) -> impl Decision`. A handler whose response outlives the call
+/// handler is `async fn(&ListenerState, &Call, Request) -> impl HandlerOutput`. A handler whose response outlives the call
 /// takes the `Arc`.
 macro_rules! apis {
     ($($api:ident: $handler:path, $work:ident, $overlap:ident;)+) => {
         /// The advertised APIs and versions. All others are rejected.
-        pub(crate) const SERVED: Served = Served::new(&[$(Api::$api.advised(),)+]);
+        pub(crate) const SERVED: ServedApis = ServedApis::new(&[$(Api::$api.recommended(),)+]);
 
         /// Returns the properties of an API.
-        pub(crate) const fn needs(api: Api) -> Needs {
+        pub(crate) const fn properties(api: Api) -> ApiProperties {
             match api {
-                $(Api::$api => Needs { name: stringify!($api), work: Work::$work, overlap: Overlap::$overlap },)+
+                $(Api::$api => ApiProperties { name: stringify!($api), work: Work::$work, overlap: Overlap::$overlap },)+
             }
         }
 
         /// Runs the handler for a request.
-        pub(crate) async fn handle(listener: &Arc<ListenerState>, call: &Call, body: Body) -> Result<Later, Close> {
+        pub(crate) async fn handle(listener: &Arc<ListenerState>, call: &Call, body: Body) -> Result<PendingResponse, CloseReason> {
             match body {
-                $(Body::$api(body) => placed!($api, $handler(listener, call, body)).await.later(call, &listener.broker.admission),)+
+                $(Body::$api(body) => placed!($api, $handler(listener, call, body)).await.into_pending(call, &listener.broker.admission),)+
             }
         }
     };
@@ -76,9 +76,9 @@ apis! {
     Fetch: fetch::fetch, Fetch, EndsWithClient;
     ListOffsets: offsets::list, Describe, EndsWithClient;
     // Metadata may auto-create several topics.
-    Metadata: metadata::metadata, Describe, RunsOut;
-    OffsetCommit: commits::commit, Groups, EndsWithClient;
-    OffsetFetch: commits::fetch, Groups, EndsWithClient;
+    Metadata: metadata::metadata, Describe, RunsToCompletion;
+    OffsetCommit: committed_offsets::commit, Groups, EndsWithClient;
+    OffsetFetch: committed_offsets::fetch, Groups, EndsWithClient;
     FindCoordinator: groups::find, Groups, EndsWithClient;
     JoinGroup: groups::join, Groups, EndsWithClient;
     Heartbeat: groups::heartbeat, Groups, EndsWithClient;
@@ -86,48 +86,53 @@ apis! {
     SyncGroup: groups::sync, Groups, EndsWithClient;
     DescribeGroups: groups::describe, Describe, EndsWithClient;
     ListGroups: groups::list, Describe, EndsWithClient;
-    SaslHandshake: sasl::handshake_out_of_turn, Describe, EndsWithClient;
+    SaslHandshake: sasl::unexpected_handshake, Describe, EndsWithClient;
     ApiVersions: versions, Describe, EndsWithClient;
-    CreateTopics: topics::create, Alter, RunsOut;
-    DeleteTopics: topics::delete, Alter, RunsOut;
-    DeleteRecords: deletion::delete, Alter, RunsOut;
+    CreateTopics: topics::create, Alter, RunsToCompletion;
+    DeleteTopics: topics::delete, Alter, RunsToCompletion;
+    DeleteRecords: deletion::delete, Alter, RunsToCompletion;
     InitProducerId: topics::init_producer, Produce, EndsWithClient;
     OffsetForLeaderEpoch: offsets::of_leader_epochs, Describe, EndsWithClient;
     DescribeAcls: acls::describe, Describe, EndsWithClient;
-    CreateAcls: acls::create, Alter, RunsOut;
-    DeleteAcls: acls::delete, Alter, RunsOut;
+    CreateAcls: acls::create, Alter, RunsToCompletion;
+    DeleteAcls: acls::delete, Alter, RunsToCompletion;
     DescribeConfigs: configs::describe, Describe, EndsWithClient;
-    AlterConfigs: configs::alter, Alter, RunsOut;
+    AlterConfigs: configs::alter, Alter, RunsToCompletion;
     DescribeLogDirs: log_dirs::describe, Describe, EndsWithClient;
-    SaslAuthenticate: sasl::authenticate_out_of_turn, Describe, EndsWithClient;
-    CreatePartitions: topics::add_partitions, Alter, RunsOut;
-    DeleteGroups: groups::delete, Alter, RunsOut;
-    ElectLeaders: elections::elect, Alter, RunsOut;
-    IncrementalAlterConfigs: configs::alter_some, Alter, RunsOut;
-    AlterPartitionReassignments: reassignments::alter, Alter, RunsOut;
+    SaslAuthenticate: sasl::unexpected_authenticate, Describe, EndsWithClient;
+    CreatePartitions: topics::add_partitions, Alter, RunsToCompletion;
+    DeleteGroups: groups::delete, Alter, RunsToCompletion;
+    ElectLeaders: elections::elect, Alter, RunsToCompletion;
+    IncrementalAlterConfigs: configs::alter_incrementally, Alter, RunsToCompletion;
+    AlterPartitionReassignments: reassignments::alter, Alter, RunsToCompletion;
     ListPartitionReassignments: reassignments::list, Describe, EndsWithClient;
-    OffsetDelete: commits::delete, Alter, RunsOut;
+    OffsetDelete: committed_offsets::delete, Alter, RunsToCompletion;
     DescribeClientQuotas: quotas::describe, Describe, EndsWithClient;
-    AlterClientQuotas: quotas::alter, Alter, RunsOut;
+    AlterClientQuotas: quotas::alter, Alter, RunsToCompletion;
     DescribeUserScramCredentials: users::describe, Describe, EndsWithClient;
-    AlterUserScramCredentials: users::alter, Alter, RunsOut;
+    AlterUserScramCredentials: users::alter, Alter, RunsToCompletion;
     DescribeQuorum: quorum::describe, Describe, EndsWithClient;
     DescribeCluster: metadata::describe_cluster, Describe, EndsWithClient;
-    UnregisterBroker: registrations::unregister, Alter, RunsOut;
-    ConsumerGroupHeartbeat: consumers::heartbeat, Groups, EndsWithClient;
-    ConsumerGroupDescribe: consumers::describe, Describe, EndsWithClient;
+    UnregisterBroker: unregister_broker::unregister, Alter, RunsToCompletion;
+    ConsumerGroupHeartbeat: consumer_protocol::heartbeat, Groups, EndsWithClient;
+    ConsumerGroupDescribe: consumer_protocol::describe, Describe, EndsWithClient;
     ListConfigResources: config_resources::list, Describe, EndsWithClient;
     DescribeTopicPartitions: topic_pages::describe, Describe, EndsWithClient;
 }
 
 /// Handles ApiVersions.
-async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsRequest) -> Written {
+async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsRequest) -> EncodedResponse {
     let error =
         request.check(&metadata::cluster_id(listener), metadata::node_id(listener.broker.identity.node()));
     if error != raftline_kafka::error::ErrorCode::None {
         listener.broker.admission.count_error(&call.context);
     }
-    Written::now(Ok(vec![request.answer(call.correlation_id, error, call.throttle_ms(), SERVED)]))
+    EncodedResponse::now(Ok(vec![request.encode_response(
+        call.correlation_id,
+        error,
+        call.throttle_ms(),
+        SERVED,
+    )]))
 }
 
 #[cfg(test)]

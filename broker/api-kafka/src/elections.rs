@@ -1,7 +1,7 @@
 //! ElectLeaders: moves a partition's leadership back to its preferred replica on request.
 
 use super::call::Call;
-use super::errors::{OK, Refusal};
+use super::errors::{KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
 use raftline_kafka::error::ErrorCode;
@@ -10,8 +10,8 @@ use raftline_kafka::kafka_protocol::messages::elect_leaders_response::{
 };
 use raftline_kafka::kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use raftline_proto::ids::NodeId;
-use raftline_services::leadership::NotHandedOver;
-use raftline_shard::coordinator::broker_configs::preferred_leader;
+use raftline_services::leadership::TransferFailure;
+use raftline_shard::controller::broker_configs::preferred_leader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -47,7 +47,7 @@ pub(crate) async fn elect(
         None => all(listener),
     };
     let mut results: BTreeMap<TopicName, Vec<PartitionResult>> = BTreeMap::new();
-    let mut note = |(topic, index, elected): (TopicName, i32, Result<(), Refusal>)| {
+    let mut note = |(topic, index, elected): (TopicName, i32, Result<(), KafkaError>)| {
         let result = PartitionResult::default().with_partition_id(index);
         let result = match elected {
             Ok(()) => result.with_error_code(OK).with_error_message(None),
@@ -94,7 +94,7 @@ async fn elect_one(
     topic: &TopicName,
     index: i32,
     is_unclean: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), KafkaError> {
     let refused = |error, why: &str| Err((error, why.to_owned()));
     let image = metadata::topic(listener, topic);
     let partition = image
@@ -120,27 +120,27 @@ async fn elect_one(
     if leader == Some(preferred) {
         return refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader");
     }
-    match listener.broker.leadership.have_lead(partition.group, Some(preferred)).await {
+    match listener.broker.leadership.transfer_and_wait(partition.group, Some(preferred)).await {
         Ok(Some(_)) => Ok(()),
         Ok(None) => {
             let late = format!("leadership transfer to broker {preferred} has started but not finished");
             refused(ErrorCode::PreferredLeaderNotAvailable, &late)
         }
-        Err(NotHandedOver::Leads(_)) => {
+        Err(TransferFailure::AlreadyLeader(_)) => {
             refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader")
         }
         Err(why) => refused(ErrorCode::PreferredLeaderNotAvailable, &unavailable(preferred, &why)),
     }
 }
 
-fn unavailable(preferred: NodeId, why: &NotHandedOver) -> String {
+fn unavailable(preferred: NodeId, why: &TransferFailure) -> String {
     let why = match why {
-        NotHandedOver::NoReplica(_) => "has no replica yet",
-        NotHandedOver::Closed(_) => "has closed its replica",
-        NotHandedOver::Nobody => "is down or far behind",
-        NotHandedOver::NotLeader(_) => "cannot take over because the partition has no leader",
-        NotHandedOver::Busy => "is overloaded",
-        NotHandedOver::Leads(_) => "leads",
+        TransferFailure::NoReplica(_) => "has no replica yet",
+        TransferFailure::Closed(_) => "has closed its replica",
+        TransferFailure::NoCandidate => "is down or far behind",
+        TransferFailure::NotLeader(_) => "cannot take over because the partition has no leader",
+        TransferFailure::Busy => "is overloaded",
+        TransferFailure::AlreadyLeader(_) => "leads",
     };
     format!("the preferred replica, on broker {preferred}, {why}")
 }

@@ -2,7 +2,7 @@
 
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
-use raftline_services::cluster::{NoTopic, Reason, Refused};
+use raftline_services::cluster::{Reason, Refused, TopicError};
 use raftline_services::partitions::Busy;
 use raftline_shard::types::{DeleteError, FetchError, ProduceError};
 
@@ -10,7 +10,7 @@ use raftline_shard::types::{DeleteError, FetchError, ProduceError};
 pub(crate) const OK: i16 = ErrorCode::None.code();
 
 /// A Kafka error code and its message.
-pub(crate) type Refusal = (ErrorCode, String);
+pub(crate) type KafkaError = (ErrorCode, String);
 
 /// The error message for clients that have a transactional id.
 pub(crate) const NO_TRANSACTIONS: &str = "transactions are not served yet: produce without transactional.id";
@@ -65,7 +65,7 @@ pub(crate) fn deletion(found: &DeleteError) -> ErrorCode {
 }
 
 /// Returns the code for a controller command that failed.
-pub(crate) const fn undecided(found: Reason) -> ErrorCode {
+pub(crate) const fn controller_code(found: Reason) -> ErrorCode {
     match found {
         Reason::NotLeader | Reason::Busy => ErrorCode::NotController,
         Reason::OutcomeUnknown => ErrorCode::RequestTimedOut,
@@ -87,46 +87,46 @@ pub(crate) const fn undecided(found: Reason) -> ErrorCode {
 }
 
 /// Converts a controller error to a code and a message.
-pub(crate) fn refused(found: Refused) -> Refusal {
-    (undecided(found.reason), found.text)
+pub(crate) fn controller_error(found: Refused) -> KafkaError {
+    (controller_code(found.reason), found.text)
 }
 
 /// Converts a result to the error code and message of a response.
-pub(crate) fn outcome(done: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
+pub(crate) fn outcome(done: Result<(), KafkaError>) -> (i16, Option<StrBytes>) {
     match done {
         Ok(()) => (OK, None),
         Err((error, why)) => (error.code(), Some(StrBytes::from_string(why))),
     }
 }
 
-pub(crate) fn invalid(why: impl Into<String>) -> Refusal {
+pub(crate) fn invalid(why: impl Into<String>) -> KafkaError {
     (ErrorCode::InvalidRequest, why.into())
 }
 
-/// Like `refused`, for a request that may assign replicas. An invalid assignment has its own error code.
-pub(crate) fn placement(found: Refused, has_places: bool) -> Refusal {
+/// Like `controller_error`, for a request that may assign replicas. An invalid assignment has its own error code.
+pub(crate) fn placement(found: Refused, has_places: bool) -> KafkaError {
     match found.reason {
         Reason::InvalidRequest if has_places => (ErrorCode::InvalidReplicaAssignment, found.text),
-        _ => refused(found),
+        _ => controller_error(found),
     }
 }
 
 /// Converts a failed topic lookup. The code is retriable if the topic may exist.
-pub(crate) fn no_topic(why: NoTopic) -> Refusal {
+pub(crate) fn no_topic(why: TopicError) -> KafkaError {
     match why {
-        NoTopic::Unknown => (
+        TopicError::Unknown => (
             ErrorCode::UnknownTopicOrPartition,
             "the topic does not exist: create it, or check its name".to_owned(),
         ),
-        NoTopic::PerhapsThere => {
+        TopicError::MetadataStale => {
             let text = "this broker's metadata is not current: try again, or use another broker".to_owned();
             (ErrorCode::LeaderNotAvailable, text)
         }
-        NoTopic::Denied => (
+        TopicError::Denied => (
             ErrorCode::TopicAuthorizationFailed,
             "the topic does not exist, and you lack permission to create it".to_owned(),
         ),
-        NoTopic::Refused(found) => refused(found),
+        TopicError::Refused(found) => controller_error(found),
     }
 }
 

@@ -1,13 +1,13 @@
 //! Fetch: returns the available records, or waits until all partitions together have enough.
 
-use super::call::{Call, Close, ResponseFrames, Written};
+use super::call::{Call, CloseReason, EncodedResponse, ResponseFrames};
+use super::fetch_sessions::{self, FetchedPartition, SessionAnswer, TopicKey};
 use super::listener::ListenerState;
-use super::sessions::{self, FetchedPartition, SessionAnswer, TopicKey};
 use super::{errors, metadata};
 use crate::limits;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::fetch::{
-    FetchAnswer, FetchPartition, FetchPartitionAnswer, FetchRequest, FetchTopicAnswer, Isolation,
+    FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse, Isolation,
 };
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::uuid::Uuid;
@@ -15,23 +15,23 @@ use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::ids::{Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_services::admission::trace;
-use raftline_services::partitions::NotHere;
-use raftline_services::partitions::fetches::{Enough, PartitionFetch, ReadRoute};
+use raftline_services::partitions::NotHosted;
+use raftline_services::partitions::fetches::{FetchLimits, PartitionFetch, ReadRoute};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::FetchError;
 use std::collections::HashMap;
 use std::time::Duration;
 
 /// Handles Fetch.
-pub(crate) async fn fetch(listener: &ListenerState, call: &Call, request: FetchRequest) -> Written {
-    Written::now(decide(listener, call, request).await)
+pub(crate) async fn fetch(listener: &ListenerState, call: &Call, request: FetchRequest) -> EncodedResponse {
+    EncodedResponse::now(handle_fetch(listener, call, request).await)
 }
 
-async fn decide(
+async fn handle_fetch(
     listener: &ListenerState,
     call: &Call,
     request: FetchRequest,
-) -> Result<ResponseFrames, Close> {
+) -> Result<ResponseFrames, CloseReason> {
     let version = call.version();
     let begun = listener.sessions.begin(call.arrived, call.connection, version, &request);
     let (turn, partitions) = match begun {
@@ -52,17 +52,17 @@ async fn decide(
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
     let mut fetches: Vec<_> = reads.iter_mut().filter_map(|read| read.fetch.as_mut().ok()).collect();
-    let enough = Enough { bytes_min: bytes(bytes_min), bytes_max, deadline };
+    let enough = FetchLimits { bytes_min: bytes(bytes_min), bytes_max, deadline };
     let advance = |from, to| {
         call.trace.as_ref().map(|trace| trace.advance(from, to, listener.broker.clock.monotonic()))
     };
-    advance(trace::DOOR, trace::READ);
+    advance(trace::API_STAGE, trace::READ);
     listener.broker.partitions.fetch_all(&mut fetches, enough).await;
     advance(trace::READ, trace::ENCODE);
     if listener.stop.is_cancelled()
         && fetches.iter().any(|read| matches!(read.found, Some(Err(FetchError::Busy))))
     {
-        return Err(Close::Stopping);
+        return Err(CloseReason::Stopping);
     }
     let found = topics.into_iter().zip(reads).map(|(topic, read)| FetchedPartition {
         topic,
@@ -78,13 +78,13 @@ async fn decide(
 fn reads(
     listener: &ListenerState,
     call: &Call,
-    partitions: Vec<sessions::Wanted>,
+    partitions: Vec<fetch_sessions::RequestedPartition>,
     bytes_max: u64,
     rack: &str,
 ) -> (Vec<TopicKey>, Vec<PartitionRead>) {
     let image = listener.broker.view.image();
     let mut last: Option<(TopicKey, Result<&TopicImage, ErrorCode>)> = None;
-    let reads = partitions.into_iter().map(|sessions::Wanted { topic, partition }| {
+    let reads = partitions.into_iter().map(|fetch_sessions::RequestedPartition { topic, partition }| {
         let known = match &last {
             Some((same, known)) if *same == topic => *known,
             _ => {
@@ -116,7 +116,7 @@ fn readable<'a>(
             (found.name.as_str(), Some(found))
         }
     };
-    listener.demand_topic(call, Operation::Read, name)?;
+    listener.require_topic(call, Operation::Read, name)?;
     Ok(found.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?)
 }
 
@@ -139,7 +139,7 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
     } else {
         metadata::endpoints(listener).filter(|endpoint| leaders.contains(&endpoint.id)).collect()
     };
-    let mut topics: Vec<FetchTopicAnswer> = Vec::new();
+    let mut topics: Vec<FetchTopicResponse> = Vec::new();
     let mut places: HashMap<TopicKey, usize> = HashMap::new();
     for FetchedPartition { topic, answer, .. } in partitions {
         let place = *places.entry(topic).or_insert_with_key(|topic| {
@@ -147,12 +147,12 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
                 TopicKey::Name(name) => (name.clone(), Uuid::nil()),
                 TopicKey::Id(id) => (StrBytes::new(), *id),
             };
-            topics.push(FetchTopicAnswer { name, id, partitions: Vec::new() });
+            topics.push(FetchTopicResponse { name, id, partitions: Vec::new() });
             topics.len() - 1
         });
         topics[place].partitions.push(answer);
     }
-    let answer = FetchAnswer { throttle_ms: call.throttle_ms(), error, session_id, topics, node_endpoints };
+    let answer = FetchResponse { throttle_ms: call.throttle_ms(), error, session_id, topics, node_endpoints };
     answer.encode(call.version(), call.correlation_id)
 }
 
@@ -176,8 +176,8 @@ impl PartitionRead {
         };
         let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
             Ok(record) => (Some(record), Self::begin(listener, record, (wanted, bytes_max, rack))),
-            Err(NotHere::Elsewhere(record)) => (Some(record), Err(ErrorCode::NotLeaderOrFollower)),
-            Err(NotHere::Unknown) => {
+            Err(NotHosted::Elsewhere(record)) => (Some(record), Err(ErrorCode::NotLeaderOrFollower)),
+            Err(NotHosted::Unknown) => {
                 (None, Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)))
             }
         };
@@ -200,7 +200,7 @@ impl PartitionRead {
         })
     }
 
-    fn answer(self, listener: &ListenerState, isolation: Isolation) -> FetchPartitionAnswer {
+    fn answer(self, listener: &ListenerState, isolation: Isolation) -> FetchPartitionResponse {
         let index = self.wanted.index;
         let preferred_read_replica = match self.fetch {
             Ok(PartitionFetch { route: ReadRoute::Follower(node), .. }) => Some(metadata::node_id(node)),
@@ -218,22 +218,22 @@ impl PartitionRead {
             }
         });
         match found {
-            Ok(found) => FetchPartitionAnswer {
+            Ok(found) => FetchPartitionResponse {
                 high_watermark: Some(found.high_watermark),
                 last_stable_offset: Some(found.high_watermark),
                 log_start_offset: Some(found.start_offset),
                 aborted_transactions: (isolation == Isolation::ReadCommitted).then(Vec::new),
                 preferred_read_replica,
                 records: found.batches,
-                ..FetchPartitionAnswer::of_error(index, ErrorCode::None)
+                ..FetchPartitionResponse::of_error(index, ErrorCode::None)
             },
             // Include the current leader in the response (KIP-951).
             Err(error @ (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)) => {
                 let current_leader =
                     self.record.as_ref().and_then(|record| metadata::leader_hint(listener, record));
-                FetchPartitionAnswer { current_leader, ..FetchPartitionAnswer::of_error(index, error) }
+                FetchPartitionResponse { current_leader, ..FetchPartitionResponse::of_error(index, error) }
             }
-            Err(error) => FetchPartitionAnswer::of_error(index, error),
+            Err(error) => FetchPartitionResponse::of_error(index, error),
         }
     }
 }

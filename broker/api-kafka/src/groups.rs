@@ -28,7 +28,7 @@ use raftline_machines::consumer_groups::types::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_services::audit::{self, changes};
-use raftline_shard::coordinator::internal;
+use raftline_shard::controller::internal_topics;
 
 /// Logs which client attempted a transaction, because the client itself may show only an error code.
 pub(crate) fn warn_of_transactions(listener: &ListenerState, call: &Call) {
@@ -55,7 +55,7 @@ pub(crate) async fn find(
             TRANSACTIONS => {
                 warn_of_transactions(listener, call);
                 listener
-                    .demand(call, Operation::Describe, Resource::transactional_id(&key))
+                    .require(call, Operation::Describe, Resource::transactional_id(&key))
                     .and(Err((ErrorCode::InvalidRequest, NO_TRANSACTIONS.to_owned())))
             }
             _ => Err((ErrorCode::InvalidRequest, "only group coordinators are supported".to_owned())),
@@ -97,12 +97,12 @@ async fn group_coordinator(
     call: &Call,
     group: &str,
 ) -> Result<NodeEndpoint, (ErrorCode, String)> {
-    listener.demand(call, Operation::Describe, Resource::group(group))?;
+    listener.require(call, Operation::Describe, Resource::group(group))?;
     if group.is_empty() {
         return Err((ErrorCode::InvalidGroupId, "the group id is empty".into()));
     }
     if listener.groups.partition_of(group).is_none()
-        && let Err(refused) = listener.broker.cluster.make_internal_topic(&internal::GROUPS).await
+        && let Err(refused) = listener.broker.cluster.create_internal_topic(&internal_topics::GROUPS).await
     {
         return Err((ErrorCode::CoordinatorNotAvailable, refused.text));
     }
@@ -233,7 +233,7 @@ pub(crate) async fn leave(
 ) -> LeaveGroupResponse {
     let version = call.version();
     let group = request.group_id.to_string();
-    let members = if version >= LEAVING_MANY_FROM {
+    let members = if version >= BATCHED_LEAVE_FROM {
         let members = request.members.into_iter().map(|member| LeavingMember {
             member_id: member.member_id.to_string(),
             instance_id: owned(member.group_instance_id.as_ref()),
@@ -245,7 +245,7 @@ pub(crate) async fn leave(
     let asked = LeaveGroup { group: group.clone(), members };
     let response = LeaveGroupResponse::default();
     match listener.groups.ask(GroupRequest::Leave(asked)).await {
-        Ok(GroupResponse::Left(left)) if version >= LEAVING_MANY_FROM => {
+        Ok(GroupResponse::Left(left)) if version >= BATCHED_LEAVE_FROM => {
             let members = left.into_iter().map(|member| {
                 MemberResponse::default()
                     .with_member_id(text(member.member_id))
@@ -274,18 +274,18 @@ pub(crate) async fn describe(
     for group in request.groups {
         let asked = GroupRequest::Describe { group: group.to_string() };
         let mut described = DescribedGroup::default().with_group_id(group.clone());
-        if let Err(code) = listener.demand_group(call, Operation::Describe, &group) {
+        if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
             groups.push(described.with_error_code(code));
             continue;
         }
         if request.include_authorized_operations {
             described.authorized_operations =
-                listener.broker.admission.operations(&call.context, Resource::group(&group));
+                listener.broker.admission.allowed_operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
             Ok(other) => described.with_error_code(unexpected(&other)),
-            // Before version 6, a group that does not exist is reported as `Dead`, without an error.
+            // Before version 6, a group that does not exist is reported as `Dropped`, without an error.
             Err(GroupError::GroupIdNotFound) if version < 6 => described.with_group_state(text("Dead")),
             Err(error) => {
                 let described = described.with_error_code(error.code()).with_group_state(text("Dead"));
@@ -333,7 +333,7 @@ pub(crate) async fn list(
     let shown = found
         .groups
         .into_iter()
-        .filter(|found| listener.broker.admission.shows_group(&call.context, &found.group));
+        .filter(|found| listener.broker.admission.may_see_group(&call.context, &found.group));
     let groups = shown.map(|found| {
         let listed = ListedGroup::default()
             .with_group_id(GroupId(text(found.group)))
@@ -359,7 +359,7 @@ pub(crate) async fn delete(
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let asked = GroupRequest::DeleteGroup { group: group.to_string() };
-        let error = match listener.demand_group(call, Operation::Delete, &group) {
+        let error = match listener.require_group(call, Operation::Delete, &group) {
             Ok(()) => done(ask_audited(listener, asked).await),
             Err(code) => code,
         };
@@ -400,4 +400,4 @@ const GROUPS: i8 = 0;
 /// FindCoordinator's key type for transactions.
 const TRANSACTIONS: i8 = 1;
 const BATCHED_FROM: i16 = 4;
-const LEAVING_MANY_FROM: i16 = 3;
+const BATCHED_LEAVE_FROM: i16 = 3;

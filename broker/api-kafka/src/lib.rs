@@ -3,8 +3,8 @@
 //! In reading order: this file (the listeners), `connection` (reading requests and writing responses in order),
 //! `dispatch` (the table of APIs and handlers), `call` (a handler's input and output), `listener` (the state that
 //! handlers share), `errors`, `metadata`, `topic_pages`, `produce`, `sessions`, `fetch`, `offsets`, `deletion`,
-//! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumers`, `commits`, `acls`, `users`,
-//! `quotas`. Before any handler runs, a connection passes `sasl` and a request passes `rights`.
+//! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumer_protocol`, `committed_offsets`, `acls`, `users`,
+//! `quotas`. Before any handler runs, a connection passes `sasl` and a request passes `permissions`.
 //!
 //! Batches are validated once, on arrival, and never re-encoded. A batch is written from the request frame to the log,
 //! and from the log's memory map to the socket.
@@ -12,44 +12,44 @@
 mod acls;
 mod broker_configs;
 mod call;
-mod commits;
+mod committed_offsets;
 mod config_resources;
 mod configs;
 mod connection;
-mod consumers;
+mod consumer_protocol;
 mod deletion;
 mod dispatch;
 mod elections;
 mod errors;
 mod fetch;
-mod gaps;
+mod fetch_sessions;
 mod groups;
 pub mod limits;
 mod listener;
 mod log_dirs;
 mod metadata;
 mod offsets;
+mod permissions;
 mod produce;
 mod quorum;
 mod quotas;
 mod reassignments;
-mod registrations;
-mod rights;
 mod sasl;
-mod sessions;
+mod sequence_gaps;
 mod topic_pages;
 mod topics;
+mod unregister_broker;
 mod users;
 
+use fetch_sessions::Sessions;
 use listener::ListenerState;
-use raftline_common::log_limit::{LogLimit, OnceEach};
+use raftline_common::log_limit::{KeyedLogLimit, LogLimit};
 use raftline_config::security::ListenerSecurity;
-use raftline_listener::incoming::{Connection, Incoming};
-use raftline_listener::wrong_door::Signposts;
+use raftline_listener::acceptor::{Connection, Incoming};
+use raftline_listener::protocol_mismatch::ListenerHints;
 use raftline_services::broker::Broker;
 use raftline_services::connection_slots::ConnectionSlots;
 use raftline_services::groups::GroupCoordinators;
-use sessions::Sessions;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::net::TcpListener;
@@ -76,12 +76,12 @@ pub async fn serve(
     (listeners, places): (Vec<Listener>, Arc<ConnectionSlots>),
     broker: Arc<Broker>,
     groups: Arc<GroupCoordinators>,
-    signposts: Arc<Signposts>,
+    signposts: Arc<ListenerHints>,
     stop: CancellationToken,
 ) {
     let (sessions, connections) = (Arc::new(Sessions::default()), Arc::default());
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
-    let transactional = Arc::new(OnceEach::new(limits::REPEATED_LINE_EVERY));
+    let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));
     let bound = listeners
         .iter()
         .filter_map(|listener| Some(format!("{}://{}", listener.name, listener.socket.local_addr().ok()?)));
@@ -97,12 +97,12 @@ pub async fn serve(
             groups: Arc::clone(&groups),
             sessions: Arc::clone(&sessions),
             connections: Arc::clone(&connections),
-            closes: Arc::clone(&closes),
+            log_limit: Arc::clone(&closes),
             transactional: Arc::clone(&transactional),
-            signposts: Arc::clone(&signposts),
+            hints: Arc::clone(&signposts),
             stop: stop.clone(),
         });
-        listening.spawn(admit(listener, Incoming::new(socket, Arc::clone(&places), security)));
+        listening.spawn(accept_connections(listener, Incoming::new(socket, Arc::clone(&places), security)));
     }
     while let Some(ended) = listening.join_next().await {
         if let Err(error) = ended
@@ -119,7 +119,7 @@ pub async fn serve(
 }
 
 /// Accepts and serves the connections of one listener.
-async fn admit(listener: Arc<ListenerState>, mut incoming: Incoming) {
+async fn accept_connections(listener: Arc<ListenerState>, mut incoming: Incoming) {
     tokio::select! {
         // Until the metadata is current, clients wait in the socket's backlog.
         () = listener.broker.view.current() => {}

@@ -1,18 +1,18 @@
 //! The sizes, counts and timeouts that this crate enforces.
 
 pub(crate) use raftline_common::limits::REGISTRATION_WAIT;
-pub(crate) use raftline_listener::limits::{FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, WRONG_DOOR_WAIT};
-pub(crate) use raftline_services::limits::{KAFKA_FRAME_TIMEOUT, REPEATED_LINE_EVERY};
+pub(crate) use raftline_listener::limits::{FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, PROTOCOL_MISMATCH_WAIT};
+pub(crate) use raftline_services::limits::{KAFKA_FRAME_TIMEOUT, REPEATED_LOG_INTERVAL};
 use std::time::Duration;
 
 /// The maximum partitions in one DescribeTopicPartitions response, like Kafka's `max.request.partition.size.limit`.
-pub const PARTITIONS_A_PAGE_MAX: usize = 2000;
+pub const PARTITIONS_PER_PAGE_MAX: usize = 2000;
 
 /// How long an OffsetFetch waits for a coordinator on another broker. The member's heartbeats queue behind it.
 pub const OFFSET_FETCH_FORWARD_WAIT: Duration = Duration::from_secs(1);
 
 /// The minimum time that a Kafka request may wait for a leader, even if its own timeout is shorter.
-pub const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
+pub const LEADER_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// The maximum unanswered requests on one Kafka connection. Kafka's clients send up to five.
 pub const KAFKA_PIPELINE_MAX: usize = 64;
@@ -47,7 +47,7 @@ pub const KAFKA_SESSIONS_BYTES_MAX: usize = 64 << 20;
 
 /// As in Kafka, a new fetch session may evict one that was unused for this long, or a smaller one that is older than
 /// this.
-pub const KAFKA_SESSION_REST: Duration = Duration::from_secs(120);
+pub const KAFKA_SESSION_EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// After a larger Kafka request the connection replaces its receive buffer, which would otherwise keep that size.
 pub const KAFKA_BUFFER_KEPT_BYTES_MAX: usize = 2 << 20;

@@ -1,11 +1,11 @@
 //! The state of a Kafka listener that request handlers use.
 
-use super::sessions::Sessions;
-use raftline_common::log_limit::{LogLimit, OnceEach};
+use super::fetch_sessions::Sessions;
+use raftline_common::log_limit::{KeyedLogLimit, LogLimit};
 use raftline_config::security::ListenerSecurity;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
-use raftline_listener::wrong_door::Signposts;
+use raftline_listener::protocol_mismatch::ListenerHints;
 use raftline_services::broker::Broker;
 use raftline_services::groups::GroupCoordinators;
 use std::sync::Arc;
@@ -29,12 +29,12 @@ pub(crate) struct ListenerState {
     /// The number of connections accepted so far, which provides connection ids.
     pub(crate) connections: Arc<AtomicU64>,
     /// Rate limit for log lines that clients can trigger.
-    pub(crate) closes: Arc<LogLimit>,
+    pub(crate) log_limit: Arc<LogLimit>,
     /// Limits the warnings about transactional clients to one per client and interval, because such clients retry
     /// endlessly.
-    pub(crate) transactional: Arc<OnceEach>,
+    pub(crate) transactional: Arc<KeyedLogLimit>,
     /// Explanations for clients that speak another listener's protocol.
-    pub(crate) signposts: Arc<Signposts>,
+    pub(crate) hints: Arc<ListenerHints>,
     pub(crate) stop: CancellationToken,
 }
 

@@ -18,18 +18,18 @@ use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{GroupId, NodeId, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_services::outlook::{OtherTerm, Outlook};
-use raftline_services::partitions::NotHere;
-use raftline_services::replicas::Replicas;
-use raftline_shard::coordinator::internal::is_internal;
-use raftline_shard::coordinator::names::check_topic_name;
+use raftline_services::broker_liveness::{LivenessSnapshot, TermMismatch};
+use raftline_services::partitions::NotHosted;
+use raftline_services::replicas::ReplicaSets;
+use raftline_shard::controller::internal_topics::is_internal;
+use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Waits, up to `REGISTRATION_WAIT`, until this broker is registered in the cluster. A client that receives an empty
 /// broker list cannot continue.
-pub(crate) async fn registered(listener: &ListenerState) {
+pub(crate) async fn wait_until_registered(listener: &ListenerState) {
     if listener.registered.load(Ordering::Relaxed) {
         return;
     }
@@ -60,13 +60,15 @@ pub(crate) async fn metadata(
             broker.view.first_leaders(&known).await;
             let mut found = Vec::with_capacity(topics.len());
             for topic in topics {
-                found.push(one(listener, call, topic, request.allow_auto_topic_creation).await);
+                found.push(
+                    describe_requested_topic(listener, call, topic, request.allow_auto_topic_creation).await,
+                );
             }
             found
         }
         _ => {
             let mut all: Vec<_> = broker.view.image().topics.iter().cloned().collect();
-            all.retain(|topic| broker.admission.shows_topic(&call.context, &topic.name));
+            all.retain(|topic| broker.admission.may_see_topic(&call.context, &topic.name));
             all.sort_by(|left, right| left.name.cmp(&right.name));
             broker.view.first_leaders(&all).await;
             all.iter().map(|topic| describe(listener, version, topic)).collect()
@@ -84,7 +86,7 @@ pub(crate) async fn metadata(
         for topic in &mut topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
             topic.topic_authorized_operations =
-                broker.admission.operations(&call.context, Resource::topic(name));
+                broker.admission.allowed_operations(&call.context, Resource::topic(name));
         }
     }
     let mut answer = MetadataResponse::default();
@@ -111,9 +113,9 @@ pub(crate) async fn describe_cluster(
             text("every broker is also a controller: request broker endpoints instead"),
         ));
     }
-    let outlook = listener.broker.liveness.outlook();
+    let outlook = listener.broker.liveness.snapshot();
     let brokers = registered_endpoints(listener).filter_map(|(node, endpoint)| {
-        let is_fenced = !outlook.tells(node);
+        let is_fenced = !outlook.is_advertised(node);
         let broker = DescribeClusterBroker::default()
             .with_broker_id(BrokerId(endpoint.id))
             .with_host(endpoint.host)
@@ -137,13 +139,13 @@ pub(crate) async fn describe_cluster(
 fn cluster_operations(listener: &ListenerState, call: &Call) -> i32 {
     let (broker, client) = (&listener.broker, &call.context);
     if broker.admission.may(client, Operation::Describe, Resource::CLUSTER) {
-        broker.admission.operations(client, Resource::CLUSTER)
+        broker.admission.allowed_operations(client, Resource::CLUSTER)
     } else {
         0
     }
 }
 
-async fn one(
+async fn describe_requested_topic(
     listener: &ListenerState,
     call: &Call,
     wanted: MetadataRequestTopic,
@@ -157,7 +159,7 @@ async fn one(
         }
         let id = TopicId(wanted.topic_id.as_u128());
         return match listener.broker.view.image().topics.get(id) {
-            Some(topic) => match listener.demand_topic(call, Operation::Describe, &topic.name) {
+            Some(topic) => match listener.require_topic(call, Operation::Describe, &topic.name) {
                 Ok(()) => describe(listener, version, topic),
                 Err(error) => refused(None, error).with_topic_id(wanted.topic_id),
             },
@@ -168,7 +170,7 @@ async fn one(
     if check_topic_name(&name).is_err() {
         return refused(Some(name), ErrorCode::InvalidTopicException);
     }
-    if let Err(error) = listener.demand_topic(call, Operation::Describe, &name) {
+    if let Err(error) = listener.require_topic(call, Operation::Describe, &name) {
         return refused(Some(name), error);
     }
     match listener
@@ -197,7 +199,7 @@ fn refused(name: Option<TopicName>, error: ErrorCode) -> MetadataResponseTopic {
 }
 
 fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> MetadataResponseTopic {
-    let (partitions, outlook) = (topic.partitions.iter().zip(0..), listener.broker.liveness.outlook());
+    let (partitions, outlook) = (topic.partitions.iter().zip(0..), listener.broker.liveness.snapshot());
     let found: Vec<i32> = registered_endpoints(listener).map(|(_, endpoint)| endpoint.id).collect();
     let partitions = partitions.map(|(record, index)| {
         let told = partition(listener, &outlook, record, index);
@@ -222,15 +224,15 @@ fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> Metad
 
 pub(crate) fn partition(
     listener: &ListenerState,
-    outlook: &Outlook,
+    outlook: &LivenessSnapshot,
     record: &PartitionRecord,
     index: i32,
 ) -> MetadataResponsePartition {
     let leader = leader_by(listener, outlook, record);
     let leads = |node: &NodeId| node_id(*node) == leader.id;
     let leading = record.replicas.iter().copied().find(leads);
-    let Replicas { mut in_sync, offline } = outlook.replicas(&listener.broker.view, record, leading);
-    if outlook.is_led_out_of_reach(&record.replicas) {
+    let ReplicaSets { mut in_sync, offline } = outlook.replicas(&listener.broker.view, record, leading);
+    if outlook.has_unreachable_majority(&record.replicas) {
         // The leader is unreachable from here, so the reachable replicas cannot be in sync with it.
         in_sync.retain(leads);
     }
@@ -253,15 +255,15 @@ pub(crate) fn topic(listener: &ListenerState, name: &str) -> Option<Arc<TopicIma
 }
 
 /// Returns a partition's record, or an error if this broker has no replica of it.
-pub(crate) fn here<'a>(
+pub(crate) fn hosted_partition<'a>(
     listener: &ListenerState,
     topic: Option<&'a TopicImage>,
     index: i32,
 ) -> Result<&'a PartitionRecord, ErrorCode> {
     let topic = topic.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?;
     listener.broker.partitions.find(topic, index).map_err(|why| match why {
-        NotHere::Unknown => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
-        NotHere::Elsewhere(_) => ErrorCode::NotLeaderOrFollower,
+        NotHosted::Unknown => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
+        NotHosted::Elsewhere(_) => ErrorCode::NotLeaderOrFollower,
     })
 }
 
@@ -273,26 +275,26 @@ pub(crate) fn check_epoch(
 ) -> Result<(), ErrorCode> {
     let Some(known) = known.and_then(|epoch| u64::try_from(epoch).ok()) else { return Ok(()) };
     listener.broker.liveness.check_term(record, Term(known)).map_err(|other| match other {
-        OtherTerm::Earlier => ErrorCode::FencedLeaderEpoch,
-        OtherTerm::Later => ErrorCode::UnknownLeaderEpoch,
+        TermMismatch::Earlier => ErrorCode::FencedLeaderEpoch,
+        TermMismatch::Later => ErrorCode::UnknownLeaderEpoch,
     })
 }
 
 /// Returns a partition's leader as far as this broker knows. The id is -1 if there is no leader, or if the leader is
 /// not advertised to clients. The epoch never decreases.
 pub(crate) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Leader {
-    leader_by(listener, &listener.broker.liveness.outlook(), record)
+    leader_by(listener, &listener.broker.liveness.snapshot(), record)
 }
 
 /// Returns the leader to name beside an error (KIP-951). A client keeps such a hint until it sees a later epoch, so this is only a broker that
 /// is known to lead in that epoch. [`leader`] may guess, to help clients reach brokers that this one cannot.
 pub(crate) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) -> Option<Leader> {
-    let (node, term) = listener.broker.liveness.known_leader(&listener.broker.liveness.outlook(), record);
+    let (node, term) = listener.broker.liveness.known_leader(&listener.broker.liveness.snapshot(), record);
     node.map(|node| Leader { id: node_id(node), epoch: epoch(term) })
 }
 
-fn leader_by(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord) -> Leader {
-    let (leader, term) = listener.broker.liveness.leader_told(outlook, record);
+fn leader_by(listener: &ListenerState, outlook: &LivenessSnapshot, record: &PartitionRecord) -> Leader {
+    let (leader, term) = listener.broker.liveness.advertised_leader(outlook, record);
     // Epoch 0 precedes every leader, so a client that knows a later epoch keeps it. An epoch of -1 would make the
     // client forget it (Java's `Metadata.updateLatestMetadata`).
     Leader { id: leader.map_or(-1, node_id), epoch: epoch(term) }
@@ -300,9 +302,9 @@ fn leader_by(listener: &ListenerState, outlook: &Outlook, record: &PartitionReco
 
 /// Returns the endpoints to advertise: every unfenced broker that has a listener of this name.
 pub(crate) fn endpoints(listener: &ListenerState) -> impl Iterator<Item = NodeEndpoint> {
-    let outlook = listener.broker.liveness.outlook();
+    let outlook = listener.broker.liveness.snapshot();
     let all = registered_endpoints(listener);
-    all.filter(move |(node, _)| outlook.tells(*node)).map(|(_, endpoint)| endpoint)
+    all.filter(move |(node, _)| outlook.is_advertised(*node)).map(|(_, endpoint)| endpoint)
 }
 
 /// Returns every broker that has a listener of this name, even if it is down.
@@ -331,7 +333,7 @@ fn controller(listener: &ListenerState) -> i32 {
     let known = listener.broker.view.leader(GroupId::COORDINATOR).and_then(|group| group.leader);
     node_id(
         known
-            .filter(|node| listener.broker.liveness.outlook().tells(*node))
+            .filter(|node| listener.broker.liveness.snapshot().is_advertised(*node))
             .unwrap_or(listener.broker.identity.node()),
     )
 }

@@ -34,21 +34,23 @@ pub(crate) async fn list(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = listener
-            .demand_topic(call, Operation::Describe, &topic.name)
+            .require_topic(call, Operation::Describe, &topic.name)
             .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
             let answer = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
-            let found = async { one(listener, version, image.clone()?.as_deref(), &wanted).await };
+            let found =
+                async { list_partition_offset(listener, version, image.clone()?.as_deref(), &wanted).await };
             partitions.push(match found.await {
                 Ok(found) => answer
                     .with_error_code(OK)
                     .with_offset(found.offset.map_or(-1, wire))
                     .with_timestamp(found.timestamp.map_or(-1, Timestamp::get))
                     .with_leader_epoch(if version >= LEADER_EPOCH_FROM { found.epoch } else { -1 }),
-                Err(error) => {
-                    answer.with_error_code(known(version, error).code()).with_offset(-1).with_timestamp(-1)
-                }
+                Err(error) => answer
+                    .with_error_code(error_for_version(version, error).code())
+                    .with_offset(-1)
+                    .with_timestamp(-1),
             });
         }
         topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
@@ -66,7 +68,7 @@ pub(crate) async fn of_leader_epochs(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = listener
-            .demand_topic(call, Operation::Describe, &topic.topic)
+            .require_topic(call, Operation::Describe, &topic.topic)
             .map(|()| metadata::topic(listener, &topic.topic));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
@@ -89,7 +91,7 @@ async fn end_of_epoch(
     topic: Option<&TopicImage>,
     wanted: &OffsetForLeaderPartition,
 ) -> Result<Option<(i32, Offset)>, ErrorCode> {
-    let record = metadata::here(listener, topic, wanted.partition)?;
+    let record = metadata::hosted_partition(listener, topic, wanted.partition)?;
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let Ok(term) = u64::try_from(wanted.leader_epoch) else { return Ok(None) };
     let found = listener.broker.partitions.end_of_term(record.group, Term(term)).await;
@@ -110,7 +112,7 @@ fn wire(offset: Offset) -> i64 {
 }
 
 /// Replaces `OFFSET_NOT_AVAILABLE` for versions that do not know it (KIP-207). Clients retry after either code.
-fn known(version: i16, error: ErrorCode) -> ErrorCode {
+fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::OffsetNotAvailable if version < NOT_AVAILABLE_FROM => ErrorCode::LeaderNotAvailable,
         error => error,
@@ -124,7 +126,7 @@ struct OffsetFound {
     epoch: i32,
 }
 
-async fn one(
+async fn list_partition_offset(
     listener: &ListenerState,
     version: i16,
     topic: Option<&TopicImage>,
@@ -133,7 +135,7 @@ async fn one(
     if version < known_from(wanted.timestamp) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let record = metadata::here(listener, topic, wanted.partition_index)?;
+    let record = metadata::hosted_partition(listener, topic, wanted.partition_index)?;
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let query = match wanted.timestamp {
         LATEST => OffsetQuery::Latest,
@@ -189,8 +191,15 @@ mod tests {
         for version in 1..=10 {
             let expected =
                 if version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };
-            assert_eq!(known(version, ErrorCode::OffsetNotAvailable), expected, "version {version}");
-            assert_eq!(known(version, ErrorCode::NotLeaderOrFollower), ErrorCode::NotLeaderOrFollower);
+            assert_eq!(
+                error_for_version(version, ErrorCode::OffsetNotAvailable),
+                expected,
+                "version {version}"
+            );
+            assert_eq!(
+                error_for_version(version, ErrorCode::NotLeaderOrFollower),
+                ErrorCode::NotLeaderOrFollower
+            );
         }
     }
 }

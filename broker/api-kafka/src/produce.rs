@@ -1,6 +1,6 @@
 //! Produce: batches are appended in order of arrival, and the response is sent once every partition has a result.
 
-use super::call::{Call, Close, ResponseFrames, Written};
+use super::call::{Call, CloseReason, EncodedResponse, ResponseFrames};
 use super::errors::{self, NO_TRANSACTIONS};
 use super::groups::warn_of_transactions;
 use super::listener::{ListenerState, text};
@@ -12,7 +12,7 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::leader::Leader;
 use raftline_kafka::produce::{
-    Acks, ProduceAnswer, ProducePartition, ProducePartitionAnswer, ProduceRequest, ProduceTopicAnswer,
+    Acks, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse,
     RecordError,
 };
 use raftline_proto::access::{Operation, Resource};
@@ -20,11 +20,11 @@ use raftline_proto::batch::{BatchError, BatchHeader, is_compressed};
 use raftline_proto::ids::{GroupId, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
-use raftline_services::batches::scanning::ScanBudget;
+use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
-use raftline_services::partitions::{Append, NotHere, OutReply, Permits, ReplySink, Writable, produced};
+use raftline_services::partitions::{Append, NotHosted, OutReply, Permits, ReplySink, Writable, produced};
 use raftline_services::request::Arrival;
-use raftline_shard::coordinator::configs::{TimestampType, durability, timestamp_type};
+use raftline_shard::controller::configs::{TimestampType, durability, timestamp_type};
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{Durability, ProduceError, Produced};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,11 @@ use tokio::sync::oneshot;
 
 /// Handles Produce. On return, every batch has been submitted to its shard, in order. The returned future waits for the
 /// results.
-pub(crate) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: ProduceRequest) -> Written {
+pub(crate) async fn submit(
+    listener: &Arc<ListenerState>,
+    call: &Call,
+    request: ProduceRequest,
+) -> EncodedResponse {
     let (version, correlation_id, acks) = (call.version(), call.correlation_id, request.acks);
     let throttle_ms = call.throttle_ms();
     let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
@@ -44,7 +48,7 @@ pub(crate) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
     if transactional {
         warn_of_transactions(listener, call);
     }
-    let terms = RequestTerms {
+    let terms = ProduceParams {
         acks,
         transactional,
         version,
@@ -53,8 +57,9 @@ pub(crate) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
         arrival: Arrival { at: call.arrived, trace: call.trace.clone() },
     };
     let of_transaction = request.transactional_id.as_deref().map(Resource::transactional_id);
-    let denied =
-        of_transaction.and_then(|id| listener.demand(call, Operation::Write, id).err()).map(|(code, _)| code);
+    let denied = of_transaction
+        .and_then(|id| listener.require(call, Operation::Write, id).err())
+        .map(|(code, _)| code);
     let mut work = RequestWork { budget: ScanBudget::new(&call.context), compressed: BTreeSet::new() };
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -64,11 +69,11 @@ pub(crate) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
             .as_ref()
             .map(|image| image.name.as_str())
             .or((version < TOPIC_IDS_FROM).then_some(&topic.name));
-        let denied = denied.or_else(|| listener.demand_topic(call, Operation::Write, name?).err());
+        let denied = denied.or_else(|| listener.require_topic(call, Operation::Write, name?).err());
         let mut waiting = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             waiting.push(match denied {
-                Some(error) => PendingPartition::Decided(Box::new(ProducePartitionAnswer::of_error(
+                Some(error) => PendingPartition::Decided(Box::new(ProducePartitionResponse::of_error(
                     partition.index,
                     error,
                 ))),
@@ -79,18 +84,18 @@ pub(crate) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
         topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));
     }
     let (listener, gaps, context) = (Arc::clone(listener), Arc::clone(&call.gaps), Arc::clone(&call.context));
-    Written(Box::pin(async move {
-        let mut answer = ProduceAnswer { throttle_ms, ..ProduceAnswer::default() };
+    EncodedResponse(Box::pin(async move {
+        let mut answer = ProduceResponse { throttle_ms, ..ProduceResponse::default() };
         for (name, id, known, waiting) in topics {
             let mut partitions = Vec::with_capacity(waiting.len());
             for partition in waiting {
                 let mut answer = partition.finish(&listener).await;
                 if let Some(topic) = known {
-                    answer.error = gaps.lock().told((topic, answer.index), answer.error);
+                    answer.error = gaps.lock().error_to_report((topic, answer.index), answer.error);
                 }
                 partitions.push(answer);
             }
-            answer.topics.push(ProduceTopicAnswer { name, id, partitions });
+            answer.topics.push(ProduceTopicResponse { name, id, partitions });
         }
         if answer.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.error != ErrorCode::None) {
             listener.broker.admission.count_error(&context);
@@ -100,7 +105,7 @@ pub(crate) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
 }
 
 /// The parameters shared by all batches of a request.
-struct RequestTerms {
+struct ProduceParams {
     acks: Acks,
     transactional: bool,
     version: i16,
@@ -118,13 +123,13 @@ struct RequestWork<'a> {
 
 /// One partition's batch: either already rejected, or awaiting the shard's reply.
 enum PendingPartition {
-    Decided(Box<ProducePartitionAnswer>),
+    Decided(Box<ProducePartitionResponse>),
     Asked { index: i32, record: PartitionRecord, times: TimestampType, reply: oneshot::Receiver<OutReply> },
 }
 
 async fn begin(
     listener: &ListenerState,
-    terms: &RequestTerms,
+    terms: &ProduceParams,
     work: &mut RequestWork<'_>,
     topic: Option<&TopicImage>,
     partition: ProducePartition,
@@ -132,9 +137,9 @@ async fn begin(
     let index = partition.index;
     let refused = |error, why: String| {
         let message = (!why.is_empty()).then(|| text(why));
-        PendingPartition::Decided(Box::new(ProducePartitionAnswer {
+        PendingPartition::Decided(Box::new(ProducePartitionResponse {
             message,
-            ..ProducePartitionAnswer::of_error(index, error)
+            ..ProducePartitionResponse::of_error(index, error)
         }))
     };
     let Some(topic) = topic else {
@@ -146,15 +151,15 @@ async fn begin(
     };
     let (record, is_here) = match listener.broker.partitions.find(topic, index) {
         Ok(record) => (record, true),
-        Err(NotHere::Elsewhere(record)) => (record, false),
-        Err(NotHere::Unknown) => {
+        Err(NotHosted::Elsewhere(record)) => (record, false),
+        Err(NotHosted::Unknown) => {
             return refused(listener.missing_partition(ErrorCode::UnknownTopicOrPartition), String::new());
         }
     };
     if terms.transactional {
         return refused(ErrorCode::InvalidRequest, NO_TRANSACTIONS.into());
     }
-    let durability = match awaited(terms.acks, &topic.configs) {
+    let durability = match requested_durability(terms.acks, &topic.configs) {
         Ok(durability) => durability,
         Err(why) => return refused(ErrorCode::InvalidRequiredAcks, why),
     };
@@ -172,11 +177,12 @@ async fn begin(
             return refused(errors::produce(&ProduceError::Busy), OVER_BUDGET.into());
         }
         Err(BatchRefusal::Invalid(found)) => {
-            let culprits = Box::pin(listener.broker.batches.culprits(&mut work.budget, &bytes, found)).await;
-            return PendingPartition::Decided(Box::new(ProducePartitionAnswer {
+            let culprits =
+                Box::pin(listener.broker.batches.invalid_records(&mut work.budget, &bytes, found)).await;
+            return PendingPartition::Decided(Box::new(ProducePartitionResponse {
                 message: Some(text(found.to_string())),
                 record_errors: record_errors(culprits, &found),
-                ..ProducePartitionAnswer::of_error(index, error_code(&found))
+                ..ProducePartitionResponse::of_error(index, error_code(&found))
             }));
         }
     };
@@ -218,7 +224,7 @@ fn record_errors(culprits: Vec<u32>, found: &BatchError) -> Vec<RecordError> {
 }
 
 /// Returns the durability that `acks` requests, for a topic with these configs.
-fn awaited(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability, String> {
+fn requested_durability(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability, String> {
     match acks {
         Acks::All => Ok(durability(configs)),
         Acks::Leader => Ok(Durability::Leader),
@@ -233,7 +239,7 @@ fn detached(bytes: Bytes) -> Bytes {
 }
 
 impl PendingPartition {
-    async fn finish(self, listener: &ListenerState) -> ProducePartitionAnswer {
+    async fn finish(self, listener: &ListenerState) -> ProducePartitionResponse {
         let (index, record, times, reply) = match self {
             Self::Decided(answer) => return *answer,
             Self::Asked { index, record, times, reply } => (index, record, times, reply),
@@ -246,35 +252,35 @@ impl PendingPartition {
                     ProduceError::NotLeader { .. } | ProduceError::LeadershipLost { .. } => {
                         not_leader(listener, index, &record)
                     }
-                    _ => ProducePartitionAnswer::of_error(index, errors::produce(&found)),
+                    _ => ProducePartitionResponse::of_error(index, errors::produce(&found)),
                 };
-                ProducePartitionAnswer { message: Some(text(explained(&found))), ..answer }
+                ProducePartitionResponse { message: Some(text(error_message(&found))), ..answer }
             }
         }
     }
 }
 
-fn appended(index: i32, times: TimestampType, produced: &Produced) -> ProducePartitionAnswer {
-    ProducePartitionAnswer {
+fn appended(index: i32, times: TimestampType, produced: &Produced) -> ProducePartitionResponse {
+    ProducePartitionResponse {
         base_offset: Some(produced.base_offset),
         log_start_offset: Some(produced.start_offset),
         log_append_time: match times {
             TimestampType::CreateTime => None,
             TimestampType::LogAppendTime => Some(produced.max_timestamp),
         },
-        ..ProducePartitionAnswer::of_error(index, ErrorCode::None)
+        ..ProducePartitionResponse::of_error(index, ErrorCode::None)
     }
 }
 
-fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) -> ProducePartitionAnswer {
+fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) -> ProducePartitionResponse {
     let current_leader = metadata::leader_hint(listener, record);
-    ProducePartitionAnswer {
+    ProducePartitionResponse {
         current_leader,
-        ..ProducePartitionAnswer::of_error(index, ErrorCode::NotLeaderOrFollower)
+        ..ProducePartitionResponse::of_error(index, ErrorCode::NotLeaderOrFollower)
     }
 }
 
-fn explained(found: &ProduceError) -> String {
+fn error_message(found: &ProduceError) -> String {
     match found {
         ProduceError::DiskFull { free_bytes, reserve_bytes } => format!(
             "the leader's disk has {free_bytes} bytes free and keeps {reserve_bytes} in reserve: free disk \
@@ -307,13 +313,13 @@ fn finish(
     acks: Acks,
     version: i16,
     correlation_id: i32,
-    mut answer: ProduceAnswer,
-) -> Result<ResponseFrames, Close> {
+    mut answer: ProduceResponse,
+) -> Result<ResponseFrames, CloseReason> {
     let partitions = || answer.topics.iter().flat_map(|topic| &topic.partitions);
     if acks == Acks::None {
         // The client expects no response, so closing the connection is the only way to report a failure.
         return match partitions().find(|partition| partition.error != ErrorCode::None) {
-            Some(failed) => Err(Close::Unacknowledged(failed.error.name().to_owned())),
+            Some(failed) => Err(CloseReason::Unacknowledged(failed.error.name().to_owned())),
             None => Ok(Vec::new()),
         };
     }
@@ -355,11 +361,11 @@ mod tests {
             ("none", Durability::None),
         ] {
             let configs = BTreeMap::from([("raftline.durability".to_owned(), word.to_owned())]);
-            assert_eq!(awaited(Acks::All, &configs), Ok(durability));
-            assert_eq!(awaited(Acks::Leader, &configs), Ok(Durability::Leader), "{word}");
-            assert_eq!(awaited(Acks::None, &configs), Ok(Durability::None), "{word}");
-            assert!(awaited(Acks::Invalid(2), &configs).is_err());
+            assert_eq!(requested_durability(Acks::All, &configs), Ok(durability));
+            assert_eq!(requested_durability(Acks::Leader, &configs), Ok(Durability::Leader), "{word}");
+            assert_eq!(requested_durability(Acks::None, &configs), Ok(Durability::None), "{word}");
+            assert!(requested_durability(Acks::Invalid(2), &configs).is_err());
         }
-        assert_eq!(awaited(Acks::All, &BTreeMap::new()), Ok(Durability::Quorum));
+        assert_eq!(requested_durability(Acks::All, &BTreeMap::new()), Ok(Durability::Quorum));
     }
 }

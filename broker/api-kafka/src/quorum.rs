@@ -3,7 +3,7 @@
 //! The metadata log has no record offsets, so the response carries Raft indexes in their place.
 
 use super::call::Call;
-use super::errors::Refusal;
+use super::errors::KafkaError;
 use super::listener::{ListenerState, text};
 use super::metadata::{epoch, node_id};
 use raftline_kafka::error::ErrorCode;
@@ -15,7 +15,7 @@ use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::BrokerRecord;
 use raftline_services::inquiry::Inquiry;
-use raftline_services::inspection::ToldLog;
+use raftline_services::inspection::ReplicaLogState;
 use raftline_services::replicas::ReplicaReport;
 use raftline_services::request::GRPC;
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ pub(crate) async fn describe(
 }
 
 /// Takes the membership from this broker's replica, and asks every member where its log ends.
-async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<PartitionData, Refusal> {
+async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<PartitionData, KafkaError> {
     let broker = &listener.broker;
     let no_leader =
         || (ErrorCode::NotLeaderOrFollower, "this broker cannot reach a controller: try again".to_owned());
@@ -71,12 +71,12 @@ async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<Pa
     let (voters, learners) = (&own.membership.voters, &own.membership.learners);
     let members: Vec<NodeId> = voters.iter().chain(learners.iter()).copied().collect();
     let inquiry = Inquiry::Replicas(vec![GroupId::COORDINATOR.0]);
-    let answers = broker.inspection.inquire_all::<Vec<Option<ToldLog>>>(members, &inquiry).await;
+    let answers = broker.inspection.inquire_all::<Vec<Option<ReplicaLogState>>>(members, &inquiry).await;
     let logs: BTreeMap<NodeId, (u64, u64)> = answers
         .into_iter()
         .filter_map(|(node, answer)| match answer.ok()?.pop()?? {
-            ToldLog::Open { last, commit, .. } => Some((node, (last, commit))),
-            ToldLog::Closed { .. } => None,
+            ReplicaLogState::Open { last, commit, .. } => Some((node, (last, commit))),
+            ReplicaLogState::Closed { .. } => None,
         })
         .collect();
     let (_, committed) = *logs.get(&leader).ok_or_else(no_leader)?;

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas and AlterClientQuotas (KIP-546).
 
 use super::call::Call;
-use super::errors::{self, Refusal, invalid, outcome};
+use super::errors::{self, KafkaError, invalid, outcome};
 use super::listener::{ListenerState, text};
 use raftline_kafka::kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use raftline_kafka::kafka_protocol::messages::describe_client_quotas_response::{
@@ -11,9 +11,9 @@ use raftline_kafka::kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, alter_client_quotas_request,
 };
-use raftline_kafka::refusals::quota_result;
+use raftline_kafka::unauthorized::quota_result;
 use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaRate};
-use raftline_shard::coordinator::access::check;
+use raftline_shard::controller::access::check;
 use std::collections::BTreeMap;
 
 /// Handles DescribeClientQuotas. Returns the entities that match every component of the filter. A strict filter
@@ -33,7 +33,7 @@ async fn entries(
     listener: &ListenerState,
     call: &Call,
     request: &DescribeClientQuotasRequest,
-) -> Result<Vec<EntryData>, Refusal> {
+) -> Result<Vec<EntryData>, KafkaError> {
     let parts = &request.components;
     if !parts
         .iter()
@@ -45,7 +45,8 @@ async fn entries(
         .iter()
         .map(|part| (&*part.entity_type, part._match.as_deref().filter(|_| part.match_type == EXACT)));
     let wanted = QuotaEntity::from_parts(named).map_err(invalid)?;
-    let access = listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused)?;
+    let access =
+        listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error)?;
     let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
     for ((entity, kind), rate) in &access.quotas {
         let has = |part: &ComponentData| {
@@ -82,7 +83,12 @@ pub(crate) async fn alter(
             Ok(_) if request.validate_only => Ok(()),
             Ok(changes) => {
                 warn_of_mutation_rate(listener, &entry);
-                listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused)
+                listener
+                    .broker
+                    .cluster
+                    .change_access(&call.context, &changes)
+                    .await
+                    .map_err(errors::controller_error)
             }
         });
         results.push(quota_result(entry).with_error_code(error).with_error_message(why));
@@ -119,7 +125,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
 
 fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_request::EntryData) {
     let is_set = entry.ops.iter().any(|op| &*op.key == MUTATION_RATE && !op.remove);
-    if is_set && listener.closes.admit(listener.broker.clock.monotonic()).is_some() {
+    if is_set && listener.log_limit.admit(listener.broker.clock.monotonic()).is_some() {
         tracing::warn!(
             "ignored the quota {MUTATION_RATE}: Raftline does not limit the rate of topic changes; use ACLs to restrict them"
         );

@@ -1,7 +1,7 @@
 //! AlterPartitionReassignments and ListPartitionReassignments: starting, cancelling and listing replica moves.
 
 use super::call::Call;
-use super::errors::{self, OK, Refusal};
+use super::errors::{self, KafkaError, OK};
 use super::listener::{ListenerState, text};
 use super::metadata::{self, node_id};
 use raftline_kafka::error::ErrorCode;
@@ -19,7 +19,7 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::TopicImage;
-use raftline_shard::types::{CoordinatorCommand, Pinning};
+use raftline_shard::types::{ControllerCommand, Pinning};
 use std::collections::HashSet;
 
 /// Handles AlterPartitionReassignments. Each partition succeeds or fails separately. On return, the reassignment is
@@ -36,7 +36,7 @@ pub(crate) async fn alter(
         for partition in topic.partitions {
             let answer =
                 ReassignablePartitionResponse::default().with_partition_index(partition.partition_index);
-            partitions.push(match place(listener, call, &topic.name, partition, may_change_count).await {
+            partitions.push(match reassign(listener, call, &topic.name, partition, may_change_count).await {
                 Ok(()) => answer.with_error_code(OK).with_error_message(None),
                 Err((error, why)) => answer.with_error_code(error.code()).with_error_message(Some(text(why))),
             });
@@ -50,13 +50,13 @@ pub(crate) async fn alter(
         .with_responses(topics)
 }
 
-async fn place(
+async fn reassign(
     listener: &ListenerState,
     call: &Call,
     topic: &TopicName,
     partition: ReassignablePartition,
     may_change_count: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), KafkaError> {
     let wrong = |error, why: &str| Err((error, why.to_owned()));
     let Ok(index) = u32::try_from(partition.partition_index) else {
         return wrong(ErrorCode::UnknownTopicOrPartition, "partitions are numbered from 0");
@@ -78,7 +78,7 @@ async fn place(
             return wrong(ErrorCode::InvalidReplicationFactor, &why);
         }
     }
-    let command = CoordinatorCommand::PlacePartition {
+    let command = ControllerCommand::PlacePartition {
         name: topic.to_string(),
         index: PartitionIndex(index),
         replicas,
@@ -97,12 +97,12 @@ pub(crate) async fn list(
 ) -> ListPartitionReassignmentsResponse {
     let image = listener.broker.view.image();
     let topics: Vec<OngoingTopicReassignment> = match request.topics {
-        None => image.topics.iter().filter_map(|topic| under_way(topic, |_| true)).collect(),
+        None => image.topics.iter().filter_map(|topic| ongoing_in_topic(topic, |_| true)).collect(),
         Some(asked) => {
             let found = asked.iter().filter_map(|asked| {
                 let topic = image.topics.named(&asked.name)?;
                 let indexes: HashSet<i32> = asked.partition_indexes.iter().copied().collect();
-                under_way(topic, |index| indexes.contains(&index))
+                ongoing_in_topic(topic, |index| indexes.contains(&index))
             });
             found.collect()
         }
@@ -114,28 +114,28 @@ pub(crate) async fn list(
 }
 
 /// Returns the ongoing reassignments among a topic's requested partitions.
-fn under_way(topic: &TopicImage, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
+fn ongoing_in_topic(topic: &TopicImage, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
     // Dropping a lost replica from a group does not count as a reassignment.
     let moves = |partition: &PartitionRecord| {
-        partition.told_as_adding().chain(partition.told_as_removing()).next().is_some()
+        partition.reported_adding().chain(partition.reported_removing()).next().is_some()
     };
     let moving = (0..).zip(&topic.partitions).filter(|(_, partition)| moves(partition));
     let partitions: Vec<OngoingPartitionReassignment> = moving
         .filter(|(index, _)| is_asked(*index))
-        .map(|(index, partition)| told(index, partition))
+        .map(|(index, partition)| describe_reassignment(index, partition))
         .collect();
     let name = TopicName(text(topic.name.as_str()));
     let told = OngoingTopicReassignment::default().with_name(name);
     (!partitions.is_empty()).then(|| told.with_partitions(partitions))
 }
 
-fn told(index: i32, partition: &PartitionRecord) -> OngoingPartitionReassignment {
+fn describe_reassignment(index: i32, partition: &PartitionRecord) -> OngoingPartitionReassignment {
     let broker = |node: NodeId| BrokerId(node_id(node));
     OngoingPartitionReassignment::default()
         .with_partition_index(index)
         .with_replicas(partition.replicas.iter().copied().chain(partition.awaited()).map(broker).collect())
-        .with_adding_replicas(partition.told_as_adding().map(broker).collect())
-        .with_removing_replicas(partition.told_as_removing().map(broker).collect())
+        .with_adding_replicas(partition.reported_adding().map(broker).collect())
+        .with_removing_replicas(partition.reported_removing().map(broker).collect())
 }
 
 #[cfg(test)]
@@ -166,13 +166,17 @@ mod tests {
         };
         let partitions = vec![there.clone(), moving];
         let topic = TopicImage::new(TopicId(1), "t".into(), partitions, BTreeMap::new());
-        let all = under_way(&topic, |_| true).expect("one moves");
+        let all = ongoing_in_topic(&topic, |_| true).expect("one moves");
         assert_eq!((all.name.as_str(), all.partitions.len()), ("t", 1));
         let told = &all.partitions[0];
         assert_eq!((told.partition_index, &told.replicas), (1, &brokers(&[3, 2, 1])));
         assert_eq!((&told.adding_replicas, &told.removing_replicas), (&brokers(&[3]), &brokers(&[1])));
-        assert_eq!(under_way(&topic, |index| index == 0), None, "the moving partition was not requested");
+        assert_eq!(
+            ongoing_in_topic(&topic, |index| index == 0),
+            None,
+            "the moving partition was not requested"
+        );
         let still = TopicImage { partitions: vec![there], ..topic };
-        assert_eq!(under_way(&still, |_| true), None);
+        assert_eq!(ongoing_in_topic(&still, |_| true), None);
     }
 }

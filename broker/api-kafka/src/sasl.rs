@@ -3,7 +3,7 @@
 //! Every frame goes to the [`SaslSession`] first. Until the client has logged in, only ApiVersions and SASL bodies are
 //! decoded. Any failure closes the connection.
 
-use super::call::{Call, Close, ResponseFrames};
+use super::call::{Call, CloseReason, ResponseFrames};
 use super::listener::{ListenerState, text};
 use crate::limits::{LOGIN_MESSAGE_BYTES_MAX, LOGIN_REQUESTS_MAX};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_kafka::limits::FRAME_BYTES_MAX;
 use raftline_kafka::messages::{Body, encode};
 use raftline_kafka::request::Request;
-use raftline_listener::visitor::Visitor;
+use raftline_listener::client_identity::ClientIdentity;
 use raftline_security::sasl::Mechanism;
 use raftline_services::admission::logins::{LoginError, SaslExchange};
 use raftline_services::broker::Broker;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 pub(crate) struct SaslSession {
     broker: Arc<Broker>,
-    visitor: Arc<Visitor>,
+    identity: Arc<ClientIdentity>,
     /// The client's authenticated identity and its expiry.
     pub(crate) client: RequestContext,
     state: SaslState,
@@ -48,12 +48,19 @@ enum SaslState {
 }
 
 /// The session's own response, and whether the connection stays open afterwards.
-pub(crate) type SaslAnswer = (ResponseFrames, Result<(), Close>);
+pub(crate) type SaslAnswer = (ResponseFrames, Result<(), CloseReason>);
 
 impl SaslSession {
-    pub(crate) fn new(broker: Arc<Broker>, visitor: Arc<Visitor>) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>, visitor: Arc<ClientIdentity>) -> Self {
         let state = if visitor.policy.sasl { SaslState::Fresh } else { SaslState::Serving };
-        Self { broker, client: visitor.client.clone(), visitor, state, logged_in_by: None, frames: 0 }
+        Self {
+            broker,
+            client: visitor.client.clone(),
+            identity: visitor,
+            state,
+            logged_in_by: None,
+            frames: 0,
+        }
     }
 
     /// Returns the size limit for the next frame.
@@ -61,27 +68,27 @@ impl SaslSession {
         if self.serves() { FRAME_BYTES_MAX } else { LOGIN_MESSAGE_BYTES_MAX }
     }
 
-    /// Counts a frame, and returns true if it must go to [`SaslSession::take_bare`].
-    pub(crate) fn is_bare(&mut self) -> Result<bool, Close> {
+    /// Counts a frame, and returns true if it must go to [`SaslSession::handle_bare_frame`].
+    pub(crate) fn is_bare(&mut self) -> Result<bool, CloseReason> {
         self.frames = if self.serves() { 0 } else { self.frames + 1 };
         if self.frames > LOGIN_REQUESTS_MAX {
-            return Err(self.turn_away("too many requests without a login"));
+            return Err(self.reject("too many requests without a login"));
         }
         Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
     }
 
-    /// Returns true if the request must go to [`SaslSession::take`], and false if it may go to its handler.
-    pub(crate) fn wants(&mut self, api: Api) -> Result<bool, Close> {
+    /// Returns true if the request must go to [`SaslSession::handle_request`], and false if it may go to its handler.
+    pub(crate) fn intercepts(&mut self, api: Api) -> Result<bool, CloseReason> {
         match (&self.state, api) {
             (SaslState::Fresh, Api::ApiVersions) => Ok(false),
             (SaslState::Fresh, Api::SaslHandshake)
             | (SaslState::Exchanging { .. }, Api::SaslAuthenticate) => Ok(true),
             (SaslState::Serving, Api::SaslHandshake) => Ok(self.client.expires.is_some()),
             _ if !self.serves() => {
-                Err(self.turn_away(&format!("{api} before the login is complete: this listener needs SASL")))
+                Err(self.reject(&format!("{api} before the login is complete: this listener needs SASL")))
             }
             _ if self.client.has_expired(&self.broker.clock) => {
-                Err(Close::refused("the client's login has expired"))
+                Err(CloseReason::refused("the client's login has expired"))
             }
             _ => {
                 self.state = SaslState::Serving;
@@ -90,10 +97,10 @@ impl SaslSession {
         }
     }
 
-    pub(crate) async fn take(&mut self, request: &Request) -> Result<SaslAnswer, Close> {
+    pub(crate) async fn handle_request(&mut self, request: &Request) -> Result<SaslAnswer, CloseReason> {
         let (version, correlation_id) = (request.header.version, request.header.correlation_id);
         self.client.client_id = request.header.client_id.as_deref().unwrap_or_default().into();
-        let (frame, goes_on) = match Body::decode(request).map_err(Close::refused)? {
+        let (frame, goes_on) = match Body::decode(request).map_err(CloseReason::refused)? {
             Body::SaslHandshake(asked) => {
                 let offered = self
                     .broker
@@ -107,37 +114,37 @@ impl SaslSession {
                 let code = begun.err().map_or(ErrorCode::None, |(code, _)| code);
                 let answer =
                     SaslHandshakeResponse::default().with_mechanisms(offered).with_error_code(code.code());
-                (encode(version, correlation_id, &answer), begun.map_err(|(_, why)| self.turn_away(why)))
+                (encode(version, correlation_id, &answer), begun.map_err(|(_, why)| self.reject(why)))
             }
             Body::SaslAuthenticate(asked) => {
                 let (answer, goes_on) = match self.step(&asked.auth_bytes).await {
-                    Ok(message) => (self.welcome(message), Ok(())),
+                    Ok(message) => (self.success_response(message), Ok(())),
                     Err(LoginError::Refused(why)) => (
                         refusal(
                             ErrorCode::SaslAuthenticationFailed,
                             &format!("Authentication failed: {why}"),
                         ),
-                        Err(Close::TurnedAway),
+                        Err(CloseReason::Unauthenticated),
                     ),
                     // Any error code would be fatal for the client, whereas it retries after a closed connection.
-                    Err(unavailable) => return Err(Close::refused(unavailable)),
+                    Err(unavailable) => return Err(CloseReason::refused(unavailable)),
                 };
                 (encode(version, correlation_id, &answer), goes_on)
             }
-            _ => return Err(Close::refused("not a valid SASL message")),
+            _ => return Err(CloseReason::refused("not a valid SASL message")),
         };
-        Ok((vec![frame.map_err(Close::refused)?], goes_on))
+        Ok((vec![frame.map_err(CloseReason::refused)?], goes_on))
     }
 
-    pub(crate) async fn take_bare(&mut self, message: &[u8]) -> Result<ResponseFrames, Close> {
-        let answer = self.step(message).await.or(Err(Close::TurnedAway))?;
-        let size = u32::try_from(answer.len()).map_err(Close::refused)?;
+    pub(crate) async fn handle_bare_frame(&mut self, message: &[u8]) -> Result<ResponseFrames, CloseReason> {
+        let answer = self.step(message).await.or(Err(CloseReason::Unauthenticated))?;
+        let size = u32::try_from(answer.len()).map_err(CloseReason::refused)?;
         Ok(vec![Bytes::copy_from_slice(&size.to_be_bytes()), answer.into()])
     }
 
     fn serves(&self) -> bool {
         match self.state {
-            SaslState::Fresh => !self.visitor.needs_login(),
+            SaslState::Fresh => !self.identity.needs_login(),
             SaslState::Exchanging { .. } => false,
             SaslState::Serving => true,
         }
@@ -170,18 +177,18 @@ impl SaslSession {
         if let Some(login) = login {
             if self.logged_in_by.replace(*mechanism).is_some() && login.principal != self.client.principal {
                 let why = "a connection cannot change its user";
-                self.broker.admission.turn_away(&request, why);
+                self.broker.admission.reject_unauthenticated(&request, why);
                 return Err(LoginError::Refused(why.to_owned()));
             }
             (self.client.principal, self.client.expires, self.state) =
                 (login.principal, login.expires, SaslState::Serving);
-            self.visitor.trusted.cancel();
+            self.identity.trusted.cancel();
         }
         Ok(answer)
     }
 
     /// Builds a successful response. The last one carries the session lifetime, where 0 means unlimited.
-    fn welcome(&self, message: String) -> SaslAuthenticateResponse {
+    fn success_response(&self, message: String) -> SaslAuthenticateResponse {
         let left = self
             .client
             .expires
@@ -194,15 +201,15 @@ impl SaslSession {
             .with_session_lifetime_ms(lifetime)
     }
 
-    fn turn_away(&self, why: &str) -> Close {
-        self.broker.admission.turn_away(&self.client, why);
-        Close::TurnedAway
+    fn reject(&self, why: &str) -> CloseReason {
+        self.broker.admission.reject_unauthenticated(&self.client, why);
+        CloseReason::Unauthenticated
     }
 }
 
 /// Rejects a handshake on a listener without SASL, or on a connection that has finished its login. The principal does
 /// not change.
-pub(crate) async fn handshake_out_of_turn(
+pub(crate) async fn unexpected_handshake(
     _: &ListenerState,
     _: &Call,
     _: SaslHandshakeRequest,
@@ -210,8 +217,8 @@ pub(crate) async fn handshake_out_of_turn(
     SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
 }
 
-/// Rejects a SaslAuthenticate request in the same cases as [`handshake_out_of_turn`].
-pub(crate) async fn authenticate_out_of_turn(
+/// Rejects a SaslAuthenticate request in the same cases as [`unexpected_handshake`].
+pub(crate) async fn unexpected_authenticate(
     _: &ListenerState,
     _: &Call,
     _: SaslAuthenticateRequest,

@@ -14,9 +14,9 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_services::outlook::Outlook;
-use raftline_shard::coordinator::internal::is_internal;
-use raftline_shard::coordinator::names::check_topic_name;
+use raftline_services::broker_liveness::LivenessSnapshot;
+use raftline_shard::controller::internal_topics::is_internal;
+use raftline_shard::controller::topic_names::check_topic_name;
 use std::collections::BTreeSet;
 
 /// Handles DescribeTopicPartitions. Returns the requested topics, or all if none are named, in name order from the
@@ -33,7 +33,7 @@ pub(crate) async fn describe(
             .topics
             .iter()
             .map(|topic| topic.name.as_str())
-            .filter(|name| listener.broker.admission.shows_topic(&call.context, name))
+            .filter(|name| listener.broker.admission.may_see_topic(&call.context, name))
             .collect(),
         false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
@@ -46,11 +46,11 @@ pub(crate) async fn describe(
     };
     let mut room = usize::try_from(request.response_partition_limit)
         .unwrap_or(0)
-        .clamp(1, limits::PARTITIONS_A_PAGE_MAX);
+        .clamp(1, limits::PARTITIONS_PER_PAGE_MAX);
     let mut page = Vec::new();
     for &name in names.range(from..) {
         if !request.topics.is_empty()
-            && let Err(error) = listener.demand_topic(call, Operation::Describe, name)
+            && let Err(error) = listener.require_topic(call, Operation::Describe, name)
         {
             answer.topics.push(refused(name, error));
             continue;
@@ -79,7 +79,7 @@ pub(crate) async fn describe(
         }
     }
     view.first_leaders(&page.iter().map(|(topic, _)| topic.clone()).collect::<Vec<_>>()).await;
-    let outlook = listener.broker.liveness.outlook();
+    let outlook = listener.broker.liveness.snapshot();
     answer.topics.extend(page.into_iter().map(|(topic, range)| {
         let partitions = (0..).zip(&topic.partitions).skip(range.start).take(range.len());
         Topic::default()
@@ -87,7 +87,7 @@ pub(crate) async fn describe(
             .with_topic_id(metadata::uuid(topic.id))
             .with_is_internal(is_internal(&topic.name))
             .with_topic_authorized_operations(
-                listener.broker.admission.operations(&call.context, Resource::topic(&topic.name)),
+                listener.broker.admission.allowed_operations(&call.context, Resource::topic(&topic.name)),
             )
             .with_partitions(
                 partitions.map(|(index, record)| partition(listener, &outlook, record, index)).collect(),
@@ -98,7 +98,12 @@ pub(crate) async fn describe(
 
 /// Describes a partition. Having no leader is not an error in this API. The eligible leader replica (ELR) lists are
 /// empty, because a majority elects the leader.
-fn partition(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord, index: i32) -> Partition {
+fn partition(
+    listener: &ListenerState,
+    outlook: &LivenessSnapshot,
+    record: &PartitionRecord,
+    index: i32,
+) -> Partition {
     let told = metadata::partition(listener, outlook, record, index);
     Partition::default()
         .with_partition_index(index)

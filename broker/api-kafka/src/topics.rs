@@ -1,7 +1,7 @@
 //! CreateTopics, DeleteTopics, CreatePartitions and InitProducerId, which change the cluster's metadata.
 
 use super::call::Call;
-use super::errors::{self, OK, Refusal};
+use super::errors::{self, KafkaError, OK};
 use super::groups::warn_of_transactions;
 use super::listener::{ListenerState, text};
 use super::metadata;
@@ -21,10 +21,10 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::time::Monotonic;
-use raftline_services::admission::rights::Denial;
+use raftline_services::admission::permissions::Denial;
 use raftline_services::cluster::Reason;
-use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
+use raftline_shard::controller::configs::{CONFIG_KEYS, effective};
+use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::collections::{BTreeMap, HashMap};
 
 /// Handles CreateTopics, one topic at a time in request order.
@@ -42,7 +42,7 @@ pub(crate) async fn create(
         let name = topic.name.clone();
         let created = if named[&name] > 1 {
             Err(refused(ErrorCode::InvalidRequest, "the topic appears in the request more than once"))
-        } else if let Err(Denial(why)) = listener.broker.admission.demand_creation(&call.context, &name) {
+        } else if let Err(Denial(why)) = listener.broker.admission.require_create(&call.context, &name) {
             Err(refused(ErrorCode::TopicAuthorizationFailed, why))
         } else {
             create_one(listener, topic, request.validate_only, call.context.deadline).await
@@ -73,7 +73,7 @@ fn without_configs(result: CreatableTopicResult) -> CreatableTopicResult {
         .with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code())
 }
 
-fn refused(error: ErrorCode, why: impl Into<String>) -> Refusal {
+fn refused(error: ErrorCode, why: impl Into<String>) -> KafkaError {
     (error, why.into())
 }
 
@@ -82,7 +82,7 @@ async fn create_one(
     topic: CreatableTopic,
     validate_only: bool,
     deadline: Option<Monotonic>,
-) -> Result<CreatableTopicResult, Refusal> {
+) -> Result<CreatableTopicResult, KafkaError> {
     let mut assignment = topic.assignments;
     if !assignment.is_empty() && (topic.num_partitions != -1 || topic.replication_factor != -1) {
         let why =
@@ -124,7 +124,8 @@ async fn create_one(
     }
     let cluster = &listener.broker.cluster;
     let numbers = (partitions, replication);
-    let creation = cluster.creation(topic.name.to_string(), numbers, configs.clone(), assignment.clone());
+    let creation =
+        cluster.create_topic_command(topic.name.to_string(), numbers, configs.clone(), assignment.clone());
     let refused = |found| errors::placement(found, !assignment.is_empty());
     if validate_only {
         cluster.validate(&creation).map_err(refused)?;
@@ -138,13 +139,13 @@ async fn create_one(
         return Ok(described(CreatableTopicResult::default(), partitions, replication, &configs));
     }
     let partitions = match cluster.execute(creation, deadline).await.map_err(refused)? {
-        CoordinatorReply::TopicCreated { partitions, .. } => partitions,
-        CoordinatorReply::Done
-        | CoordinatorReply::Admitted(_)
-        | CoordinatorReply::ProducerId(_)
-        | CoordinatorReply::FeatureLevel(_)
-        | CoordinatorReply::SchemaRegistered(_)
-        | CoordinatorReply::Through(_) => 0,
+        ControllerReply::TopicCreated { partitions, .. } => partitions,
+        ControllerReply::Done
+        | ControllerReply::Admitted(_)
+        | ControllerReply::ProducerId(_)
+        | ControllerReply::FeatureLevel(_)
+        | ControllerReply::SchemaRegistered(_)
+        | ControllerReply::Through(_) => 0,
     };
     // This broker usually knows the topic by now. If not, the client gets these details from Metadata.
     let image = metadata::topic(listener, &topic.name);
@@ -206,7 +207,7 @@ pub(crate) async fn delete(
         };
         let named =
             found.as_ref().map(|found| found.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
-        if named.is_some_and(|name| listener.broker.admission.demand_deletion(&call.context, name).is_err()) {
+        if named.is_some_and(|name| listener.broker.admission.require_delete(&call.context, name).is_err()) {
             // Echo only the request's fields, so that a denial reveals neither an id's name nor a name's id.
             results.push(
                 DeletableTopicResult::default()
@@ -230,7 +231,7 @@ pub(crate) async fn delete(
             }
         };
         // The id prevents deleting a newer topic that has taken the name.
-        let deletion = CoordinatorCommand::DeleteTopic { name: name.to_string(), id };
+        let deletion = ControllerCommand::DeleteTopic { name: name.to_string(), id };
         let deleted = listener.broker.cluster.execute(deletion, call.context.deadline).await;
         let result = result.with_name(Some(name));
         results.push(match deleted {
@@ -238,7 +239,7 @@ pub(crate) async fn delete(
             Err(refused) => {
                 let code = match refused.reason {
                     Reason::UnknownTopic => unknown,
-                    reason => errors::undecided(reason),
+                    reason => errors::controller_code(reason),
                 };
                 result.with_error_code(code.code()).with_error_message(Some(text(refused.text)))
             }
@@ -257,7 +258,7 @@ pub(crate) async fn add_partitions(
     for topic in request.topics {
         let there = metadata::topic(listener, &topic.name).map(|image| image.partitions.len());
         let count = u32::try_from(topic.count).unwrap_or(0);
-        let done = if let Err(denied) = listener.demand(call, Operation::Alter, Resource::topic(&topic.name))
+        let done = if let Err(denied) = listener.require(call, Operation::Alter, Resource::topic(&topic.name))
         {
             Err(denied)
         } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
@@ -269,7 +270,7 @@ pub(crate) async fn add_partitions(
             let wanted = topic.assignments.into_iter().flatten().map(|partition| partition.broker_ids);
             let (name, assignment) = (topic.name.to_string(), assigned(wanted));
             let wants_places = !assignment.is_empty();
-            let more = CoordinatorCommand::AddPartitions { name, total: count, assignment };
+            let more = ControllerCommand::AddPartitions { name, total: count, assignment };
             let cluster = &listener.broker.cluster;
             let done = match request.validate_only {
                 true => cluster.validate(&more),
@@ -294,13 +295,13 @@ pub(crate) async fn init_producer(
 ) -> InitProducerIdResponse {
     let answer = InitProducerIdResponse::default().with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
     if let Some(id) = &request.transactional_id {
-        if let Err((error, _)) = listener.demand(call, Operation::Write, Resource::transactional_id(id)) {
+        if let Err((error, _)) = listener.require(call, Operation::Write, Resource::transactional_id(id)) {
             return answer.with_error_code(error.code());
         }
         warn_of_transactions(listener, call);
         return answer.with_error_code(ErrorCode::InvalidRequest.code());
     }
-    if listener.broker.admission.demand_producer_id(&call.context).is_err() {
+    if listener.broker.admission.require_producer_id(&call.context).is_err() {
         return answer.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
     }
     match listener.broker.cluster.producer_id().await {
@@ -312,7 +313,7 @@ pub(crate) async fn init_producer(
             let code = match refused.reason {
                 // Java producers retry after this code.
                 Reason::NotLeader | Reason::Busy => ErrorCode::CoordinatorNotAvailable,
-                reason => errors::undecided(reason),
+                reason => errors::controller_code(reason),
             };
             answer.with_error_code(code.code())
         }

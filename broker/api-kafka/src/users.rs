@@ -1,7 +1,7 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554). Responses never contain a salt or a key.
 
 use super::call::Call;
-use super::errors::{self, Refusal, outcome};
+use super::errors::{self, KafkaError, outcome};
 use super::listener::{ListenerState, text};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -15,7 +15,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{AccessRecord, ScramMechanism};
 use raftline_services::cluster::access::credential;
-use raftline_shard::coordinator::access::check;
+use raftline_shard::controller::access::check;
 use raftline_shard::image::access::Access;
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ pub(crate) async fn describe(
     call: &Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let found = listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused);
+    let found =
+        listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error);
     let mut results = Vec::new();
     if let Ok(access) = &found {
         let mut named: BTreeMap<&str, usize> = BTreeMap::new();
@@ -53,7 +54,7 @@ fn described(access: &Access, user: &str, times_named: usize) -> DescribeUserScr
     });
     let found: Vec<_> = found.collect();
     let (error, why) = outcome(match times_named {
-        2.. => Err(twice()),
+        2.. => Err(duplicate_credential()),
         _ if found.is_empty() => Err(not_found()),
         _ => Ok(()),
     });
@@ -79,17 +80,24 @@ pub(crate) async fn alter(
         .upsertions
         .iter()
         .for_each(|it| asked.entry(&it.name).or_default().push((it.mechanism, Some(it))));
-    let (access, mut results) =
-        (listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused), Vec::new());
+    let (access, mut results) = (
+        listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error),
+        Vec::new(),
+    );
     for (user, asked) in asked {
         let done = async {
             listener
                 .broker
                 .admission
-                .demand_credential(&call.context, user)
+                .require_credential_change(&call.context, user)
                 .map_err(|denial| (ErrorCode::ClusterAuthorizationFailed, denial.0))?;
             let changes = changes(&access.clone()?, user, &asked)?;
-            listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused)
+            listener
+                .broker
+                .cluster
+                .change_access(&call.context, &changes)
+                .await
+                .map_err(errors::controller_error)
         };
         let (error, why) = outcome(done.await);
         results.push(
@@ -106,7 +114,7 @@ fn changes(
     access: &Access,
     user: &str,
     asked: &[CredentialChange<'_>],
-) -> Result<Vec<AccessRecord>, Refusal> {
+) -> Result<Vec<AccessRecord>, KafkaError> {
     let unacceptable = |why| (ErrorCode::UnacceptableCredential, why);
     let changes = asked.iter().enumerate().map(|(at, &(code, new))| {
         let unknown = || {
@@ -117,7 +125,7 @@ fn changes(
         };
         let mechanism = ScramMechanism::from_code(code).ok_or_else(unknown)?;
         if asked[..at].iter().any(|(earlier, _)| *earlier == code) {
-            return Err(twice());
+            return Err(duplicate_credential());
         }
         if new.is_none() && !access.credentials.contains_key(&(user.into(), mechanism)) {
             return Err(not_found());
@@ -135,10 +143,10 @@ fn changes(
     changes.collect()
 }
 
-fn twice() -> Refusal {
+fn duplicate_credential() -> KafkaError {
     (ErrorCode::DuplicateResource, "the credential appears in the request more than once".to_owned())
 }
 
-fn not_found() -> Refusal {
+fn not_found() -> KafkaError {
     (ErrorCode::ResourceNotFound, "the user has no such credential".to_owned())
 }

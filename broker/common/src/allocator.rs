@@ -26,7 +26,7 @@ pub fn keep_large_buffers() {
 /// burst.
 pub fn trim() {
     TRIMS.fetch_add(1, Ordering::Relaxed);
-    trim_own_end();
+    trim_thread_arena();
 
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` may be called by any thread at any time, and touches only free memory.
@@ -38,7 +38,7 @@ pub fn trim() {
 /// Releases the free top of this thread's arena, which `malloc_trim` skips, at most once after each [`trim`]. glibc
 /// releases the top when it exceeds the trim threshold, so this allocates and frees enough untouched buffers to exceed
 /// it.
-pub fn trim_own_end() {
+pub fn trim_thread_arena() {
     thread_local!(static SEEN: Cell<u32> = const { Cell::new(0) });
     let trims = TRIMS.load(Ordering::Relaxed);
     if SEEN.replace(trims) != trims {

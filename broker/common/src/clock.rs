@@ -11,7 +11,7 @@ use raftline_proto::time::{Monotonic, Now, Timestamp};
 /// The monotonic clock keeps running while the machine is suspended. Deadlines therefore expire during a suspension,
 /// and the wall clock does not appear to jump after it.
 ///
-/// The reported wall time advances from the last trusted reading of the system clock ([`Clock::follow`]), or from the
+/// The reported wall time advances from the last trusted reading of the system clock ([`Clock::sync_to_system`]), or from the
 /// reading at startup. A system clock that was just set to another day thus affects no record, offset or group.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
@@ -27,7 +27,7 @@ impl Clock {
     pub fn start() -> Self {
         // The leak happens once per process.
         let clock = Self { started: micros_since_boot(), ahead: Box::leak(Box::default()) };
-        clock.follow(0);
+        clock.sync_to_system(0);
         clock
     }
 
@@ -41,12 +41,12 @@ impl Clock {
 
     /// Returns the monotonic time and the system's uncorrected wall time, for the clock skew check.
     #[must_use]
-    pub fn of_the_machine(&self) -> Now {
+    pub fn system_now(&self) -> Now {
         Now { monotonic: self.monotonic(), wall: Self::wall() }
     }
 
     /// Sets the reported wall time to the system clock minus `ahead_of_right`, its known error in milliseconds.
-    pub fn follow(&self, ahead_of_right: i64) {
+    pub fn sync_to_system(&self, ahead_of_right: i64) {
         let ahead = Self::wall_micros().saturating_sub(micros(self.monotonic()));
         self.ahead.store(ahead.saturating_sub(ahead_of_right.saturating_mul(1000)), Ordering::Relaxed);
     }
@@ -73,7 +73,7 @@ impl Clock {
     /// Returns the wall time minus the time since boot, in milliseconds. The value changes only when the system clock
     /// is set, and is the same for all processes of the machine.
     #[must_use]
-    pub fn ahead_of_machine() -> i64 {
+    pub fn boot_wall_time() -> i64 {
         let since_boot = i64::try_from(micros_since_boot() / 1000).unwrap_or(i64::MAX);
         Self::wall().get().saturating_sub(since_boot)
     }
@@ -122,11 +122,11 @@ mod tests {
         const DAY: i64 = 24 * 3_600_000;
         let clock = Clock::start();
         let copy = clock;
-        clock.follow(DAY);
-        let (told, machine) = (copy.now().wall.get(), copy.of_the_machine().wall.get());
+        clock.sync_to_system(DAY);
+        let (told, machine) = (copy.now().wall.get(), copy.system_now().wall.get());
         // Allow an hour, since the test may be paused between the two readings.
         assert!((machine - told - DAY).abs() < 3_600_000, "{told} {machine}");
-        clock.follow(0);
+        clock.sync_to_system(0);
         assert!((copy.now().wall.get() - machine).abs() < 3_600_000);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Roughly the longest that entries are durable only in the journal. Such entries keep their files open, so this is
-/// well below `REST_INTERVAL`.
+/// well below `IDLE_LOG_INTERVAL`.
 pub const LAP_AGE: Duration = Duration::from_secs(10);
 
 /// The maximum bytes read for fetches and peers that are not yet written to sockets. Beyond it, a fetch gets one batch

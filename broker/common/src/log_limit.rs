@@ -18,9 +18,9 @@ struct Recent {
     /// The start of the current period.
     begun: Option<Monotonic>,
     /// The lines logged in the current period.
-    said: u32,
+    logged: u32,
     /// The lines suppressed since the last logged one.
-    left_out: u64,
+    suppressed: u64,
 }
 
 impl LogLimit {
@@ -40,32 +40,32 @@ impl LogLimit {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.begun.is_none_or(|begun| now >= begun + self.period) {
             state.begun = Some(now);
-            state.said = 0;
+            state.logged = 0;
         }
-        if state.said == self.lines {
-            state.left_out += 1;
+        if state.logged == self.lines {
+            state.suppressed += 1;
             return None;
         }
-        state.said += 1;
-        Some(std::mem::take(&mut state.left_out))
+        state.logged += 1;
+        Some(std::mem::take(&mut state.suppressed))
     }
 }
 
 /// A limit of one log line per name and period.
 #[derive(Debug)]
-pub struct OnceEach {
+pub struct KeyedLogLimit {
     period: Duration,
-    told: Mutex<BTreeMap<String, Monotonic>>,
+    last_logged: Mutex<BTreeMap<String, Monotonic>>,
 }
 
-impl OnceEach {
+impl KeyedLogLimit {
     pub const fn new(period: Duration) -> Self {
-        Self { period, told: Mutex::new(BTreeMap::new()) }
+        Self { period, last_logged: Mutex::new(BTreeMap::new()) }
     }
 
     /// Returns whether a line about `name` may be logged now.
     pub fn admit(&self, name: &str, now: Monotonic) -> bool {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
         told.retain(|_, since| now < *since + self.period);
         if told.contains_key(name) || told.len() == NAMES_MAX {
             return false;
@@ -84,14 +84,14 @@ mod tests {
 
     #[test]
     fn each_name_is_limited_separately() {
-        let lines = OnceEach::new(Duration::from_secs(60));
+        let lines = KeyedLogLimit::new(Duration::from_secs(60));
         let at = |seconds: u64| Monotonic(seconds * 1_000_000);
         assert!(lines.admit("a", at(5)) && lines.admit("b", at(6)));
         assert!(!lines.admit("a", at(64)) && lines.admit("a", at(65)) && !lines.admit("b", at(65)));
         for name in 0..1000 {
             lines.admit(&name.to_string(), at(65));
         }
-        assert_eq!(lines.told.lock().unwrap().len(), NAMES_MAX);
+        assert_eq!(lines.last_logged.lock().unwrap().len(), NAMES_MAX);
     }
 
     #[test]

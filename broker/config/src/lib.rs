@@ -15,7 +15,7 @@ mod sources;
 mod tests;
 
 use crate::security::SecurityConfig;
-use raftline_identity::Copies;
+use raftline_identity::CopyPolicy;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
@@ -79,7 +79,7 @@ pub struct Config {
     /// The raw value and origin of every key.
     pub values: Values,
     /// Whether a copied data directory is accepted.
-    pub copies: Copies,
+    pub copies: CopyPolicy,
     /// The token of the one copy that may be adopted.
     pub copy_token: Option<String>,
     pub timings: Timings,
@@ -96,9 +96,9 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
     /// The interval between heartbeats to each peer.
-    pub alive_interval: Duration,
+    pub heartbeat_interval: Duration,
     /// The heartbeat timeout, after which a peer counts as down.
-    pub alive_lapse: Duration,
+    pub heartbeat_timeout: Duration,
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
     /// How long a leader waits for a follower's response before it resends.
@@ -207,7 +207,7 @@ fn parse_with(
 /// Returns a warning for each `RAFTLINE_*` environment variable that is not a known setting. Without it, a misspelt
 /// variable would go unnoticed until the setting is needed.
 #[must_use]
-pub fn variables_that_nobody_reads() -> Vec<String> {
+pub fn unknown_variable_warnings() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let line = |(name, nearest): (String, Option<String>)| match nearest {
         Some(nearest) => {
@@ -229,7 +229,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     let reader = Reader { values };
     let dev: bool = reader.required("dev", "true or false", |text| text.parse().ok())?;
     let adopts_copy: bool = reader.required("adopt-copy", "true or false", |text| text.parse().ok())?;
-    let copies = if adopts_copy { Copies::Taken } else { Copies::Refused };
+    let copies = if adopts_copy { CopyPolicy::Adopted } else { CopyPolicy::Refused };
     let node = NodeId(reader.number("node-id", 1, u64::from(u32::MAX))?);
     let name_rule = "1 to 255 letters, digits, dots, underscores or dashes";
     let cluster_name = reader.required("cluster", name_rule, |text| {
@@ -374,8 +374,8 @@ impl Reader<'_> {
 
     fn timings(&self) -> Result<Timings, ConfigError> {
         let timings = Timings {
-            alive_interval: self.duration("alive-interval-ms", 10, 10_000)?,
-            alive_lapse: self.duration("alive-lapse-ms", 50, 60_000)?,
+            heartbeat_interval: self.duration("alive-interval-ms", 10, 10_000)?,
+            heartbeat_timeout: self.duration("alive-lapse-ms", 50, 60_000)?,
             election_timeout_min: self.duration("election-timeout-min-ms", 10, 60_000)?,
             election_timeout_max: self.duration("election-timeout-max-ms", 20, 120_000)?,
             resend: self.duration("resend-ms", 10, 60_000)?,
@@ -389,8 +389,8 @@ impl Reader<'_> {
             drain: self.duration("drain-timeout-ms", 0, 600_000)?,
             broker_session: self.duration("broker-session-timeout-ms", 100, 600_000)?,
         };
-        if timings.alive_lapse < timings.alive_interval * 3 {
-            let least = timings.alive_interval.as_millis() * 3;
+        if timings.heartbeat_timeout < timings.heartbeat_interval * 3 {
+            let least = timings.heartbeat_interval.as_millis() * 3;
             return Err(self.invalid("alive-lapse-ms", &format!("at least three alive-interval-ms, {least}")));
         }
         if timings.election_timeout_max < timings.election_timeout_min * 3 / 2 {
@@ -508,7 +508,7 @@ impl Reader<'_> {
         let value = self.values.get(key);
         ConfigError::Invalid {
             key,
-            value: value.map(|value| security_options::shown(&value.texts)).unwrap_or_default(),
+            value: value.map(|value| security_options::redacted(&value.texts)).unwrap_or_default(),
             origin: value.map_or(Origin::Default, |value| value.origin.clone()),
             expected: expected.to_owned(),
         }

@@ -29,7 +29,7 @@ pub fn filter(text: &str) -> Option<Targets> {
 
 /// Returns the most verbose level that the filter enables for any module.
 #[must_use]
-pub fn most(filter: &Targets) -> LevelFilter {
+pub fn max_level(filter: &Targets) -> LevelFilter {
     Layer::<Registry>::max_level_hint(filter).unwrap_or(LevelFilter::TRACE)
 }
 
@@ -107,8 +107,8 @@ mod tests {
         let info_and_more = filter("info, raftline_broker::peer=debug").expect("a filter");
         assert!(info_and_more.would_enable("raftline_broker::peer", &tracing::Level::DEBUG));
         assert!(!info_and_more.would_enable("h2", &tracing::Level::DEBUG));
-        assert_eq!(most(&info_and_more), LevelFilter::DEBUG);
-        assert_eq!(most(&filter("warn").expect("a level")), LevelFilter::WARN);
+        assert_eq!(max_level(&info_and_more), LevelFilter::DEBUG);
+        assert_eq!(max_level(&filter("warn").expect("a level")), LevelFilter::WARN);
         assert!(filter("inof").is_none());
     }
 }

@@ -62,15 +62,15 @@ impl Security {
     /// Returns the problems that will lock out clients or brokers unless an operator fixes them.
     pub fn warnings(&self, now: Timestamp) -> Vec<String> {
         let certificates = self.certificates.iter().flat_map(|certificates| certificates.warnings(now));
-        certificates.chain(self.token_keys.as_ref().and_then(|keys| keys.trouble.get())).collect()
+        certificates.chain(self.token_keys.as_ref().and_then(|keys| keys.reload_error.get())).collect()
     }
 }
 
 /// The error of the latest reload, if it failed.
 #[derive(Debug, Default)]
-struct ReloadTrouble(parking_lot::Mutex<Option<String>>);
+struct LastReloadError(parking_lot::Mutex<Option<String>>);
 
-impl ReloadTrouble {
+impl LastReloadError {
     /// Stores the result of a reload, and logs an error that differs from the previous one.
     fn set(&self, now: Option<String>) {
         let before = std::mem::replace(&mut *self.0.lock(), now.clone());

@@ -65,7 +65,7 @@ impl Reader<'_> {
             acls,
             super_users: self.super_users()?,
             allows_without_acl: self.switch("allow-everyone-if-no-acl-found")?.unwrap_or_default(),
-            tells_users_apart,
+            identifies_users: tells_users_apart,
             audits: self.switch("audit")?.unwrap_or(tells_users_apart),
             connections: ConnectionLimits {
                 count: self.by_listener("max-connections", kafka)?,
@@ -75,7 +75,7 @@ impl Reader<'_> {
             insecure_listen: self.switch("insecure-listen")?.unwrap_or_default(),
         };
         let has_peers = self.texts("peer").count() > 1 || self.values.get("join").is_some();
-        if has_peers && peers != PeerTls::Required && !config.takes_uncertified_peers() {
+        if has_peers && peers != PeerTls::Required && !config.accepts_uncertified_peers() {
             let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
             return Err(self.invalid(
                 key,
@@ -236,7 +236,7 @@ fn jwks_source(text: &str) -> Option<String> {
 }
 
 /// Returns a value for display. Hides PEM data given in place of a path, and URLs that may contain secrets.
-pub(crate) fn shown(texts: &[String]) -> String {
+pub(crate) fn redacted(texts: &[String]) -> String {
     let value = texts.join(",");
     match value.split_once("://") {
         _ if value.contains(PEM) => "(hidden)".to_owned(),

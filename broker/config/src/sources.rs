@@ -62,7 +62,7 @@ impl Values {
     /// Returns every key's value and origin as a JSON object.
     pub fn document(&self) -> String {
         let entries = KEYS.iter().map(|key| {
-            let (value, origin) = self.shown(key).unzip();
+            let (value, origin) = self.redacted(key).unzip();
             (key.name, serde_json::json!({ "value": value, "origin": origin }))
         });
         format!("{}\n", entries.collect::<serde_json::Value>())
@@ -71,14 +71,14 @@ impl Values {
     /// Returns every key with its value, source and help text, for the console.
     pub fn documented(&self) -> impl Iterator<Item = serde_json::Value> {
         KEYS.iter().map(|key| {
-            let (value, source) = self.shown(key).unzip();
+            let (value, source) = self.redacted(key).unzip();
             serde_json::json!({ "name": key.name, "value": value, "source": source, "documentation": key.help })
         })
     }
 
     /// Returns a key's value, with secrets hidden, and its origin.
-    fn shown(&self, key: &Key) -> Option<(String, String)> {
-        self.get(key.name).map(|it| (crate::security_options::shown(&it.texts), it.origin.to_string()))
+    fn redacted(&self, key: &Key) -> Option<(String, String)> {
+        self.get(key.name).map(|it| (crate::security_options::redacted(&it.texts), it.origin.to_string()))
     }
 
     /// Returns one line per key, with its name, value and origin.
@@ -86,7 +86,7 @@ impl Values {
         let mut text = String::new();
         for key in KEYS {
             let (value, origin) = match self.0.get(key.name) {
-                Some(value) => (crate::security_options::shown(&value.texts), value.origin.to_string()),
+                Some(value) => (crate::security_options::redacted(&value.texts), value.origin.to_string()),
                 None => ("-".to_owned(), "not set".to_owned()),
             };
             text.push_str(&format!("{:<24} {value:<40} {origin}\n", key.name));

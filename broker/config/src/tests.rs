@@ -67,8 +67,8 @@ fn a_flag_wins_over_environment_over_file_over_default() {
     let config = config(&args, &environment);
     assert_eq!(config.workers, 7);
     assert_eq!(config.timings.resend, Duration::from_millis(400));
-    assert_eq!(config.timings.alive_interval, Duration::from_millis(50));
-    assert_eq!(config.timings.alive_lapse, Duration::from_millis(1000));
+    assert_eq!(config.timings.heartbeat_interval, Duration::from_millis(50));
+    assert_eq!(config.timings.heartbeat_timeout, Duration::from_millis(1000));
 }
 
 fn listing(args: &[&str], environment: &[(&str, &str)]) -> (String, Option<String>) {

@@ -45,7 +45,7 @@ pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count");
     let maps = maps.ok().and_then(|text| text.trim().parse().ok());
     let disk = rustix::fs::statvfs(data_dir)?;
-    Ok(least(descriptors, maps, disk.f_blocks.saturating_mul(disk.f_frsize)))
+    Ok(capacity_for(descriptors, maps, disk.f_blocks.saturating_mul(disk.f_frsize)))
 }
 
 /// The connection limit of each API. The defaults leave almost half of the non-replica descriptors to the rest of the
@@ -73,7 +73,8 @@ impl Connections {
     #[must_use]
     pub fn of_this_process(requested: &RequestedConnections) -> Self {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        let (default, wanted) = (Self::among(descriptors), Self::among(descriptors).raised_to(requested));
+        let (default, wanted) =
+            (Self::defaults_for(descriptors), Self::defaults_for(descriptors).raised_to(requested));
         let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else { return wanted };
         // No single API may use the last eighth of the descriptors.
         let available = descriptors - descriptors / 8;
@@ -103,8 +104,9 @@ impl Connections {
         }
     }
 
-    fn among(descriptors: Option<u64>) -> Self {
-        let apart = descriptors.map_or(DESCRIPTORS_APART_MAX, |all| (all / 2).min(DESCRIPTORS_APART_MAX));
+    fn defaults_for(descriptors: Option<u64>) -> Self {
+        let apart =
+            descriptors.map_or(RESERVED_DESCRIPTORS_MAX, |all| (all / 2).min(RESERVED_DESCRIPTORS_MAX));
         let part = |of: u64| {
             usize::try_from(apart / of).unwrap_or(usize::MAX).clamp(CONNECTIONS_MIN, limits::CONNECTIONS_MAX)
         };
@@ -112,9 +114,9 @@ impl Connections {
     }
 }
 
-fn least(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) -> Capacity {
-    let of_descriptors = |all: u64| (all - (all / 2).min(DESCRIPTORS_APART_MAX), Bound::Descriptors(all));
-    let of_maps = |all: u64| (all.saturating_sub(MAPS_APART), Bound::Maps(all));
+fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) -> Capacity {
+    let of_descriptors = |all: u64| (all - (all / 2).min(RESERVED_DESCRIPTORS_MAX), Bound::Descriptors(all));
+    let of_maps = |all: u64| (all.saturating_sub(RESERVED_MAPS), Bound::Maps(all));
     let bounds = [
         descriptors.map(of_descriptors),
         maps.map(of_maps),
@@ -126,7 +128,7 @@ fn least(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) -> Capaci
 }
 
 /// The most descriptors that are set aside for connections and other uses than replicas.
-const DESCRIPTORS_APART_MAX: u64 = 8192;
+const RESERVED_DESCRIPTORS_MAX: u64 = 8192;
 
 /// The lowest limit of an API. Fewer slots would lock out a small cluster's brokers and its operator.
 const CONNECTIONS_MIN: usize = 16;
@@ -135,7 +137,7 @@ const CONNECTIONS_MIN: usize = 16;
 const PEER_CONNECTIONS: usize = 1024;
 
 /// The memory maps that are set aside for libraries, stacks and the allocator.
-const MAPS_APART: u64 = 1024;
+const RESERVED_MAPS: u64 = 1024;
 
 /// The disk space counted per replica: several times its first segment allocation, directory and state file entry.
 const REPLICA_BYTES_MIN: u64 = 64 << 10;
@@ -146,19 +148,19 @@ mod tests {
 
     #[test]
     fn capacity_is_bound_by_the_scarcest_resource() {
-        let found = least(Some(256), Some(65_530), 1 << 40);
+        let found = capacity_for(Some(256), Some(65_530), 1 << 40);
         assert_eq!(found, Capacity { replicas: 128, bound: Bound::Descriptors(256) });
-        assert_eq!(least(Some(65_536), Some(65_530), 1 << 40).replicas, 57_344);
-        let found = least(Some(1 << 20), Some(65_530), 1 << 40);
+        assert_eq!(capacity_for(Some(65_536), Some(65_530), 1 << 40).replicas, 57_344);
+        let found = capacity_for(Some(1 << 20), Some(65_530), 1 << 40);
         assert_eq!(found, Capacity { replicas: 64_506, bound: Bound::Maps(65_530) });
-        let found = least(None, None, 64 << 20);
+        let found = capacity_for(None, None, 64 << 20);
         assert_eq!(found, Capacity { replicas: 1024, bound: Bound::Disk(64 << 20) });
-        assert_eq!(least(Some(0), Some(0), 0).replicas, 1, "never unknown");
+        assert_eq!(capacity_for(Some(0), Some(0), 0).replicas, 1, "never unknown");
     }
 
     #[test]
     fn max_connections_raises_the_default() {
-        let default = Connections::among(None);
+        let default = Connections::defaults_for(None);
         let kafka = |listeners: &[Option<u32>]| {
             default.raised_to(&RequestedConnections { kafka: listeners.to_vec(), ..<_>::default() }).kafka
         };
@@ -171,7 +173,7 @@ mod tests {
     #[test]
     fn connections_leave_descriptors_for_the_rest() {
         let among = |descriptors| {
-            let Connections { grpc, kafka, http } = Connections::among(descriptors);
+            let Connections { grpc, kafka, http } = Connections::defaults_for(descriptors);
             (grpc, kafka, http)
         };
         assert_eq!(among(Some(256)), (25, 42, 16));

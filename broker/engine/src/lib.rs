@@ -7,13 +7,13 @@
 //! - Requests and responses: [`handle`], [`inbox`], [`seat`], [`payload`], `completion`, `sinks`, `window`,
 //!   [`fetch_budget`], [`coordinator`] and [`machine_log`].
 //! - Background I/O: [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer` and `disk_probe`.
-//! - Startup: [`shard_dirs`], `resharding`, [`readmission`] and `clock_note`.
-//! - Published state: [`view`], `leaderships` and `leader_news`. [`pulse`] sends the heartbeats.
-//! - Telemetry: `engine_counts`, `refusals`, `latency`, `tracer` and `leader_lines`.
+//! - Startup: [`shard_dirs`], `resharding`, [`readmission`] and `clock_file`.
+//! - Published state: [`view`], `leaderships` and `leader_broadcast`. [`pulse`] sends the heartbeats.
+//! - Telemetry: `metrics`, `refusals`, `latency`, `tracer` and `leader_lines`.
 
 pub mod background;
 pub mod capacity;
-pub mod eager;
+pub mod inline_waker;
 pub mod limits;
 mod panic_guard;
 pub mod telemetry;
@@ -32,31 +32,31 @@ use raftline_executor::shard_dirs;
 use raftline_proto::ids::NodeId;
 use raftline_shard::ClockDoubt;
 use raftline_shard::config::ShardConfig;
-use raftline_shard::pulse::Pulse;
+use raftline_shard::heartbeat::HeartbeatMonitor;
 use raftline_shard::types::Condition;
 use raftline_shard::types::{DiskSpace, Event, LivenessChange};
 use raftline_storage::{RealDisk, StateError, logs_dir};
 use tokio::sync::mpsc;
 
 use crate::background::disk_probe::DiskProbe;
-use crate::background::freer::Freer;
-use crate::background::preallocator::{Finding, Preallocator};
-use crate::background::scrubber::{Scrubber, Sighting};
+use crate::background::file_reclaimer::FileReclaimer;
+use crate::background::preallocator::{Preallocator, PreallocatorEvent};
+use crate::background::scrubber::{ScrubEvent, Scrubber};
 use crate::background::sync_pool::SyncPool;
 use crate::background::thread_pool::{Queued, ThreadPool};
 use crate::threads::completion::Completion;
 use crate::threads::handle::Shards;
+use crate::threads::heartbeat::{HeartbeatEvent, HeartbeatSender, HeartbeatThread, ShardActivity};
 use crate::threads::inbox::InboxBounds;
-use crate::threads::pulse::{PulseEvent, PulseLine, PulseThread, ShardActivity};
 use crate::threads::shard_thread::{ShardLinks, ShardThread};
-use crate::threads::{inbox, pulse};
+use crate::threads::{heartbeat, inbox};
 use crate::view::NodeView;
 use raftline_common::clock::Clock;
 use raftline_executor::payload::PeerSender;
 use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_executor::{CompactionJob, Executor, FileWork, OpenJob, ReadJob};
 use raftline_identity::ballast;
-use raftline_identity::{Copies, Recorded};
+use raftline_identity::{CopyPolicy, Recorded};
 
 /// The settings for starting an engine.
 pub struct EngineOptions {
@@ -73,7 +73,7 @@ pub struct EngineOptions {
     /// The state file generations that the directory's identity requires. See [`shard_dirs::check_promised`].
     pub promised: Vec<u64>,
     /// Whether to accept state files that were copied from elsewhere.
-    pub copies: Copies,
+    pub copies: CopyPolicy,
     /// Set if the wall clock jumped since a broker last ran on this directory.
     pub clock_doubt: Option<ClockDoubt>,
     /// The shared count of durable state file records, which the shards raise.
@@ -101,15 +101,15 @@ pub struct Engine {
     shards: Shards,
     view: Arc<NodeView>,
     threads: Vec<JoinHandle<io::Result<()>>>,
-    pulse: PulseLine,
-    pulse_thread: JoinHandle<()>,
+    heartbeat: HeartbeatSender,
+    heartbeat_thread: JoinHandle<()>,
     pool: Arc<SyncPool<RealDisk>>,
     openers: Arc<ThreadPool<(usize, OpenJob<RealDisk>)>>,
     readers: Arc<ThreadPool<(usize, ReadJob<RealDisk>)>>,
-    filer: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
+    file_workers: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
     compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     preallocator: Preallocator<RealDisk>,
-    freer: JoinHandle<()>,
+    reclaimer: JoinHandle<()>,
     scrubber: Scrubber,
     _disk_probe: DiskProbe,
     drained: mpsc::UnboundedReceiver<usize>,
@@ -141,7 +141,7 @@ impl Engine {
             configs.iter().map(|_| inbox::inbox(InboxBounds::default())).unzip();
         let shards = Shards::new(senders);
         let view = Arc::new(NodeView::default());
-        let (pulse, pulse_inbox) = pulse::line();
+        let (pulse, pulse_inbox) = heartbeat::channel();
         let busy = Arc::new(ShardActivity::new(configs.len()));
         let pool = {
             let shards = shards.clone();
@@ -153,24 +153,24 @@ impl Engine {
             let open = move |(shard, job): (usize, OpenJob<RealDisk>)| {
                 shards.notify(shard, Completion::Opened(Box::new(job.run())));
             };
-            Arc::new(ThreadPool::start("open", limits::OPEN_LANES, open)?)
+            Arc::new(ThreadPool::start("open", limits::OPEN_THREADS, open)?)
         };
         let readers = {
             let shards = shards.clone();
             let read = move |(shard, job): (usize, ReadJob<RealDisk>)| {
                 shards.notify(shard, Completion::Read(Box::new(job.run())));
-                raftline_common::allocator::trim_own_end();
+                raftline_common::allocator::trim_thread_arena();
             };
-            Arc::new(ThreadPool::start("read", limits::READ_LANES, read)?)
+            Arc::new(ThreadPool::start("read", limits::READ_THREADS, read)?)
         };
         let filer = {
             let shards = shards.clone();
             let work_on = move |(shard, work): (usize, FileWork<RealDisk>)| {
                 shards.notify(shard, Completion::FilesDone(Box::new(work.run())));
             };
-            Arc::new(ThreadPool::start("files", limits::FILE_LANES, work_on)?)
+            Arc::new(ThreadPool::start("files", limits::FILE_THREADS, work_on)?)
         };
-        let freer = Freer {
+        let freer = FileReclaimer {
             disk: disk.clone(),
             data_dir: data_dir.clone(),
             reserve_bytes,
@@ -183,16 +183,16 @@ impl Engine {
             let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
                 shards.notify(shard, Completion::Compacted(Box::new(job.run())));
             };
-            Arc::new(ThreadPool::start("compact", limits::COMPACTION_LANES, compact)?)
+            Arc::new(ThreadPool::start("compact", limits::COMPACTION_THREADS, compact)?)
         };
         let preallocator = {
             let (shards, pulse, kept_in) = (shards.clone(), pulse.clone(), data_dir.clone());
             Preallocator::start(disk.clone(), data_dir.clone(), reserve_bytes, move |finding| {
                 match finding {
-                    Finding::Allocated { shard, group, allocation, result } => {
+                    PreallocatorEvent::Allocated { shard, group, allocation, result } => {
                         shards.notify(shard, Completion::Allocated { group, allocation, result });
                     }
-                    Finding::NoRoom => match ballast::give(&kept_in) {
+                    PreallocatorEvent::NoRoom => match ballast::release_some(&kept_in) {
                         Ok(true) => tracing::warn!(
                             "the disk is full: using part of the space reserved for startup to write \
                              cluster metadata"
@@ -202,14 +202,14 @@ impl Engine {
                             tracing::warn!(%error, "failed to use the disk space reserved for startup")
                         }
                     },
-                    Finding::Space(space) => {
+                    PreallocatorEvent::Space(space) => {
                         log_space(space);
                         if space == DiskSpace::Enough
-                            && let Err(error) = ballast::keep(&kept_in)
+                            && let Err(error) = ballast::reserve(&kept_in)
                         {
                             tracing::warn!(%error, "failed to reserve disk space for the next start");
                         }
-                        pulse.tell(PulseEvent::Full(space != DiskSpace::Enough));
+                        pulse.send(HeartbeatEvent::Full(space != DiskSpace::Enough));
                         // Node-level broadcasts are never rejected: see `Shards::submit`.
                         let _ = shards.submit(Event::DiskSpace(space));
                     }
@@ -220,11 +220,11 @@ impl Engine {
             let shards = shards.clone();
             let count = configs.len() as u64;
             Scrubber::start(disk.clone(), logs_dir(&data_dir), move |sighting| match sighting {
-                Sighting::Suspect(suspect) => {
+                ScrubEvent::Suspect(suspect) => {
                     let shard = usize::try_from(suspect.group.0 % count).expect("one of the shards");
                     shards.notify(shard, Completion::Suspect(suspect));
                 }
-                Sighting::Files(listing) => (0..shards.count())
+                ScrubEvent::Files(listing) => (0..shards.count())
                     .for_each(|shard| shards.notify(shard, Completion::Listed(Arc::clone(&listing)))),
             })?
         };
@@ -232,16 +232,16 @@ impl Engine {
         let own = configs.first().map_or(NodeId(0), |config| config.node);
         if let Some(doubt) = clock_doubt {
             // The shards must know this before their first decision. The heartbeat thread repeats it later.
-            clock.follow(doubt.ahead.unwrap_or(0));
+            clock.sync_to_system(doubt.ahead.unwrap_or(0));
             view.set_clock_doubt(Some(doubt));
             let condition = Condition { clock_off: true, ..Condition::default() };
             let _ =
                 shards.submit(Event::Liveness { peer: own, change: LivenessChange::Condition(condition) });
         }
-        let pulse_thread = PulseThread {
+        let pulse_thread = HeartbeatThread {
             own,
-            said: Condition::default(),
-            pulse: heart(&configs, capacity.replicas, clock, clock_doubt),
+            logged_condition: Condition::default(),
+            heartbeat: new_heartbeat(&configs, capacity.replicas, clock, clock_doubt),
             inbox: pulse_inbox,
             clock,
             busy: Arc::clone(&busy),
@@ -259,8 +259,8 @@ impl Engine {
         for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
             let named = Arc::clone(&view);
             let executor = Executor::new(disk.clone(), &data_dir, config.shard, config.incarnation)?
-                .named_by(Arc::new(move |group| named.place_of(group)))
-                .holding(files_open);
+                .with_names(Arc::new(move |group| named.name_of(group)))
+                .with_files_max(files_open);
             generations.push(executor.state_generation());
             found += executor.recorded();
             recorded.raise(executor.recorded());
@@ -271,7 +271,7 @@ impl Engine {
                 pool: Arc::clone(&pool),
                 openers: Arc::clone(&openers),
                 readers: Arc::clone(&readers),
-                filer: Arc::clone(&filer),
+                file_workers: Arc::clone(&filer),
                 trash: trash.clone(),
                 compactor: Arc::clone(&compactor),
                 allocations: preallocator.allocations(),
@@ -285,15 +285,15 @@ impl Engine {
             shards,
             view,
             threads,
-            pulse,
-            pulse_thread,
+            heartbeat: pulse,
+            heartbeat_thread: pulse_thread,
             pool,
             openers,
             readers,
-            filer,
+            file_workers: filer,
             compactor,
             preallocator,
-            freer,
+            reclaimer: freer,
             scrubber,
             _disk_probe: disk_probe,
             drained,
@@ -311,8 +311,8 @@ impl Engine {
 
     /// Returns the handle for sending events to the heartbeat thread.
     #[must_use]
-    pub const fn pulse(&self) -> &PulseLine {
-        &self.pulse
+    pub const fn heartbeat(&self) -> &HeartbeatSender {
+        &self.heartbeat
     }
 
     /// Returns the state that the shards publish.
@@ -343,7 +343,7 @@ impl Engine {
     /// true if every shard finished. The sockets must stay open meanwhile.
     pub async fn drain(&mut self, at_most: Duration) -> bool {
         let shards = self.shards.count();
-        self.pulse().tell(PulseEvent::Draining);
+        self.heartbeat().send(HeartbeatEvent::Draining);
         // Node-level broadcasts are never rejected: see `Shards::submit`.
         let _ = self.shards.submit(Event::Drain);
         let all = async {
@@ -370,10 +370,10 @@ impl Engine {
                 result = Err(error);
             }
         }
-        self.pulse.tell(PulseEvent::Stop);
+        self.heartbeat.send(HeartbeatEvent::Stop);
         // A thread that panics aborts the process.
-        let _ = self.pulse_thread.join();
-        let _ = self.freer.join();
+        let _ = self.heartbeat_thread.join();
+        let _ = self.reclaimer.join();
         self.preallocator.stop();
         if let Some(openers) = Arc::into_inner(self.openers) {
             openers.stop(Queued::Drop);
@@ -381,7 +381,7 @@ impl Engine {
         if let Some(readers) = Arc::into_inner(self.readers) {
             readers.stop(Queued::Drop);
         }
-        if let Some(filer) = Arc::into_inner(self.filer) {
+        if let Some(filer) = Arc::into_inner(self.file_workers) {
             filer.stop(Queued::Drop);
         }
         if let Some(compactor) = Arc::into_inner(self.compactor) {
@@ -410,12 +410,18 @@ fn log_space(space: DiskSpace) {
 
 /// Builds the broker's heartbeat state from the first shard's configuration, since all shards are configured alike.
 /// `clock` must already be corrected by any known offset.
-fn heart(shards: &[ShardConfig], replicas_max: u32, clock: Clock, clock_doubt: Option<ClockDoubt>) -> Pulse {
+fn new_heartbeat(
+    shards: &[ShardConfig],
+    replicas_max: u32,
+    clock: Clock,
+    clock_doubt: Option<ClockDoubt>,
+) -> HeartbeatMonitor {
     let first = shards.first().expect("a node has at least one shard");
     let peers = first.peers.iter().copied();
-    let pulse = Pulse::new(first.node, first.shards, first.timings, peers, clock.now()).holding(replicas_max);
+    let pulse = HeartbeatMonitor::new(first.node, first.shards, first.timings, peers, clock.now())
+        .with_replicas_max(replicas_max);
     match clock_doubt {
-        Some(found) => pulse.doubting_its_clock(found),
+        Some(found) => pulse.with_clock_doubt(found),
         None => pulse,
     }
 }

@@ -21,7 +21,7 @@ pub const INBOX_BACKLOG_MAX: usize = 2 * TURN_EVENTS_MAX;
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 
 /// The queued payload bytes above which a shard is woken immediately, even if the socket has more data for it.
-pub const UNCALLED_BYTES_MAX: usize = 64 << 10;
+pub const DEFERRED_WAKE_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum events per turn. This bounds how long effects are batched, and how long peers wait during a burst.
 pub const TURN_EVENTS_MAX: usize = 128;
@@ -38,7 +38,7 @@ pub const STANDBY_MAX: Duration = Duration::from_millis(20);
 pub const STANDBY_SLEEPS: u32 = 16;
 
 /// A shard thread writes Kafka produce responses itself if a turn has at most this many.
-pub const REPLIES_WRITTEN_MAX: usize = 2;
+pub const INLINE_REPLIES_MAX: usize = 2;
 
 /// The longest that a commit notice, or its reply, waits to be sent together with another message to the same peer.
 pub const UNHURRIED_WAIT_MAX: Duration = Duration::from_millis(5);
@@ -50,13 +50,13 @@ pub const STOP_NICENESS: i32 = 10;
 pub const FREE_STEP_BYTES: u64 = 4 << 20;
 
 /// The pause after a freeing step, as a multiple of the step's duration.
-pub const FREE_REST_FACTOR: u32 = 9;
+pub const FREE_PAUSE_FACTOR: u32 = 9;
 
 /// The longest such pause. It bounds how late the file reclaimer notices low disk space.
-pub const FREE_REST_MAX: Duration = Duration::from_millis(200);
+pub const FREE_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Files are freed without pauses if less than this is free above the disk reserve.
-pub const FREE_ROOM_BYTES_MIN: u64 = 1 << 30;
+pub const FREE_HEADROOM_BYTES_MIN: u64 = 1 << 30;
 
 /// A deleted file that has waited this long is freed without pauses. This bounds the queue.
 pub const FREE_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -65,13 +65,13 @@ pub const FREE_WAIT_MAX: Duration = Duration::from_secs(600);
 pub const FREE_IN_USE_WAIT_MAX: Duration = LAP_AGE.saturating_mul(2);
 
 /// The number of threads that write and rename files.
-pub const FILE_LANES: usize = 1;
+pub const FILE_THREADS: usize = 1;
 
 /// The number of threads that open logs. After a reboot they mostly wait for small reads, so more threads start faster.
-pub const OPEN_LANES: usize = 8;
+pub const OPEN_THREADS: usize = 8;
 
 /// The number of concurrent compactions. Each takes disk bandwidth, memory and a core from clients.
-pub const COMPACTION_LANES: usize = 1;
+pub const COMPACTION_THREADS: usize = 1;
 
 /// The stack size of threads that only do I/O.
 pub const SMALL_STACK_BYTES: usize = 256 << 10;
@@ -80,7 +80,7 @@ pub const SMALL_STACK_BYTES: usize = 256 << 10;
 pub const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum bytes written between two checks of free disk space, however little is left above the reserve.
-pub const DISK_LOOK_BYTES_MIN: u64 = 1 << 20;
+pub const DISK_CHECK_BYTES_MIN: u64 = 1 << 20;
 
 /// The default disk reserve, unless a twentieth of the disk is smaller.
 pub const DISK_RESERVE_BYTES: u64 = 256 << 20;
@@ -118,7 +118,7 @@ pub const LIGHT_BYTES_MAX: u64 = 64 << 10;
 pub const FLOW_MEMORY: Duration = Duration::from_secs(1);
 
 /// The number of threads for large or uncached log reads.
-pub const READ_LANES: usize = 4;
+pub const READ_THREADS: usize = 4;
 
 /// The bytes that the scrubber reads in each `SCRUB_INTERVAL`: 2.5 MiB per second.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
@@ -139,23 +139,23 @@ pub const SCRUB_INTERVAL: Duration = Duration::from_millis(100);
 pub const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time per log between two such checks, if the total exceeds `LISTING_INTERVAL`.
-pub const LISTING_REST_PER_LOG: Duration = Duration::from_millis(10);
+pub const LISTING_PAUSE_PER_LOG: Duration = Duration::from_millis(10);
 
 /// The minimum time between scrub passes. The pause after a pass is four times the time that it ran at the slow rate.
 pub const SCRUB_PERIOD_MIN: Duration = Duration::from_secs(40);
 
 /// The longest pause between scrub passes.
-pub const SCRUB_REST_MAX: Duration = Duration::from_secs(600);
+pub const SCRUB_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// How long the response to a metadata change waits for all reachable brokers to apply it. This is longer than it takes
 /// to detect a broker that is down.
 pub const APPLIED_WAIT: Duration = Duration::from_secs(2);
 
 /// How often the broker checks that its clock file is still accurate.
-pub const CLOCK_NOTE_INTERVAL: Duration = Duration::from_secs(10);
+pub const CLOCK_FILE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a metadata change waits for its commit.
-pub const COORDINATE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const METADATA_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The default limit on connections to the gRPC listener (peers and clients), and to all Kafka listeners together.
 /// Further connections are closed. A low descriptor limit lowers it, and `--max-connections` raises it (`capacity.rs`).
@@ -166,7 +166,7 @@ pub const CONNECTIONS_MAX: usize = 2048;
 pub const DISK_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum events queued for the heartbeat thread.
-pub const PULSE_NEWS_MAX: usize = 16_384;
+pub const HEARTBEAT_EVENTS_MAX: usize = 16_384;
 
 /// A shard's turn that takes this long is logged.
 pub const SLOW_TURN: Duration = Duration::from_millis(500);

@@ -1,9 +1,9 @@
 //! Counters, latency histograms and traces of the engine.
 
-pub mod counts;
+pub mod counters;
 pub(crate) mod drops;
-pub(crate) mod engine_counts;
 pub mod latency;
+pub(crate) mod metrics;
 pub(crate) mod recovery_log;
 pub(crate) mod refusals;
 pub mod trace;

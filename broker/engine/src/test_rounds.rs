@@ -10,11 +10,11 @@ use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, NodeId, Offset, 
 use raftline_proto::time::{Now, Timestamp};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{CoordinatorCommand, Effect, Event, LogConfig, RequestId, ShardAlarm};
+use raftline_shard::types::{ControllerCommand, Effect, Event, LogConfig, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, Disk, SimDisk};
 
 use raftline_executor::payload::{OutReply, Payload, PeerMessage, SendOutcome};
-use raftline_executor::{CompactionJob, Executor, Outside, SyncRound};
+use raftline_executor::{CompactionJob, Environment, Executor, SyncRound};
 
 /// Returns a sync round that covers one new entry in each of `groups` new logs of a shard.
 pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
@@ -49,7 +49,7 @@ fn first_append(group: GroupId) -> Effect<Payload> {
 /// An environment that keeps the last sync round and ignores all other work.
 struct RoundCatcher(Option<SyncRound<SimDisk>>);
 
-impl Outside<SimDisk> for RoundCatcher {
+impl Environment<SimDisk> for RoundCatcher {
     fn start_sync(&mut self, round: SyncRound<SimDisk>) {
         self.0 = Some(round);
     }
@@ -70,7 +70,7 @@ impl Outside<SimDisk> for RoundCatcher {
     fn leader_changed(&mut self, _: GroupId, _: Term, _: Option<NodeId>, _: Role) {}
     fn alarm(&mut self, _: GroupId, _: ShardAlarm) {}
     fn group_failed(&mut self, _: GroupId, _: &str) {}
-    fn report(&mut self, _: CoordinatorCommand) {}
+    fn report(&mut self, _: ControllerCommand) {}
     fn group_deleted(&mut self, _: GroupId) {}
     fn drained(&mut self) {}
 }

@@ -1,12 +1,12 @@
 //! The shard and heartbeat threads, and how requests reach them and responses return.
 
 pub mod completion;
-pub mod coordinator;
+pub mod controller;
 pub mod handle;
+pub mod heartbeat;
 pub mod inbox;
-pub mod pulse;
-pub(crate) mod relay;
-pub mod seat;
+pub mod inbox_lock;
 pub(crate) mod shard_thread;
 pub(crate) mod sinks;
+pub(crate) mod thread_handoff;
 pub mod tracer;

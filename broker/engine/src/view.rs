@@ -1,8 +1,8 @@
 //! The state that shards publish about this broker, which the APIs read without asking a shard.
 
-mod catching_up;
-pub(crate) mod leader_lines;
-pub mod leader_news;
+mod catch_up;
+pub mod leader_broadcast;
+pub(crate) mod leader_change_log;
 pub(crate) mod leaderships;
 pub(crate) mod reports;
 pub mod window;
@@ -16,20 +16,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::telemetry::drops::Drops;
-use crate::telemetry::engine_counts::EngineCounts;
-use crate::view::leader_lines::LeaderLines;
+use crate::telemetry::metrics::EngineMetrics;
+use crate::view::leader_change_log::LeaderChangeLog;
 pub use crate::view::leaderships::GroupLeader;
 use crate::view::leaderships::Leaderships;
 use crate::view::reports::Reports;
 use crate::view::window::ProduceWindow;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use raftline_executor::payload::LeaderNews;
+use raftline_executor::payload::LeaderAnnouncement;
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_shard::ClockDoubt;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::types::{Condition, CoordinatorCommand, CopyCheck, LivenessChange};
+use raftline_shard::types::{Condition, ControllerCommand, CopyCheck, LivenessChange};
 use tokio::sync::watch;
 
 /// The broker's state as its shards last published it. It may lag slightly behind them, and makes no decisions.
@@ -55,21 +55,21 @@ pub struct NodeView {
     applied_elsewhere: RwLock<BTreeMap<NodeId, Index>>,
     /// The reachability of each peer seen since startup.
     peers: RwLock<BTreeMap<NodeId, Reachability>>,
-    visit: AtomicU64,
+    epoch: AtomicU64,
     /// The leader changes that are still to be logged.
-    leader_lines: LeaderLines,
+    leader_changes: LeaderChangeLog,
     /// The condition that each broker last reported, including this one.
     conditions: RwLock<BTreeMap<NodeId, Condition>>,
     /// The violated invariants that shards have reported.
     alarms: RwLock<Alarms>,
     /// The metrics of the shards.
-    pub counts: EngineCounts,
+    pub counts: EngineMetrics,
     /// The limit on produced bytes in flight, which follows the duration of sync rounds.
     pub window: Arc<ProduceWindow>,
     /// The counters of dropped peer messages.
     pub drops: Drops,
     /// The commands that local partitions want the controller to execute.
-    pub reports: Reports<CoordinatorCommand>,
+    pub reports: Reports<ControllerCommand>,
     /// The verifications that partitions led here wait for.
     pub copy_checks: Reports<CopyCheck>,
     /// Set while this broker's wall clock cannot be trusted.
@@ -100,7 +100,7 @@ const ALARMS_KEPT: usize = 16;
 #[derive(Clone, Copy, Debug)]
 enum Reachability {
     /// The peer is up. The number is a connection epoch, which changes whenever the peer returns or restarts.
-    Up { visit: u64 },
+    Up { epoch: u64 },
     /// The peer is down.
     Down { since: Monotonic },
 }
@@ -120,11 +120,11 @@ impl Default for NodeView {
             closed_elsewhere: RwLock::default(),
             applied_elsewhere: RwLock::default(),
             peers: RwLock::default(),
-            visit: AtomicU64::new(1),
-            leader_lines: LeaderLines::default(),
+            epoch: AtomicU64::new(1),
+            leader_changes: LeaderChangeLog::default(),
             conditions: RwLock::default(),
             alarms: RwLock::default(),
-            counts: EngineCounts::default(),
+            counts: EngineMetrics::default(),
             window: Arc::default(),
             drops: Drops::default(),
             reports: Reports::default(),
@@ -208,7 +208,7 @@ impl NodeView {
     }
 
     /// Records the applied metadata index that a peer has reported.
-    pub fn heard_of_applied(&self, node: NodeId, index: Index) {
+    pub fn set_peer_applied(&self, node: NodeId, index: Index) {
         self.applied_elsewhere.write().insert(node, index);
         self.changed();
     }
@@ -238,12 +238,12 @@ impl NodeView {
         let waits = || {
             let (leaderships, image) = (self.leaderships.read(), self.image());
             let there = topics.iter().filter(|topic| image.topics.get(topic.id).is_some());
-            there.flat_map(|topic| groups(topic)).any(|group| leaderships.may_get_first(group))
+            there.flat_map(|topic| groups(topic)).any(|group| leaderships.awaits_first_leader(group))
         };
         let led = async { while waits() && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(FIRST_LEADER_WAIT, led).await.is_err() {
             let mut leaderships = self.leaderships.write();
-            topics.iter().flat_map(|topic| groups(topic)).for_each(|group| leaderships.waited_for(group));
+            topics.iter().flat_map(|topic| groups(topic)).for_each(|group| leaderships.stop_awaiting(group));
         }
     }
 
@@ -254,14 +254,14 @@ impl NodeView {
 
     /// Records a peer's announcement of a leader, and returns true if it is new. The caller then calls
     /// [`NodeView::changed`] once per batch, which may hold thousands.
-    pub fn heard_of_leader(&self, group: GroupId, news: LeaderNews, from: NodeId) -> bool {
+    pub fn record_announcement(&self, group: GroupId, news: LeaderAnnouncement, from: NodeId) -> bool {
         let mut leaderships = self.leaderships.write();
-        if !leaderships.hear(group, news, from) {
+        if !leaderships.record_announcement(group, news, from) {
             return false;
         }
         // Forget deleted groups once they make up most of the map.
         let image = self.image();
-        if leaderships.heard_count() > 2 * image.topics.partition_count() + ELSEWHERE_MIN {
+        if leaderships.heard_count() > 2 * image.topics.partition_count() + ANNOUNCED_KEPT_MIN {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             leaderships.retain_heard(&partitions.map(|partition| partition.group).collect());
         }
@@ -269,22 +269,22 @@ impl NodeView {
     }
 
     /// Handles a peer's claim that this broker leads a group.
-    pub fn heard_of_itself(&self, group: GroupId, news: LeaderNews) {
-        self.leaderships.write().hear_of_itself(group, news);
+    pub fn deny_stale_leadership(&self, group: GroupId, news: LeaderAnnouncement) {
+        self.leaderships.write().deny_stale_leadership(group, news);
         self.changed();
     }
 
     /// Records the complete list of a peer's closed replicas.
-    pub fn heard_of_closed(&self, node: NodeId, groups: Vec<GroupId>) {
+    pub fn set_peer_closed(&self, node: NodeId, groups: Vec<GroupId>) {
         self.closed_elsewhere.write().insert(node, groups.into_iter().collect());
         self.changed();
     }
 
     /// Returns the reachable peers, each with a connection epoch that changes whenever the peer returns.
-    pub(crate) fn visits(&self) -> BTreeMap<NodeId, u64> {
+    pub(crate) fn peer_epochs(&self) -> BTreeMap<NodeId, u64> {
         let peers = self.peers.read();
         let up = peers.iter().filter_map(|(node, state)| match state {
-            Reachability::Up { visit } => Some((*node, *visit)),
+            Reachability::Up { epoch: visit } => Some((*node, *visit)),
             Reachability::Down { .. } => None,
         });
         up.collect()
@@ -292,7 +292,7 @@ impl NodeView {
 
     /// Returns a group's name as `topic/partition`. This searches all topics, so use it only for log lines.
     #[must_use]
-    pub fn place_of(&self, group: GroupId) -> String {
+    pub fn name_of(&self, group: GroupId) -> String {
         let image = self.image();
         let found = image.topics.iter().find_map(|topic| {
             // Group ids are assigned in ascending order.
@@ -304,12 +304,12 @@ impl NodeView {
 
     /// Records a new leader, to be logged shortly together with other changes.
     pub(crate) fn note_new_leader(&self, group: GroupId, leader: NodeId, now: Monotonic) {
-        self.leader_lines.note(group, leader, now);
+        self.leader_changes.note(group, leader, now);
     }
 
     /// Logs the collected leader changes if they are due.
-    pub(crate) fn say_new_leaders(&self, now: Monotonic) {
-        let Some(leaders) = self.leader_lines.due(now) else { return };
+    pub(crate) fn log_new_leaders(&self, now: Monotonic) {
+        let Some(leaders) = self.leader_changes.due(now) else { return };
         let image = self.image();
         let mut names = HashMap::from([(GroupId::COORDINATOR, unnamed(GroupId::COORDINATOR))]);
         for topic in image.topics.iter() {
@@ -319,7 +319,7 @@ impl NodeView {
                 }
             }
         }
-        tracing::info!("leaders changed: {}", leader_lines::line(&leaders, &names));
+        tracing::info!("leaders changed: {}", leader_change_log::line(&leaders, &names));
     }
 
     /// Returns the condition that a broker last reported, or a healthy one if it has reported none.
@@ -407,7 +407,7 @@ impl NodeView {
     /// Returns all reachable peers.
     #[must_use]
     pub fn alive(&self) -> BTreeSet<NodeId> {
-        self.visits().into_keys().collect()
+        self.peer_epochs().into_keys().collect()
     }
 
     /// Returns how long the peer has been unreachable, or zero if it is up. The time counts from `started` at the
@@ -476,7 +476,7 @@ impl NodeView {
     pub(crate) fn set_liveness(&self, node: NodeId, change: &LivenessChange, now: Monotonic) {
         let state = match change {
             LivenessChange::Up | LivenessChange::Reset => {
-                Reachability::Up { visit: self.visit.fetch_add(1, Ordering::Relaxed) }
+                Reachability::Up { epoch: self.epoch.fetch_add(1, Ordering::Relaxed) }
             }
             LivenessChange::Down => Reachability::Down { since: now },
             LivenessChange::Condition(condition) => {
@@ -509,7 +509,7 @@ pub const TROUBLE_KEPT: Duration = Duration::from_secs(60);
 const FIRST_LEADER_WAIT: Duration = Duration::from_secs(2);
 
 /// The number of announced leaders that are kept however few partitions the cluster has.
-const ELSEWHERE_MIN: usize = 1024;
+const ANNOUNCED_KEPT_MIN: usize = 1024;
 
 #[cfg(test)]
 mod tests;

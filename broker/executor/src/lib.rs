@@ -1,7 +1,7 @@
 //! The executor, which performs a shard's effects on disk and passes all other effects to its environment.
 //!
 //! It runs on the shard's thread, performs effects in order and makes no decisions. Threads, sockets and clocks are
-//! behind [`Outside`], so the simulator runs this same code. A turn has these steps:
+//! behind [`Environment`], so the simulator runs this same code. A turn has these steps:
 //!
 //! 1. [`Executor::admit`] filters the incoming events. Entries wait while another thread preallocates space for them.
 //! 2. [`Executor::perform`] performs the turn's effects. Appends are buffered. A group's buffer is written, with one
@@ -21,66 +21,66 @@ use raftline_proto::payload::encode_membership;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::{Effect, Event, FailureCause, LogConfig};
 use raftline_storage::{
-    Allocation, Disk, Lazy, Log, LogOptions, SharedJournal, StateError, StateFile, logs_dir,
+    Allocation, Disk, LazyWrites, Log, LogOptions, SharedJournal, StateError, StateFile, logs_dir,
 };
 
 use crate::payload::{OutReply, Payload};
-use crate::shard_dirs::torn_by;
+use crate::shard_dirs::torn_logs;
 
-mod admitting;
-mod compacting;
-mod deferring;
+mod background_reads;
+mod compaction;
 mod deletion;
+mod environment;
 pub mod fetch_budget;
-mod fetching;
-mod filing;
-mod journaling;
+mod fetches;
+mod file_ops;
+mod idle_logs;
+mod journal;
 mod limits;
+mod log_recovery;
 pub mod machine_log;
 mod open_logs;
-mod opening;
-mod outside;
 pub mod payload;
 pub mod readmission;
-mod repairing;
+mod repair;
+mod replica_reads;
 pub mod resharding;
-mod resting;
 pub mod restore;
-mod round;
-mod serving;
 pub mod shard_dirs;
 mod shipping;
 mod shortages;
+mod space_wait;
+mod sync_round;
 #[cfg(test)]
 mod tests;
 pub mod trash;
-mod voteless;
+mod vote_recovery;
 
-use admitting::HeldBack;
-use compacting::Compactions;
-pub use compacting::{CompactionDone, CompactionJob};
-use deferring::{ReadOrder, ReadOrders};
+use background_reads::{BackgroundRead, BackgroundReads};
+use compaction::Compactions;
+pub use compaction::{CompactionDone, CompactionJob};
 use deletion::Deletions;
-use fetching::LateReads;
-pub use fetching::{ReadDone, ReadJob};
-use filing::FileQueue;
-pub use filing::{FileWork, FileWorkDone};
-pub use journaling::open_journal;
+pub use environment::Environment;
+use fetches::PendingFetches;
+pub use fetches::{ReadDone, ReadJob};
+use file_ops::FileQueue;
+pub use file_ops::{FileWork, FileWorkDone};
+use idle_logs::IdleTracker;
+pub use journal::open_journal;
+use log_recovery::Openings;
+pub use log_recovery::{OpenJob, OpenedLog};
 pub use open_logs::Names;
 use open_logs::OpenLogs;
-use opening::Openings;
-pub use opening::{OpenJob, OpenedLog};
-pub use outside::Outside;
-use repairing::Repairs;
-use resting::Resting;
-pub use round::SyncRound;
-use round::SyncRounds;
-use serving::{OffsetSearch, Replicate};
-use shipping::Arrivals;
-pub use shortages::Lacks;
+use repair::Repairs;
+use replica_reads::{OffsetSearch, Replicate};
+use shipping::Shipments;
+pub use shortages::MissingResources;
 use shortages::Shortages;
+use space_wait::SpaceWait;
+pub use sync_round::SyncRound;
+use sync_round::SyncRounds;
 use trash::Garbage;
-use voteless::Voteless;
+use vote_recovery::VoteRecovery;
 
 /// The performer of one shard's effects. The module documentation describes a turn.
 ///
@@ -96,23 +96,23 @@ pub struct Executor<D: Disk> {
     state: StateFile<D>,
     journal: SharedJournal<D>,
     rounds: SyncRounds,
-    held_back: HeldBack,
+    space_wait: SpaceWait,
     shortages: Shortages<D>,
 
     // Reads on other threads.
-    late_reads: LateReads,
-    read_orders: ReadOrders,
+    pending_fetches: PendingFetches,
+    background_reads: BackgroundReads,
 
     // Replicas that are not open.
     openings: Openings,
-    voteless: Voteless,
+    vote_recovery: VoteRecovery,
     repairs: Repairs<D>,
     deletions: Deletions,
 
     // Background work on files.
     file_queue: FileQueue,
     compactions: Compactions<D>,
-    arrivals: Arrivals<D>,
+    shipments: Shipments<D>,
     garbage: Garbage<D>,
 }
 
@@ -125,14 +125,14 @@ impl<D: Disk> Executor<D> {
     pub fn new(disk: D, data_dir: &Path, shard: u32, incarnation: Incarnation) -> Result<Self, StateError> {
         let dir = data_dir.join(format!("shard-{shard}"));
         let state = StateFile::open(disk.clone(), &dir, shard)?;
-        let (journal, replayed) = journaling::open_journal(&disk, data_dir, shard, incarnation)?;
+        let (journal, replayed) = journal::open_journal(&disk, data_dir, shard, incarnation)?;
         let shortages = Shortages::new(&disk, dir.join("state"));
-        let openings = Openings::new(torn_by(replayed, &state));
+        let openings = Openings::new(torn_logs(replayed, &state));
         let groups_dir = logs_dir(data_dir);
         let garbage = Garbage::find(&disk, &groups_dir, shard)
             .map_err(|source| StateError::Io { file: groups_dir.clone(), source })?;
         Ok(Self {
-            voteless: Voteless::of(&state),
+            vote_recovery: VoteRecovery::of(&state),
             disk,
             groups_dir,
             now: Monotonic::ZERO,
@@ -140,23 +140,23 @@ impl<D: Disk> Executor<D> {
             state,
             journal,
             rounds: SyncRounds::new(),
-            held_back: HeldBack::default(),
+            space_wait: SpaceWait::default(),
             shortages,
-            late_reads: LateReads::default(),
-            read_orders: ReadOrders::default(),
+            pending_fetches: PendingFetches::default(),
+            background_reads: BackgroundReads::default(),
             openings,
             repairs: Repairs::new(),
             deletions: Deletions::default(),
             file_queue: FileQueue::new(),
             compactions: Compactions::default(),
-            arrivals: Arrivals::new(),
+            shipments: Shipments::new(),
             garbage,
         })
     }
 
     /// Sets the function that names groups in log lines.
     #[must_use]
-    pub fn named_by(mut self, names: Names) -> Self {
+    pub fn with_names(mut self, names: Names) -> Self {
         self.logs.names = names;
         self
     }
@@ -164,16 +164,16 @@ impl<D: Disk> Executor<D> {
     /// Limits the logs to about `files_max` open files between turns. A few files that are being written may exceed the
     /// limit.
     #[must_use]
-    pub fn holding(mut self, files_max: usize) -> Self {
+    pub fn with_files_max(mut self, files_max: usize) -> Self {
         // Most files that the journal's two laps keep open are also open in a log, and cost nothing extra.
         self.journal.limits.files = (files_max / 4).max(2);
-        self.logs.resting = Resting::new(files_max);
+        self.logs.idle = IdleTracker::new(files_max);
         self
     }
 
     /// Sets the number of records at which the state file is rewritten. See [`StateFile::rewritten_from`].
     #[must_use]
-    pub fn rewriting_state_from(self, records: u64) -> Self {
+    pub fn with_state_rewrite_from(self, records: u64) -> Self {
         Self { state: self.state.rewritten_from(records), ..self }
     }
 
@@ -181,7 +181,7 @@ impl<D: Disk> Executor<D> {
     pub fn perform(
         &mut self,
         effects: &mut Vec<Effect<Payload>>,
-        outside: &mut impl Outside<D>,
+        outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
         for effect in effects.drain(..) {
@@ -193,21 +193,26 @@ impl<D: Disk> Executor<D> {
 
     /// Ends the turn: writes the buffered entries, continues opening logs, removes deleted files, and starts a sync
     /// round if none is in flight.
-    pub fn end_turn(&mut self, now: Now, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
+    pub fn end_turn(
+        &mut self,
+        now: Now,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
         if self.rounds.has_failed() {
             return;
         }
         self.now = now.monotonic;
         self.logs.write_all(&mut self.shortages);
         self.journal.tick(self.now);
-        self.logs.tell_refused(answers);
+        self.logs.report_failed_appends(answers);
         self.shortages.take_spare_back(&self.disk);
-        self.open_again(outside, answers);
-        self.try_again(now.monotonic, outside, answers);
+        self.finish_deletions(outside, answers);
+        self.retry_after_shortage(now.monotonic, outside, answers);
         self.replay_some(now.monotonic, outside, answers);
         self.begin_compaction(outside, answers);
         if self.rounds.is_idle() {
-            self.put_away(outside, answers);
+            self.start_file_work(outside, answers);
         }
         self.rounds.end_turn(now.monotonic);
         if self.rounds.is_idle()
@@ -216,14 +221,14 @@ impl<D: Disk> Executor<D> {
             self.rounds.start();
             outside.start_sync(round);
         }
-        if self.shortages.lacks.descriptors {
+        if self.shortages.missing.descriptors {
             self.journal.end_lap();
         }
         if self.rounds.is_idle() {
             // No round was needed, so some deletions may have become ready.
-            self.put_away(outside, answers);
+            self.start_file_work(outside, answers);
         }
-        self.logs.rest_some(now.monotonic);
+        self.logs.close_idle_files(now.monotonic);
     }
 
     /// Handles the result of a preallocation.
@@ -232,7 +237,7 @@ impl<D: Disk> Executor<D> {
         group: GroupId,
         allocation: Allocation<D>,
         result: io::Result<()>,
-        outside: &mut impl Outside<D>,
+        outside: &mut impl Environment<D>,
     ) {
         // The allocation's fsync also covered entries, and the kernel reports an error only once.
         if let Err(error) = &result
@@ -241,11 +246,11 @@ impl<D: Disk> Executor<D> {
             self.rounds.fail(error, outside);
             return;
         }
-        if self.deletions.allocated_in_vain(group) {
+        if self.deletions.absorb_allocation(group) {
             return;
         }
         if !allocation.can_wait() {
-            self.held_back.made(group, result.is_ok());
+            self.space_wait.allocation_done(group, result.is_ok());
         }
         self.repairs.allocated(group);
         if let Some(open) = self.logs.groups.get_mut(&group) {
@@ -259,7 +264,7 @@ impl<D: Disk> Executor<D> {
     /// processes.
     #[must_use]
     pub fn followed(&self) -> Index {
-        self.state.followed()
+        self.state.deletions_through()
     }
 
     /// Returns the generation of the shard's state file, which the directory's identity records.
@@ -274,9 +279,9 @@ impl<D: Disk> Executor<D> {
         self.logs.waiting()
             + self.openings.waiting()
             + self.deletions.waiting()
-            + self.held_back.groups()
-            + self.late_reads.len()
-            + self.read_orders.len()
+            + self.space_wait.groups()
+            + self.pending_fetches.len()
+            + self.background_reads.len()
             + self.garbage.waiting()
     }
 
@@ -294,9 +299,9 @@ impl<D: Disk> Executor<D> {
         }
         let deadlines = [
             self.rounds.deadline(),
-            self.logs.resting.deadline(),
+            self.logs.idle.deadline(),
             self.openings.deadline(),
-            self.held_back.deadline(),
+            self.space_wait.deadline(),
             self.journal.deadline(),
         ];
         deadlines.into_iter().flatten().min()
@@ -314,14 +319,14 @@ impl<D: Disk> Executor<D> {
     }
 
     /// Returns the resources that ran out since the last call.
-    pub fn take_lacks(&mut self) -> Lacks {
-        std::mem::take(&mut self.shortages.lacks)
+    pub fn take_missing_resources(&mut self) -> MissingResources {
+        std::mem::take(&mut self.shortages.missing)
     }
 
     /// Returns true once after many logs have become idle and fewer remain active. The caller should then release
     /// memory.
-    pub fn take_calm(&mut self) -> bool {
-        self.logs.take_calm()
+    pub fn take_became_idle(&mut self) -> bool {
+        self.logs.take_became_idle()
     }
 
     /// Returns true while a sync round is in flight.
@@ -335,7 +340,7 @@ impl<D: Disk> Executor<D> {
     ///
     /// # Errors
     /// Returns the disk's I/O error.
-    pub fn shutdown(&mut self, outside: &mut impl Outside<D>) -> io::Result<()> {
+    pub fn shutdown(&mut self, outside: &mut impl Environment<D>) -> io::Result<()> {
         if self.rounds.has_failed() {
             return Ok(());
         }
@@ -344,7 +349,7 @@ impl<D: Disk> Executor<D> {
         self.logs.write_all(&mut self.shortages);
         // The second round persists the floors that the first round raised.
         for _ in 0..2 {
-            let Some(round) = self.begin_round(Monotonic::ZERO, Lazy::Flush, outside) else { break };
+            let Some(round) = self.begin_round(Monotonic::ZERO, LazyWrites::Flush, outside) else { break };
             self.rounds.start();
             let result = round.run();
             self.sync_done(round, &result, outside, &mut Vec::new());
@@ -361,7 +366,7 @@ impl<D: Disk> Executor<D> {
     fn perform_one(
         &mut self,
         effect: Effect<Payload>,
-        outside: &mut impl Outside<D>,
+        outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
         match effect {
@@ -374,12 +379,12 @@ impl<D: Disk> Executor<D> {
                 }
             }
             Effect::Followed { through } => {
-                self.state.begin_anew(through);
+                self.state.prepare_recreate(through);
                 // The floors must be written before any data of the new replica is durable.
                 self.write_floors();
             }
             Effect::Delete { group, followed } => {
-                self.read_orders.cancel_replication(group, answers);
+                self.background_reads.cancel_replication(group, answers);
                 self.delete(group, followed);
             }
             Effect::SaveHardState { group, hard_state } => {
@@ -399,13 +404,13 @@ impl<D: Disk> Executor<D> {
             Effect::RefuseAppends { group } => self.logs.refuse_appends(group, &mut self.shortages),
             Effect::VerifyCopies(check) => answers.extend(outside.verify_copies(*check)),
             Effect::Truncate { group, from } => {
-                self.change(group, outside, answers, |log| log.truncate(from));
+                self.truncate_or_reset(group, outside, answers, |log| log.truncate(from));
             }
             Effect::Reset { group, start, membership } => {
                 let membership = membership.map(|membership| {
                     encode_membership(&membership).expect("the engine has checked it").into()
                 });
-                self.change(group, outside, answers, |log| {
+                self.truncate_or_reset(group, outside, answers, |log| {
                     log.reset(start.previous, start.offset, membership.clone())
                 });
             }
@@ -416,34 +421,36 @@ impl<D: Disk> Executor<D> {
                     answers,
                 );
             }
-            Effect::Send { group, to, message, urgency } => self.say(group, to, (message, urgency), outside),
+            Effect::Send { group, to, message, urgency } => {
+                self.send_message(group, to, (message, urgency), outside)
+            }
             Effect::SendSide { group, to, message } => {
-                serving::send_side(group, to, message, Vec::new(), outside)
+                replica_reads::send_side(group, to, message, Vec::new(), outside)
             }
             Effect::Repair { group, order } => self.repair(group, order, outside, answers),
             Effect::Ship { group, peer, order } => self.ship((group, peer), order, outside, answers),
             Effect::Reply { request, reply } => {
-                let reply: OutReply = self.completed(reply);
+                let reply: OutReply = self.complete_reply(reply);
                 outside.reply(request, reply);
             }
             Effect::Read(read) => self.read(&read, outside, answers),
             Effect::ReadSnapshot { request, group, index } => {
-                self.defer(group, ReadOrder::Snapshot { request, index }, outside, answers);
+                self.defer(group, BackgroundRead::Snapshot { request, index }, outside, answers);
             }
             Effect::FindOffset { request, group, by, from, up_to } => {
                 let search = OffsetSearch { request, by, from, up_to };
-                self.defer(group, ReadOrder::Search(search), outside, answers);
+                self.defer(group, BackgroundRead::Search(search), outside, answers);
             }
-            Effect::Survey { group } => self.logs.survey(group, answers),
+            Effect::Survey { group } => self.logs.report_compaction(group, answers),
             Effect::Compact { group, rule } => self.compactions.enqueue(group, rule),
-            Effect::Appraise { group, older_than, bytes_max, up_to } => {
-                self.appraise(group, (older_than, bytes_max), up_to, answers);
+            Effect::FindExpired { group, older_than, bytes_max, up_to } => {
+                self.check_retention(group, (older_than, bytes_max), up_to, answers);
             }
             Effect::Trim { group, trim } => self.trim(group, trim, answers),
             Effect::PublishImage(image) => outside.publish_image(image),
             Effect::LeaderChanged { group, term, leader, role } => {
-                self.read_orders.cancel_replication(group, answers);
-                self.late_reads.note_role(group, role);
+                self.background_reads.cancel_replication(group, answers);
+                self.pending_fetches.note_role(group, role);
                 outside.leader_changed(group, term, leader, role);
             }
             Effect::FirstCommit { group, term } => outside.first_commit(group, term),
@@ -463,7 +470,7 @@ impl<D: Disk> Executor<D> {
         group: GroupId,
         cause: FailureCause,
         reason: String,
-        outside: &mut impl Outside<D>,
+        outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
         if cause == FailureCause::Damage {

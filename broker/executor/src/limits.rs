@@ -17,16 +17,16 @@ pub const LAZY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest that entries wait for preallocation of their segment. The write then allocates the space itself, or
 /// fails.
-pub const ROOM_WAIT_MAX: Duration = Duration::from_secs(1);
+pub const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The maximum bytes of entries that wait for preallocation in one shard. Further entries do not wait.
-pub const ROOM_WAIT_BYTES_MAX: u64 = 64 << 20;
+pub const SPACE_WAIT_BYTES_MAX: u64 = 64 << 20;
 
 /// A log closes its files after one to two of these intervals without a read or write.
-pub const REST_INTERVAL: Duration = Duration::from_secs(30);
+pub const IDLE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The number of logs that must have become idle before a shard returns their memory to the kernel.
-pub const RESTED_BEFORE_TRIM: usize = 256;
+pub const IDLE_LOGS_BEFORE_TRIM: usize = 256;
 
 /// How often a shard counts its logs' open files while they could exceed its limit.
 pub const FILES_COUNT_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,14 +35,14 @@ pub const FILES_COUNT_INTERVAL: Duration = Duration::from_millis(100);
 pub const SHORTAGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum time between warnings that the process lacks descriptors, or disk space for its votes.
-pub const SHORTAGE_LINE_EVERY: Duration = Duration::from_secs(60);
+pub const SHORTAGE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The maximum memory for a compaction's key map. More keys need more passes over the log.
 pub const COMPACTION_MEMORY_BYTES: u64 = 16 << 20;
 
 /// The maximum fetches that one shard runs on the reader threads, and separately the maximum other reads. Each holds
 /// one file open, and up to four while it runs.
-pub const READS_OUT_MAX: usize = 8;
+pub const BACKGROUND_READS_MAX: usize = 8;
 
 /// The maximum bytes of a corrupt range that another replica sends at once. A single entry may be larger.
 pub const REPAIR_BYTES_MAX: u64 = 4 << 20;

@@ -3,8 +3,8 @@
 
 use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
-use raftline_machines::machine::{KeyValue, Machine, TopicFacts};
-use raftline_machines::runtime::{Actions, Halt, LogQuestion, LogState, PartFound, Runtime};
+use raftline_machines::machine::{KeyValue, Machine, TopicSummary};
+use raftline_machines::runtime::{Actions, Halt, LoadedPart, LogRequest, LogState, Runtime};
 use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec};
 use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::limits::BATCH_BYTES_MAX;
@@ -18,23 +18,23 @@ use raftline_shard::types::{
 use std::collections::BTreeMap;
 
 /// A function that builds an event once its request id is known.
-pub type Unnamed = Box<dyn FnOnce(RequestId) -> Event<Payload> + Send>;
+pub type EventBuilder = Box<dyn FnOnce(RequestId) -> Event<Payload> + Send>;
 
 /// Converts a runtime's request into an event for the log of `group`, which this broker leads in `term`.
 ///
 /// # Errors
 /// Fails if the records do not fit into a valid batch. Pass the error to [`Runtime::appended`].
 pub fn event(
-    question: LogQuestion,
+    question: LogRequest,
     (group, term): (GroupId, Term),
     now: Now,
-) -> Result<Unnamed, ProduceError> {
+) -> Result<EventBuilder, ProduceError> {
     Ok(match question {
-        LogQuestion::State => Box::new(move |request| Event::Describe { request, group }),
-        LogQuestion::Confirm => {
+        LogRequest::State => Box::new(move |request| Event::Describe { request, group }),
+        LogRequest::Confirm => {
             Box::new(move |request| Event::ListOffset { request, group, query: OffsetQuery::LatestIn(term) })
         }
-        LogQuestion::Read { from } => {
+        LogRequest::Read { from } => {
             let (bytes_min, bytes_max) = (0, limits::GROUP_LOAD_BYTES);
             let deadline = Monotonic::ZERO;
             Box::new(move |request| {
@@ -50,10 +50,10 @@ pub fn event(
                 })
             })
         }
-        LogQuestion::Snapshot { part } => {
+        LogRequest::Snapshot { part } => {
             Box::new(move |request| Event::ReadSnapshot { request, group, part })
         }
-        LogQuestion::WriteSnapshot { part, is_last, state } => {
+        LogRequest::WriteSnapshot { part, is_last, state } => {
             let (in_term, state) = (term, state.into());
             let deadline = now.monotonic + limits::GROUP_APPEND_TIMEOUT;
             Box::new(move |request| {
@@ -68,7 +68,7 @@ pub fn event(
                 })
             })
         }
-        LogQuestion::Append { records } => {
+        LogRequest::Append { records } => {
             let too_large = |error| {
                 let found = if let BatchError::TooLarge { found, .. } = error { found } else { u64::MAX };
                 let batch_bytes = u32::try_from(found).unwrap_or(u32::MAX);
@@ -108,14 +108,14 @@ pub fn answered<M: Machine>(
         OutReply::Described { description, .. } => runtime.state(now, state_of(&description), actions),
         OutReply::Fetched(found) => read(runtime, now, &found, actions),
         OutReply::Snapshot { state, offset, is_last } => {
-            runtime.restored(Some(PartFound { state: &state, offset, is_last }), actions)
+            runtime.restored(Some(LoadedPart { state: &state, offset, is_last }), actions)
         }
         OutReply::Shard(Reply::NoSnapshot) => runtime.restored(None, actions),
         OutReply::Shard(Reply::Fetched(Ok(_))) => {
             runtime.read(now, None, actions);
             Ok(())
         }
-        OutReply::Shard(Reply::Fetched(Err(error))) => runtime.unreadable(error, actions),
+        OutReply::Shard(Reply::Fetched(Err(error))) => runtime.read_failed(error, actions),
         OutReply::Shard(Reply::Produced(outcome)) => runtime.appended(now, outcome.map(drop), actions),
         OutReply::Shard(Reply::Offset(outcome)) => {
             runtime.confirmed(now, &outcome.map(drop), actions);
@@ -156,12 +156,12 @@ fn read<M: Machine>(
 
 /// Returns the topics that changed, by name. `None` marks a deleted topic.
 #[must_use]
-pub fn changed_topics(before: &Topics, now: &Topics) -> BTreeMap<String, Option<TopicFacts>> {
+pub fn changed_topics(before: &Topics, now: &Topics) -> BTreeMap<String, Option<TopicSummary>> {
     let ids = now.changed_since(before);
     let gone = ids.iter().filter_map(|id| before.get(*id)).map(|topic| (topic.name.clone(), None));
     let there = ids.iter().filter_map(|id| now.get(*id)).map(|topic| {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        (topic.name.clone(), Some(TopicFacts { partitions, id: topic.id.0 }))
+        (topic.name.clone(), Some(TopicSummary { partitions, id: topic.id.0 }))
     });
     gone.chain(there).collect()
 }

@@ -12,17 +12,17 @@ use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
-use raftline_shard::types::{CompactionFacts, Event, FailureCause, FetchError, Outlived, Trim};
-use raftline_storage::{AppendError, Disk, Log, SyncTicket, is_shortage};
+use raftline_shard::types::{CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, Trim};
+use raftline_storage::{AppendError, Disk, Log, SyncTicket, is_out_of_descriptors};
 
-use super::resting::Resting;
+use super::idle_logs::IdleTracker;
 use super::shortages::Shortages;
-use super::{Executor, Outside};
+use super::{Environment, Executor};
 use crate::payload::Payload;
 
 /// The open logs of a shard, and the state of their writes.
 pub(crate) struct OpenLogs<D: Disk> {
-    pub(crate) groups: BTreeMap<GroupId, Box<Group<D>>>,
+    pub(crate) groups: BTreeMap<GroupId, Box<OpenLog<D>>>,
     /// Groups with buffered entries, each listed once.
     unwritten: Vec<GroupId>,
     /// Groups with a failed append in this turn, each listed once.
@@ -30,14 +30,14 @@ pub(crate) struct OpenLogs<D: Disk> {
     /// Groups with writes that no sync round covers yet.
     pub(crate) dirty: BTreeSet<GroupId>,
     /// Groups whose logs were truncated and need disk space for a new segment.
-    pub(crate) owing: BTreeSet<GroupId>,
-    pub(crate) resting: Resting,
+    pub(crate) needing_segment: BTreeSet<GroupId>,
+    pub(crate) idle: IdleTracker,
     pub(crate) bytes_appended: u64,
     pub(crate) names: Names,
 }
 
 /// An open log, and the executor's state for it.
-pub(crate) struct Group<D: Disk> {
+pub(crate) struct OpenLog<D: Disk> {
     pub(crate) log: Log<D>,
     /// True while entries are buffered. The group is then listed in `OpenLogs::unwritten`.
     pub(crate) unwritten: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Group<D: Disk> {
     /// The number of running preallocations of any kind.
     pub(crate) allocations: usize,
     /// True if the log was read or written since the last check for idle logs.
-    pub(crate) awake: bool,
+    pub(crate) is_active: bool,
 }
 
 /// A function that returns a group's topic and partition, for log lines.
@@ -65,15 +65,15 @@ impl<D: Disk> OpenLogs<D> {
             unwritten: Vec::new(),
             refused: Vec::new(),
             dirty: BTreeSet::new(),
-            owing: BTreeSet::new(),
-            resting: Resting::new(usize::MAX),
+            needing_segment: BTreeSet::new(),
+            idle: IdleTracker::new(usize::MAX),
             bytes_appended: 0,
             names: Arc::new(|group| format!("group {group}")),
         }
     }
 
     pub(crate) fn insert(&mut self, group: GroupId, log: Log<D>) {
-        let open = Group {
+        let open = OpenLog {
             log,
             unwritten: false,
             refused: false,
@@ -81,7 +81,7 @@ impl<D: Disk> OpenLogs<D> {
             trim_reason: None,
             allocating: false,
             allocations: 0,
-            awake: false,
+            is_active: false,
         };
         self.groups.insert(group, Box::new(open));
     }
@@ -98,11 +98,11 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Counts the pending writes, refusals and fsyncs.
     pub(crate) fn waiting(&self) -> usize {
-        self.unwritten.len() + self.refused.len() + self.dirty.len() + self.owing.len()
+        self.unwritten.len() + self.refused.len() + self.dirty.len() + self.needing_segment.len()
     }
 
     /// Takes a ticket from each log with unsynced writes, and starts the preallocations that those logs want.
-    pub(crate) fn begin_sync(&mut self, outside: &mut impl Outside<D>) -> Vec<(GroupId, SyncTicket<D>)> {
+    pub(crate) fn begin_sync(&mut self, outside: &mut impl Environment<D>) -> Vec<(GroupId, SyncTicket<D>)> {
         let mut logs = Vec::new();
         for group in std::mem::take(&mut self.dirty) {
             let Some(open) = self.groups.get_mut(&group) else { continue };
@@ -210,8 +210,8 @@ impl<D: Disk> OpenLogs<D> {
                 }
             }
             Err(AppendError { last, source }) => {
-                shortages.lacks.descriptors |= is_shortage(&source);
-                shortages.lacks.room |=
+                shortages.missing.descriptors |= is_out_of_descriptors(&source);
+                shortages.missing.disk_space |=
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
@@ -226,7 +226,7 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Reports this turn's failed appends ahead of all other answers. Another answer could otherwise make the shard
     /// append after the missing entries.
-    pub(crate) fn tell_refused(&mut self, answers: &mut Vec<Event<Payload>>) {
+    pub(crate) fn report_failed_appends(&mut self, answers: &mut Vec<Event<Payload>>) {
         for group in std::mem::take(&mut self.refused) {
             if let Some(open) = self.groups.get_mut(&group) {
                 open.refused = false;
@@ -237,24 +237,24 @@ impl<D: Disk> OpenLogs<D> {
     }
 
     /// Retries creating the segments that truncated logs need in order to continue.
-    pub(crate) fn pay(&mut self) {
-        for group in std::mem::take(&mut self.owing) {
+    pub(crate) fn create_needed_segments(&mut self) {
+        for group in std::mem::take(&mut self.needing_segment) {
             let Some(open) = self.touch(group) else { continue };
-            match open.log.pay() {
+            match open.log.create_pending_segment() {
                 Ok(()) => {
                     self.dirty.insert(group);
                 }
                 Err(_) => {
-                    self.owing.insert(group);
+                    self.needing_segment.insert(group);
                 }
             }
         }
     }
 
     /// Reports how much of a log is compacted.
-    pub(crate) fn survey(&self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
+    pub(crate) fn report_compaction(&self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
         let Some(open) = self.groups.get(&group) else { return };
-        let facts = open.log.compaction_facts();
+        let facts = open.log.compaction_extent();
         let facts = CompactionFacts {
             clean_bytes: facts.clean_bytes,
             dirty_bytes: facts.dirty_bytes,
@@ -263,7 +263,7 @@ impl<D: Disk> OpenLogs<D> {
         answers.push(Event::Surveyed { group, facts });
     }
 
-    pub(crate) fn touched(&mut self, group: GroupId) -> Result<&mut Group<D>, FetchError> {
+    pub(crate) fn touch_for_read(&mut self, group: GroupId) -> Result<&mut OpenLog<D>, FetchError> {
         self.touch(group)
             .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
     }
@@ -272,10 +272,10 @@ impl<D: Disk> OpenLogs<D> {
 impl<D: Disk> Executor<D> {
     /// Truncates or resets a log. This happens even after a failed append in the same turn, because the shard assumes
     /// that it did. The `AppendFailed` at the end of the turn then reports the resulting end of the log.
-    pub(crate) fn change(
+    pub(crate) fn truncate_or_reset(
         &mut self,
         group: GroupId,
-        outside: &mut impl Outside<D>,
+        outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
         change: impl Fn(&mut Log<D>) -> Result<(), AppendError>,
     ) {
@@ -283,7 +283,7 @@ impl<D: Disk> Executor<D> {
         self.logs.touch(group);
         let Some(open) = self.logs.groups.get_mut(&group) else { return };
         let mut changed = change(&mut open.log);
-        if changed.as_ref().is_err_and(|refused| is_shortage(&refused.source)) {
+        if changed.as_ref().is_err_and(|refused| is_out_of_descriptors(&refused.source)) {
             // The log is unchanged. Another thread may take a freed descriptor first, so free as many as possible.
             self.shortages.give_spare();
             self.journal.end_lap();
@@ -294,14 +294,14 @@ impl<D: Disk> Executor<D> {
         let Some(open) = self.logs.groups.get_mut(&group) else { return };
         match changed {
             Ok(()) => {
-                if open.log.owes_segment() {
+                if open.log.has_pending_segment() {
                     let last = open.log.last();
                     tracing::warn!(
                         partition = self.logs.name_of(group),
                         %last,
                         "the log was truncated and needs free disk space to continue"
                     );
-                    self.logs.owing.insert(group);
+                    self.logs.needing_segment.insert(group);
                 }
                 self.logs.dirty.insert(group);
             }
@@ -320,7 +320,7 @@ impl<D: Disk> Executor<D> {
     }
 
     /// Reports which records have exceeded the retention limits.
-    pub(crate) fn appraise(
+    pub(crate) fn check_retention(
         &mut self,
         group: GroupId,
         (older_than, bytes_max): (Option<Timestamp>, Option<u64>),
@@ -329,15 +329,16 @@ impl<D: Disk> Executor<D> {
     ) {
         self.logs.write(group, &mut self.shortages);
         let Some(open) = self.logs.groups.get(&group) else { return };
-        let outlived = open.log.outlived(older_than, bytes_max, up_to);
-        let outlived = outlived.map(|outlived| Outlived { below: outlived.below, reason: outlived.reason });
-        answers.push(Event::Appraised { group, outlived });
+        let outlived = open.log.expired_prefix(older_than, bytes_max, up_to);
+        let outlived =
+            outlived.map(|outlived| ExpiredPrefix { below: outlived.below, reason: outlived.reason });
+        answers.push(Event::ExpiredFound { group, outlived });
     }
 
     /// Trims the oldest segments. They are removed after the next sync round.
     pub(crate) fn trim(&mut self, group: GroupId, trim: Trim, answers: &mut Vec<Event<Payload>>) {
         self.logs.write(group, &mut self.shortages);
-        if self.compactions.holds(group, trim) {
+        if self.compactions.postpones_trim(group, trim) {
             return;
         }
         let Trim { below, reason, up_to: commit_limit, kept_from } = trim;
@@ -356,7 +357,7 @@ impl<D: Disk> Executor<D> {
             }
         }
         // Report only segments that the limit held back. Segments below the limit remain only after a failed write.
-        if let Some(first_left) = open.log.first_left(below, commit_limit)
+        if let Some(first_left) = open.log.first_retained(below, commit_limit)
             && first_left > up_to
         {
             answers.push(Event::TrimHeld { group, up_to: first_left });

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::Message;
-use raftline_shard::pulse::Sign;
+use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::{ReplicaDescription, Reply, SideMessage};
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub struct PeerMessage {
 
 /// A broker's announcement of a group's leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeaderNews {
+pub struct LeaderAnnouncement {
     pub term: Term,
     /// The leader, or `None` if no leader is known.
     pub leader: Option<NodeId>,
@@ -50,9 +50,9 @@ pub struct LeaderNews {
 #[derive(Clone, Debug)]
 pub enum PeerBody {
     /// A broker's heartbeat. The transport adds this process's boot id.
-    Alive(Sign),
+    Alive(HeartbeatPayload),
     /// The sender's knowledge of the group's leader.
-    Leads(LeaderNews),
+    Leads(LeaderAnnouncement),
     /// The complete list of the sender's closed replicas.
     Closed {
         /// The groups of the closed replicas.

@@ -7,7 +7,7 @@ use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
 use raftline_storage::journal::sync_logs;
 use raftline_storage::{
-    Disk, GROUPS_UNKNOWN, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile, log_dir,
+    Disk, GROUPS_UNKNOWN, GroupState, Log, SegmentReport, StateError, StateFile, StateReplacement, log_dir,
     logs_dir,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,7 +145,7 @@ impl Survey {
     }
 
     /// Returns true if waiting is pointless, because every broker that reported no term has lost its votes too.
-    fn is_in_vain(&self, partition: &PartitionRecord, own: NodeId) -> bool {
+    fn is_wait_hopeless(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         self.silent(partition, own).all(|node| self.voteless.contains(&(partition.group, node)))
     }
 
@@ -206,7 +206,7 @@ impl Readmitted {
         }
         // Exceed any count that peers may have seen, or they would reject the directory as an old copy.
         let recorded = starts.max(generation).saturating_mul(RECORDED_STEP).min(u64::MAX >> 8);
-        let replacement = Replacement { groups, followed, generation, recorded };
+        let replacement = StateReplacement { groups, deletions_through: followed, generation, recorded };
         StateFile::replace(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard, replacement)
     }
 }
@@ -286,7 +286,7 @@ impl Readmission<'_> {
     fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
         let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
         let lacks_terms = self.survey.awaited(partition, own).is_some();
-        if lacks_terms && !self.survey.is_in_vain(partition, own) {
+        if lacks_terms && !self.survey.is_wait_hopeless(partition, own) {
             return GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() };
         }
         let is_held = partition.replicas.contains(&own);
@@ -337,7 +337,7 @@ impl WaitingLog {
     pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId, floor: Option<Position>) -> Option<Self> {
         let log =
             Log::inspect(disk.clone(), &log_dir(data_dir, group), group, floor.unwrap_or_default()).ok()?;
-        if floor.is_none() && goes_on(&log) {
+        if floor.is_none() && has_unreadable_tail(&log) {
             return None;
         }
         Some(Self { last: log.last(), offsets: log.start().1..log.next_offset() })
@@ -376,13 +376,17 @@ fn cautious_floor<D: Disk>(log: &Log<D>) -> Option<Position> {
     let is_used = log.recovery().segments.iter().any(|segment| !segment.blank);
     // An intact log gets a zero floor: its end may be only in the page cache, and opening fsyncs only the data above
     // the floor.
-    if goes_on(log) { Some(log.durable_position() + 1) } else { is_used.then_some(Position::ZERO) }
+    if has_unreadable_tail(log) {
+        Some(log.durable_position() + 1)
+    } else {
+        is_used.then_some(Position::ZERO)
+    }
 }
 
 /// Returns true if the log's files contain data beyond the last readable entry.
-fn goes_on<D: Disk>(log: &Log<D>) -> bool {
+fn has_unreadable_tail<D: Disk>(log: &Log<D>) -> bool {
     let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
-    log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }))
+    log.recovery().torn || matches!(last_used, Some(SegmentReport { live: false, .. }))
 }
 
 #[cfg(test)]

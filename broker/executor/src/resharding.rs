@@ -7,10 +7,10 @@
 //! 4. [`settle`] removes the old directories and renames the staged ones.
 
 use super::readmission::RECORDED_STEP;
-use super::shard_dirs::{self, ShardDirsError, is_on, shard_dir, staged_dir, torn_by};
-use raftline_identity::Copies;
+use super::shard_dirs::{self, ShardDirsError, is_on, shard_dir, staged_dir, torn_logs};
+use raftline_identity::CopyPolicy;
 use raftline_proto::ids::Incarnation;
-use raftline_storage::{Disk, GROUPS_UNKNOWN, Replacement, StateError, StateFile, journal};
+use raftline_storage::{Disk, GROUPS_UNKNOWN, StateError, StateFile, StateReplacement, journal};
 use std::io;
 use std::path::Path;
 
@@ -21,13 +21,13 @@ pub struct Resharding<'a, D> {
     pub owner: Incarnation,
     /// The state file generations that the identity records. See [`shard_dirs::check_promised`].
     pub promised: &'a [u64],
-    pub copies: Copies,
+    pub copies: CopyPolicy,
 }
 
 /// The combined state of the old shards.
 #[derive(Default)]
 struct OldShards {
-    state: Replacement,
+    state: StateReplacement,
     /// True if a journal may have lost acknowledged entries.
     is_torn: bool,
 }
@@ -48,7 +48,7 @@ impl<D: Disk> Resharding<'_, D> {
             return Ok(wanted);
         }
         let old_shards = self.gather()?;
-        let obstacle = if old_shards.state.followed == GROUPS_UNKNOWN {
+        let obstacle = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
             "a shard has lost its votes, and is yet to be readmitted"
         } else {
@@ -93,9 +93,9 @@ impl<D: Disk> Resharding<'_, D> {
             if replayed.was_damaged {
                 tracing::warn!(file = %file.display(), "the journal was damaged: check the disk");
             }
-            is_torn |= !torn_by(replayed, &old).is_empty();
+            is_torn |= !torn_logs(replayed, &old).is_empty();
             state.groups.extend(old.groups().filter(|(group, _)| is_on(*group, shard, shards)));
-            state.followed = state.followed.max(old.followed());
+            state.deletions_through = state.deletions_through.max(old.deletions_through());
             state.generation = state.generation.max(old.generation());
             state.recorded += old.recorded();
         }
@@ -113,7 +113,8 @@ impl<D: Disk> Resharding<'_, D> {
             let recorded = (state.recorded + u64::from(shard)) / u64::from(shards);
             // If this file is lost, its generation bounds the number of records that it may have had.
             let generation = state.generation.max(recorded.div_ceil(RECORDED_STEP));
-            let replacement = Replacement { groups, followed: state.followed, generation, recorded };
+            let replacement =
+                StateReplacement { groups, deletions_through: state.deletions_through, generation, recorded };
             StateFile::replace(self.disk.clone(), &dir, shard, replacement)?;
             if *is_torn {
                 journal::mark_torn(self.disk, &dir).map_err(|source| StateError::Io { file: dir, source })?;

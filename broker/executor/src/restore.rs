@@ -11,15 +11,15 @@ use raftline_proto::ids::{
     ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset, Position, Term,
 };
 use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
-use raftline_shard::coordinator::apply::apply;
-use raftline_shard::coordinator::recovery::unused_producer_id;
-use raftline_shard::coordinator::snapshots;
+use raftline_shard::controller::apply::apply;
+use raftline_shard::controller::recovery::unused_producer_id;
+use raftline_shard::controller::snapshots;
 use raftline_shard::image::access::Access;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_storage::journal::{Redo, write_back};
 use raftline_storage::{
-    Disk, GroupState, Log, LogOptions, Overlay, RealDisk, Replacement, StateFile, log_dir,
+    Disk, GroupState, Log, LogOptions, Overlay, RealDisk, StateFile, StateReplacement, log_dir,
 };
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -37,9 +37,9 @@ pub struct Restore {
     /// The partitions, sorted by topic and index.
     pub partitions: Vec<RestoredPartition>,
     /// Whether the best copy of the metadata log is truncated, so that topics, configs or schemas may be missing.
-    pub are_metadata_cut: bool,
-    /// Like [`BestLog::passed_over`], for the metadata log.
-    pub metadata_passed_over: Vec<NodeId>,
+    pub is_metadata_truncated: bool,
+    /// Like [`BestLog::corrupt_copies`], for the metadata log.
+    pub corrupt_metadata_copies: Vec<NodeId>,
     image: MetadataImage,
 }
 
@@ -58,9 +58,9 @@ pub struct BestLog {
     pub node: NodeId,
     pub offsets: Range<Offset>,
     /// Whether the log is truncated, because it is corrupt or was copied while being written.
-    pub is_cut: bool,
+    pub is_truncated: bool,
     /// The nodes whose copies are corrupt, and may have held more than this one.
-    pub passed_over: Vec<NodeId>,
+    pub corrupt_copies: Vec<NodeId>,
     last: EntryId,
     end: Position,
     files: Vec<PathBuf>,
@@ -77,7 +77,7 @@ pub enum RestoreError {
     /// The directories belong to different clusters, or two belong to the same node.
     #[error("{} belongs to another cluster than the directories before it, or to the same node as one of them: name one \
      copy of each broker", .0.display())]
-    Misfit(PathBuf),
+    MismatchedDirectory(PathBuf),
     /// No copy has the metadata that maps logs to partitions.
     #[error(
         "no directory has a readable copy of the metadata: run `raftline log verify DIR` to find the cause"
@@ -131,9 +131,9 @@ impl Restore {
         let (mut backups, mut cluster) = (BTreeMap::new(), None);
         for directory in directories {
             let (node, id) = Identity::owner(directory)?;
-            let shards = u32::try_from(Identity::promised(directory)?.len().max(1)).unwrap_or(1);
+            let shards = u32::try_from(Identity::shards_of(directory)?.len().max(1)).unwrap_or(1);
             if *cluster.get_or_insert(id) != id || backups.contains_key(&node) {
-                return Err(RestoreError::Misfit(directory.clone()));
+                return Err(RestoreError::MismatchedDirectory(directory.clone()));
             }
             backups.insert(
                 node,
@@ -152,7 +152,7 @@ impl Restore {
         id: ClusterId,
     ) -> Result<Self, RestoreError> {
         let nodes = backups.iter().map(|(node, backup)| (*node, backup.shards)).collect();
-        let (log, BestLog { is_cut: are_metadata_cut, passed_over: metadata_passed_over, .. }) =
+        let (log, BestLog { is_truncated: are_metadata_cut, corrupt_copies: metadata_passed_over, .. }) =
             best_log(backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
         let old = read_image(&log);
         let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
@@ -174,7 +174,14 @@ impl Restore {
             }
             image.topics.insert(Arc::new(topic));
         }
-        Ok(Self { cluster_name, nodes, partitions, are_metadata_cut, metadata_passed_over, image })
+        Ok(Self {
+            cluster_name,
+            nodes,
+            partitions,
+            is_metadata_truncated: are_metadata_cut,
+            corrupt_metadata_copies: metadata_passed_over,
+            image,
+        })
     }
 
     /// Returns whether the old cluster had users, ACLs or quotas.
@@ -203,10 +210,10 @@ impl Restore {
             let [directory, partial] = names(node);
             let identity = Identity::claim(&partial, *node, &self.cluster_name, Incarnation(rand::random()))?;
             identity.configure_members(self.nodes.keys().copied().collect())?;
-            self.image.cluster.iter().try_for_each(|(id, _)| identity.learn_cluster(*id))?;
-            identity.learn_feature_level(self.image.feature_level)?;
+            self.image.cluster.iter().try_for_each(|(id, _)| identity.save_cluster_id(*id))?;
+            identity.save_feature_level(self.image.feature_level)?;
             // Record the shard count, so that even the first start can use a different one.
-            identity.note_shards(vec![1; self.nodes[node] as usize], 0)?;
+            identity.save_shard_generations(vec![1; self.nodes[node] as usize], 0)?;
             // Copy only the contents, not the permissions: a backup may be read-only.
             let copy = |_, from: &Path, to: &Path| {
                 io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
@@ -264,7 +271,7 @@ impl Restore {
         (0..shards).try_for_each(|shard| {
             let groups =
                 states.extract_if(.., |group, _| group.0 % u64::from(shards) == u64::from(shard)).collect();
-            let replacement = Replacement { groups, ..Replacement::default() };
+            let replacement = StateReplacement { groups, ..StateReplacement::default() };
             StateFile::replace(disk.clone(), &directory.join(format!("shard-{shard}")), shard, replacement)
                 .map_err(io::Error::other)
         })
@@ -328,8 +335,8 @@ fn best_log<D: Disk>(
         let best = BestLog {
             node: *node,
             offsets: log.start().1..log.next_offset(),
-            is_cut,
-            passed_over: Vec::new(),
+            is_truncated: is_cut,
+            corrupt_copies: Vec::new(),
             last,
             end,
             journaled: files.iter().flat_map(|file| backup.disk.records_of(file)).cloned().collect(),
@@ -343,14 +350,14 @@ fn best_log<D: Disk>(
         let has_files =
             || backup.disk.list(&log_dir(backup.directory, group)).is_ok_and(|names| !names.is_empty());
         let had_entries = || state.map_or_else(has_files, |state| state.floor > Position::ZERO);
-        if log.as_ref().map_or_else(had_entries, |(_, log)| log.is_cut) {
+        if log.as_ref().map_or_else(had_entries, |(_, log)| log.is_truncated) {
             damaged.push(*node);
         }
         logs.extend(log);
     }
-    let (log, best) = logs.into_iter().max_by_key(|(_, best)| (best.last, !best.is_cut))?;
+    let (log, best) = logs.into_iter().max_by_key(|(_, best)| (best.last, !best.is_truncated))?;
     damaged.retain(|node| *node != best.node);
-    Some((log, BestLog { passed_over: damaged, ..best }))
+    Some((log, BestLog { corrupt_copies: damaged, ..best }))
 }
 
 /// Builds the metadata image from the whole metadata log.
@@ -396,7 +403,7 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         brokers: new.brokers,
         broker_configs: new.broker_configs,
         removed: new.removed,
-        coordinators: new.coordinators,
+        metadata_voters: new.metadata_voters,
         recoveries: new.recoveries,
     }
 }

@@ -6,7 +6,7 @@
 //! 2. The broker restarts with two shards, and group 1 now reads `shard-1/state`.
 //! 3. The group votes again in term 5 for another candidate, so the term has two leaders.
 
-use raftline_identity::Copies;
+use raftline_identity::CopyPolicy;
 use raftline_proto::ids::{GroupId, Position, Term};
 use raftline_storage::journal::Replayed;
 use raftline_storage::{Disk, FloorsFile, StateError, StateFile, logs_dir};
@@ -98,7 +98,7 @@ pub fn check_promised<D: Disk>(
     disk: &D,
     data_dir: &Path,
     promised: &[u64],
-    copies: Copies,
+    copies: CopyPolicy,
 ) -> Result<(), ShardDirsError> {
     let shards = count(promised);
     for (shard, promised) in (0..).zip(promised.iter().copied()) {
@@ -119,7 +119,9 @@ pub fn check_promised<D: Disk>(
         match StateFile::floors_file(disk, &folder)? {
             FloorsFile::Missing => return Err(ShardDirsError::Floors { file, what: "missing" }),
             FloorsFile::Damaged => return Err(ShardDirsError::Floors { file, what: "damaged" }),
-            FloorsFile::Copied if copies == Copies::Refused => return Err(ShardDirsError::Copied { file }),
+            FloorsFile::Copied if copies == CopyPolicy::Refused => {
+                return Err(ShardDirsError::Copied { file });
+            }
             FloorsFile::Copied | FloorsFile::Own => {}
         }
     }
@@ -207,8 +209,8 @@ fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Returns the logs that may have lost their last entries with the journal's torn tail.
-pub(crate) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
-    let Replayed { is_torn, mut homeless, .. } = replayed;
+pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
+    let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
         tracing::warn!(groups = ?homeless, "the journal held entries of logs whose directories are missing; after a power cut, those directories \
@@ -258,30 +260,30 @@ mod tests {
     fn missing_copied_or_outdated_state_files_are_rejected() {
         let folder = folder(&[]);
         let disk = RealDisk::new(folder.path()).expect("the folder is there");
-        assert!(check_promised(&disk, folder.path(), &[], Copies::Refused).is_ok());
+        assert!(check_promised(&disk, folder.path(), &[], CopyPolicy::Refused).is_ok());
         let shard = folder.path().join("shard-0");
         let open = || drop(StateFile::open(disk.clone(), &shard, 0).expect("it can be made"));
         open();
         let old = std::fs::read(shard.join("state")).expect("it is there");
         open();
         let check = |copies| check_promised(&disk, folder.path(), &[2], copies);
-        assert!(check(Copies::Refused).is_ok());
+        assert!(check(CopyPolicy::Refused).is_ok());
         let floors = std::fs::read(shard.join("floors")).expect("it is there");
         std::fs::write(shard.join("floors"), b"").expect("it can be written");
-        let error = check(Copies::Taken).expect_err("the durable floors are unknown");
+        let error = check(CopyPolicy::Adopted).expect_err("the durable floors are unknown");
         assert!(error.to_string().contains("shard-0/floors is damaged"), "{error}");
         std::fs::remove_file(shard.join("floors")).expect("it can be removed");
-        let error = check(Copies::Taken).expect_err("the durable floors are unknown");
+        let error = check(CopyPolicy::Adopted).expect_err("the durable floors are unknown");
         assert!(error.to_string().contains("shard-0/floors is missing"), "{error}");
         std::fs::write(shard.join("floors"), floors).expect("it can be written");
-        let error = check(Copies::Refused).expect_err("it may be an older one");
+        let error = check(CopyPolicy::Refused).expect_err("it may be an older one");
         assert!(error.to_string().contains("shard-0/floors is a copy"), "{error}");
-        assert!(check(Copies::Taken).is_ok());
+        assert!(check(CopyPolicy::Adopted).is_ok());
         std::fs::write(shard.join("state"), old).expect("it can be written");
-        let error = check(Copies::Taken).expect_err("votes are missing");
+        let error = check(CopyPolicy::Adopted).expect_err("votes are missing");
         assert!(error.to_string().contains("shard-0/state is an old copy"), "{error}");
         std::fs::remove_dir_all(&shard).expect("it can be removed");
-        let error = check(Copies::Taken).expect_err("all votes are gone");
+        let error = check(CopyPolicy::Adopted).expect_err("all votes are gone");
         assert!(error.to_string().contains("shard-0/state is missing"), "{error}");
     }
 

@@ -7,16 +7,16 @@ use bytes::Bytes;
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_shard::types::{Event, SegmentChunk, ShipOrder, SideMessage};
 use raftline_storage::ship::{Staging, manifest};
-use raftline_storage::{AdoptError, Disk};
+use raftline_storage::{Disk, InstallError};
 
-use super::deferring::ReadOrder;
-use super::serving::send_side;
-use super::{Executor, Outside};
+use super::background_reads::BackgroundRead;
+use super::replica_reads::send_side;
+use super::{Environment, Executor};
 use crate::limits;
 use crate::payload::Payload;
 
 /// The shipped segments that this shard is receiving.
-pub(crate) struct Arrivals<D: Disk> {
+pub(crate) struct Shipments<D: Disk> {
     pub(crate) jobs: Vec<StagingJob<D>>,
     /// Logs with staged segments that are not installed yet.
     pub(crate) staged: BTreeSet<GroupId>,
@@ -37,10 +37,10 @@ pub(crate) struct StagingJobDone {
     group: GroupId,
     from: NodeId,
     chunk: SegmentChunk,
-    stored: Result<u64, AdoptError>,
+    stored: Result<u64, InstallError>,
 }
 
-impl<D: Disk> Arrivals<D> {
+impl<D: Disk> Shipments<D> {
     pub(crate) const fn new() -> Self {
         Self { jobs: Vec::new(), staged: BTreeSet::new(), bytes_min: limits::SHIPPED_BYTES_MIN }
     }
@@ -74,8 +74,8 @@ impl<D: Disk> StagingJob<D> {
 impl<D: Disk> Executor<D> {
     /// Sets the smallest total size of sealed segments that is shipped, for simulations with tiny segments.
     #[must_use]
-    pub fn shipping_from(mut self, bytes: u64) -> Self {
-        self.arrivals.bytes_min = bytes;
+    pub fn with_shipping_from(mut self, bytes: u64) -> Self {
+        self.shipments.bytes_min = bytes;
         self
     }
 
@@ -83,10 +83,10 @@ impl<D: Disk> Executor<D> {
         &mut self,
         (group, peer): (GroupId, NodeId),
         order: ShipOrder<Payload>,
-        outside: &mut impl Outside<D>,
+        outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let bytes_min = self.arrivals.bytes_min;
+        let bytes_min = self.shipments.bytes_min;
         let Some(open) = self.logs.touch(group) else { return };
         match order {
             ShipOrder::List { committed } => {
@@ -97,7 +97,7 @@ impl<D: Disk> Executor<D> {
                 answers.push(Event::Sealed { group, peer, found });
             }
             ShipOrder::Send { chunk, bytes_max } => {
-                self.defer(group, ReadOrder::Chunk { peer, chunk, bytes_max }, outside, answers);
+                self.defer(group, BackgroundRead::Chunk { peer, chunk, bytes_max }, outside, answers);
             }
             ShipOrder::Conclude { term, range, segments } => send_side(
                 group,
@@ -107,9 +107,9 @@ impl<D: Disk> Executor<D> {
                 outside,
             ),
             // Drop the chunk as if it were lost. The sender repeats it.
-            ShipOrder::Store { .. } if self.arrivals.jobs.len() >= limits::CHUNKS_WAITING_MAX => {}
+            ShipOrder::Store { .. } if self.shipments.jobs.len() >= limits::CHUNKS_WAITING_MAX => {}
             ShipOrder::Store { chunk, bytes } => {
-                self.arrivals.staged.insert(group);
+                self.shipments.staged.insert(group);
                 self.queue_staging(group, Some((peer, chunk, bytes.bytes().clone())));
             }
         }
@@ -117,22 +117,22 @@ impl<D: Disk> Executor<D> {
 
     /// Discards a log's staged segments, which can never be installed once the log accepts entries.
     pub(crate) fn discard_staged(&mut self, group: GroupId) {
-        if self.arrivals.staged.remove(&group) {
+        if self.shipments.staged.remove(&group) {
             self.queue_staging(group, None);
         }
     }
 
     fn queue_staging(&mut self, group: GroupId, chunk: Option<(NodeId, SegmentChunk, Bytes)>) {
         let staging = Staging::new(self.disk.clone(), self.group_dir(group), group);
-        self.arrivals.jobs.push(StagingJob { group, staging, chunk });
+        self.shipments.jobs.push(StagingJob { group, staging, chunk });
     }
 
-    pub(crate) fn chunk_stored(&mut self, done: StagingJobDone, outside: &mut impl Outside<D>) {
+    pub(crate) fn chunk_stored(&mut self, done: StagingJobDone, outside: &mut impl Environment<D>) {
         let StagingJobDone { group, from, chunk, stored } = done;
         let bytes = match stored {
             _ if self.rounds.has_failed() => return,
             Ok(bytes) => bytes,
-            Err(AdoptError::SyncFailed { source, .. }) => {
+            Err(InstallError::SyncFailed { source, .. }) => {
                 return self.rounds.fail(&source, outside);
             }
             Err(error) => {

@@ -11,7 +11,7 @@ use raftline_common::log_limit::LogLimit;
 
 /// The resources that a shard has run out of, and its spare file descriptor.
 pub(crate) struct Shortages<D: Disk> {
-    pub(crate) lacks: Lacks,
+    pub(crate) missing: MissingResources,
     warnings: LogLimit,
     /// A file that is open only to reserve a descriptor for truncations. Other work can wait or be rejected. A
     /// truncation cannot, because the shard has already dropped the entries and continues from the new end.
@@ -21,19 +21,19 @@ pub(crate) struct Shortages<D: Disk> {
 
 /// The resources that an executor ran out of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lacks {
+pub struct MissingResources {
     /// A file could not be opened or created for lack of file descriptors.
     pub descriptors: bool,
     /// The disk had no space for the metadata log or for votes.
-    pub room: bool,
+    pub disk_space: bool,
 }
 
 impl<D: Disk> Shortages<D> {
     /// Reserves the spare descriptor by opening `spare_path`, which must exist.
     pub(crate) fn new(disk: &D, spare_path: PathBuf) -> Self {
         Self {
-            lacks: Lacks::default(),
-            warnings: LogLimit::once_in(limits::SHORTAGE_LINE_EVERY),
+            missing: MissingResources::default(),
+            warnings: LogLimit::once_in(limits::SHORTAGE_LOG_INTERVAL),
             spare: disk.open(&spare_path).ok(),
             spare_path,
         }

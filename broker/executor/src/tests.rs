@@ -14,16 +14,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-mod admitting;
-mod deferring;
-mod deleting;
+mod background_reads;
+mod corruption;
+mod deletion;
 mod descriptors;
-mod fetching;
-mod journaling;
-mod reading;
+mod fetches;
+mod journal;
+mod reads;
 mod resharding;
-mod rotting;
-mod states;
+mod space_wait;
+mod state_file;
 mod world;
 
 use world::{GROUP, Machine, PEER};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use raftline_storage::{Disk, Log};
 
-/// A file or directory for [`super::Outside::free`]. No other work waits for it to be freed.
+/// A file or directory for [`super::Environment::free`]. No other work waits for it to be freed.
 pub enum Trash<D: Disk> {
     /// A directory whose trash name is durable, or a file whose trash name may not be durable yet.
     Named(PathBuf),
@@ -73,7 +73,7 @@ impl<D: Disk> Garbage<D> {
     /// Collects the files that a log has dropped.
     pub(crate) fn gather(&mut self, log: &mut Log<D>) {
         self.old_files.extend(log.take_removed());
-        self.nameless.extend(log.take_nameless());
+        self.nameless.extend(log.take_unlinked());
     }
 
     /// Returns an unused trash name for a log's directory.

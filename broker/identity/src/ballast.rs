@@ -20,7 +20,7 @@ pub const BALLAST_BYTES: u64 = 8 << 20;
 const BALLAST_BYTES_MIN: u64 = 64 << 10;
 
 /// The amount released at a time: enough for a few thousand metadata changes.
-const GIVEN_BYTES: u64 = 256 << 10;
+const RELEASE_STEP_BYTES: u64 = 256 << 10;
 
 const NAME: &str = "ballast";
 
@@ -28,7 +28,7 @@ const NAME: &str = "ballast";
 ///
 /// # Errors
 /// Fails on an I/O error.
-pub fn drop_if_tight(directory: &Path) -> io::Result<()> {
+pub fn remove_if_disk_full(directory: &Path) -> io::Result<()> {
     let (disk, path) = (RealDisk::new(directory)?, directory.join(NAME));
     if disk.free_bytes(directory)? < BALLAST_BYTES && path.exists() {
         tracing::warn!(directory = %directory.display(), "the disk is full: using the space reserved for startup");
@@ -42,16 +42,16 @@ pub fn drop_if_tight(directory: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails on an I/O error.
-pub fn give(directory: &Path) -> io::Result<bool> {
+pub fn release_some(directory: &Path) -> io::Result<bool> {
     let free = rustix::fs::statvfs(directory)?;
-    if free.f_bavail.saturating_mul(free.f_frsize) >= GIVEN_BYTES / 2 {
+    if free.f_bavail.saturating_mul(free.f_frsize) >= RELEASE_STEP_BYTES / 2 {
         return Ok(false);
     }
     let file = match std::fs::OpenOptions::new().write(true).open(directory.join(NAME)) {
         Ok(file) => file,
-        Err(error) => return gone_is_as_good(error).map(|()| false),
+        Err(error) => return ignore_not_found(error).map(|()| false),
     };
-    let left = file.metadata()?.len().saturating_sub(GIVEN_BYTES);
+    let left = file.metadata()?.len().saturating_sub(RELEASE_STEP_BYTES);
     if left < BALLAST_BYTES / 2 {
         return Ok(false);
     }
@@ -62,19 +62,19 @@ pub fn give(directory: &Path) -> io::Result<bool> {
 ///
 /// # Errors
 /// Fails if almost no space is free.
-pub fn keep(directory: &Path) -> io::Result<()> {
+pub fn reserve(directory: &Path) -> io::Result<()> {
     let free = rustix::fs::statvfs(directory)?;
-    let kept = keep_bytes(directory, (free.f_bavail.saturating_mul(free.f_frsize) / 2).min(BALLAST_BYTES));
+    let kept = reserve_bytes(directory, (free.f_bavail.saturating_mul(free.f_frsize) / 2).min(BALLAST_BYTES));
     // If the file system reserves no blocks for root, the remaining space is left for votes.
-    if kept.is_err() && free.f_bfree > free.f_bavail { keep_of_superuser(directory) } else { kept }
+    if kept.is_err() && free.f_bfree > free.f_bavail { reserve_from_root_blocks(directory) } else { kept }
 }
 
 /// Creates the ballast from the blocks that the file system reserves for root, whose usable amount it does not report.
 /// A broker that runs as root has filled those too, so any free space is among them. Allocates twice the size first, to
 /// prove that the other half stays free.
-fn keep_of_superuser(directory: &Path) -> io::Result<()> {
+fn reserve_from_root_blocks(directory: &Path) -> io::Result<()> {
     let mut bytes = BALLAST_BYTES;
-    while let Err(error) = keep_bytes(directory, bytes * 2) {
+    while let Err(error) = reserve_bytes(directory, bytes * 2) {
         bytes /= 2;
         if bytes < BALLAST_BYTES_MIN {
             return Err(error);
@@ -83,7 +83,7 @@ fn keep_of_superuser(directory: &Path) -> io::Result<()> {
     std::fs::OpenOptions::new().write(true).open(directory.join(NAME))?.set_len(bytes)
 }
 
-fn keep_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
+fn reserve_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
     let disk = RealDisk::new(directory)?;
     let path = directory.join(NAME);
     let held = std::fs::metadata(&path).map_or(0, |held| held.len());
@@ -93,7 +93,7 @@ fn keep_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
     if bytes < BALLAST_BYTES_MIN {
         return Err(io::ErrorKind::StorageFull.into());
     }
-    disk.remove(&path).or_else(gone_is_as_good)?;
+    disk.remove(&path).or_else(ignore_not_found)?;
     let made = disk.create(&path).and_then(|file| file.reserve(0, bytes));
     if made.is_err() {
         // Release the space that was allocated before the failure.
@@ -102,7 +102,7 @@ fn keep_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
     made
 }
 
-fn gone_is_as_good(error: io::Error) -> io::Result<()> {
+fn ignore_not_found(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }
 
@@ -114,11 +114,11 @@ mod tests {
     fn ballast_is_created_once_and_kept_while_space_is_free() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join(NAME);
-        keep(directory.path()).expect("there is room");
-        keep(directory.path()).expect("it is there");
+        reserve(directory.path()).expect("there is room");
+        reserve(directory.path()).expect("it is there");
         assert_eq!(std::fs::metadata(&file).expect("it is there").len(), BALLAST_BYTES);
-        drop_if_tight(directory.path()).expect("nothing to do");
+        remove_if_disk_full(directory.path()).expect("nothing to do");
         assert!(file.exists(), "this disk has room");
-        assert!(!give(directory.path()).expect("nothing to do"), "there is room without it");
+        assert!(!release_some(directory.path()).expect("nothing to do"), "there is room without it");
     }
 }

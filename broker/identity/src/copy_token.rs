@@ -3,23 +3,23 @@
 //! It is derived from the files that every successful start replaces and a refused start leaves alone. So it is stable while the broker is
 //! refused, works once, and does not match a later copy, even of the same backup.
 
-use super::file::Birth;
-use super::{Identity, witness};
+use super::file::FileId;
+use super::{Identity, rollback_marker};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
 /// Returns the token for the directory as it is now: eight hexadecimal digits.
 pub fn copy_token(directory: &Path) -> String {
-    let shards = Identity::promised(directory).unwrap_or_default().len();
+    let shards = Identity::shards_of(directory).unwrap_or_default().len();
     let floors = (0..shards).map(|shard| format!("shard-{shard}/floors"));
     let mut hasher = crc32fast::Hasher::new();
-    for name in floors.chain([witness::NAME.to_owned()]) {
+    for name in floors.chain([rollback_marker::NAME.to_owned()]) {
         let mut content = Vec::new();
         let birth = File::open(directory.join(name))
-            .and_then(|mut file| file.read_to_end(&mut content).and_then(|_| Birth::of(&file)));
+            .and_then(|mut file| file.read_to_end(&mut content).and_then(|_| FileId::of(&file)));
         // A missing file is part of what identifies the copy.
-        if let Ok(Birth { inode, born }) = birth {
+        if let Ok(FileId { inode, born }) = birth {
             hasher.update(format!("{inode} {born} ").as_bytes());
             hasher.update(&content);
         }

@@ -1,6 +1,6 @@
 //! The errors that prevent the use of a data directory. Each message names the directory, the finding and the remedy.
 
-use super::{file, witness};
+use super::{file, rollback_marker};
 use raftline_proto::ids::{ClusterId, NodeId};
 use std::collections::BTreeSet;
 use std::io;
@@ -130,9 +130,9 @@ pub enum IdentityError {
          copy or is incomplete, so acknowledged data may be missing: put the right one back. If the broker \
          was stopped when the copy was made, and was never started since, the copy can be adopted",
         directory.display(),
-        note = witness::NAME
+        note = rollback_marker::NAME
     )]
-    WrittenOver {
+    Overwritten {
         directory: PathBuf,
         /// The state of the marker file: "a copy" or "missing".
         what: &'static str,
@@ -144,7 +144,7 @@ pub enum IdentityError {
          the right one back",
         directory.display()
     )]
-    SetBack {
+    RolledBack {
         directory: PathBuf,
         /// The record count that the previous process saved.
         known: u64,

@@ -34,7 +34,7 @@
 //! after the first line. The file is replaced atomically: write a temporary file, fsync, rename, fsync the directory.
 //! No peer has a copy of it, so reading corrects a single flipped bit from the checksum.
 
-use super::{IdentityError, Start, io_error};
+use super::{IdentityError, StartStamp, io_error};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
 use raftline_shard::config::Joined;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -48,7 +48,7 @@ use std::time::UNIX_EPOCH;
 
 /// The contents of the identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct IdentityRecord {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) cluster_name: String,
@@ -74,21 +74,21 @@ pub(crate) struct Facts {
     /// again.
     pub(crate) alone_with: Option<u64>,
     /// Whether the rollback marker, the file `recorded`, must exist.
-    pub(crate) is_witnessed: bool,
+    pub(crate) has_rollback_marker: bool,
     pub(crate) peers: BTreeMap<NodeId, Incarnation>,
     /// The last start of each peer.
-    pub(crate) peer_starts: BTreeMap<NodeId, Start>,
+    pub(crate) peer_starts: BTreeMap<NodeId, StartStamp>,
 }
 
 /// The inode number and creation time of a file, which distinguish it from a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Birth {
+pub(crate) struct FileId {
     pub(crate) inode: String,
     /// The creation time. Empty if the file system does not report it.
     pub(crate) born: String,
 }
 
-impl Birth {
+impl FileId {
     pub(crate) fn of(file: &File) -> io::Result<Self> {
         let facts = file.metadata()?;
         let since = facts.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
@@ -104,13 +104,13 @@ impl Birth {
 }
 
 /// The result of reading the identity file.
-pub(crate) struct FactsRead {
-    pub(crate) facts: Facts,
+pub(crate) struct LoadedIdentity {
+    pub(crate) facts: IdentityRecord,
     /// Whether the file is a copy of the one that the broker wrote.
     pub(crate) is_copy: bool,
 }
 
-impl Facts {
+impl IdentityRecord {
     pub(crate) const fn new(node: NodeId, incarnation: Incarnation, cluster_name: String) -> Self {
         Self {
             node,
@@ -127,7 +127,7 @@ impl Facts {
             refused: None,
             shards: Vec::new(),
             alone_with: None,
-            is_witnessed: false,
+            has_rollback_marker: false,
             peers: BTreeMap::new(),
             peer_starts: BTreeMap::new(),
         }
@@ -135,12 +135,12 @@ impl Facts {
 }
 
 /// Reads the directory's identity file. Returns `None` if there is none.
-pub(crate) fn read(directory: &Path) -> Result<Option<FactsRead>, IdentityError> {
+pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityError> {
     let path = directory.join(NAME);
     let read = File::open(&path).and_then(|mut file| {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        Ok((bytes, Birth::of(&file)?))
+        Ok((bytes, FileId::of(&file)?))
     });
     let (bytes, birth) = match read {
         Ok(read) => read,
@@ -155,10 +155,10 @@ pub(crate) fn read(directory: &Path) -> Result<Option<FactsRead>, IdentityError>
     match decoded {
         Ok((facts, recorded)) => {
             let is_copy = recorded.is_some_and(|recorded| !recorded.is(&birth));
-            Ok(Some(FactsRead { facts, is_copy }))
+            Ok(Some(LoadedIdentity { facts, is_copy }))
         }
-        Err(Flaw::Newer(found)) => Err(IdentityError::Newer { path, found, known: FORMAT }),
-        Err(Flaw::Damaged(reason)) => Err(IdentityError::Damaged { path, reason }),
+        Err(DecodeError::Newer(found)) => Err(IdentityError::Newer { path, found, known: FORMAT }),
+        Err(DecodeError::Damaged(reason)) => Err(IdentityError::Damaged { path, reason }),
     }
 }
 
@@ -169,7 +169,7 @@ pub fn first_release_peers(directory: &Path) -> Option<BTreeSet<NodeId>> {
 }
 
 /// Finds the one bit whose inversion makes the file valid. CRC-32 gives each single-bit error a different checksum, so there is at most one.
-fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(Facts, Option<Birth>)> {
+fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(IdentityRecord, Option<FileId>)> {
     if bytes.len() > CORRECTED_BYTES_MAX {
         return None;
     }
@@ -185,13 +185,13 @@ fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(Facts, Option<Birth>)> {
 ///
 /// Two files alternate, so that the write also succeeds on a full disk. Otherwise such a broker would reject every peer
 /// that restarted.
-pub(crate) fn write(directory: &Path, facts: &Facts) -> Result<(), IdentityError> {
+pub(crate) fn write(directory: &Path, facts: &IdentityRecord) -> Result<(), IdentityError> {
     let path = directory.join(NAME);
     let other = directory.join(format!("{NAME}.tmp"));
     let opened = OpenOptions::new().write(true).create(true).truncate(false).open(&other);
     let written = opened.and_then(|mut file| {
         // The inode and the creation time survive the rename.
-        let birth = Birth::of(&file)?;
+        let birth = FileId::of(&file)?;
         let bytes = encode(facts, &birth);
         file.write_all(&bytes)?;
         // Truncate only after writing: on a full disk, the file's own blocks may be the only space available.
@@ -249,13 +249,13 @@ struct Layout {
     peer_starts: BTreeMap<String, String>,
 }
 
-enum Flaw {
+enum DecodeError {
     Newer(u32),
     Damaged(String),
 }
 
-fn encode(facts: &Facts, birth: &Birth) -> Vec<u8> {
-    let peer_starts = facts.peer_starts.iter().map(|(node, Start { number, boot, recorded })| {
+fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
+    let peer_starts = facts.peer_starts.iter().map(|(node, StartStamp { number, boot, recorded })| {
         (node.to_string(), format!("{number} {:016x} {recorded}", boot.0))
     });
     let peers = facts.peers.iter().map(|(node, incarnation)| (node.to_string(), incarnation.to_string()));
@@ -274,7 +274,7 @@ fn encode(facts: &Facts, birth: &Birth) -> Vec<u8> {
         refused: facts.refused.clone(),
         shards: facts.shards.clone(),
         alone_with: facts.alone_with,
-        witnessed: facts.is_witnessed,
+        witnessed: facts.has_rollback_marker,
         inode: Some(birth.inode.clone()),
         born: birth.born.clone(),
         addresses: addresses.collect(),
@@ -283,9 +283,11 @@ fn encode(facts: &Facts, birth: &Birth) -> Vec<u8> {
     };
     let body = toml::to_string(&layout).expect("texts and numbers are always TOML");
     let format = match facts {
-        Facts { joined: Some(_), .. } => FORMAT,
-        Facts { disks_through, addresses, .. } if disks_through.0 > 0 || !addresses.is_empty() => FORMAT,
-        Facts { feature_level: 0..=1, .. } => FORMAT_OF_LEVEL_1,
+        IdentityRecord { joined: Some(_), .. } => FORMAT,
+        IdentityRecord { disks_through, addresses, .. } if disks_through.0 > 0 || !addresses.is_empty() => {
+            FORMAT
+        }
+        IdentityRecord { feature_level: 0..=1, .. } => FORMAT_OF_LEVEL_1,
         _ => FORMAT_OF_FOUNDERS,
     };
     format!("{MAGIC}{format}, crc {:08x}\n{body}", checksum(format, &body)).into_bytes()
@@ -307,20 +309,20 @@ fn checksum(format: u32, body: &str) -> u32 {
 }
 
 /// Returns the contents and the id of the file that they were written to. Format 1 has no file id.
-fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
+fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError> {
     let text = std::str::from_utf8(bytes).map_err(|_| damaged("not text"))?;
     let (head, body) = text.split_once('\n').ok_or_else(|| damaged("cut short"))?;
     let rest = head.strip_prefix(MAGIC).ok_or_else(|| damaged("not an identity file"))?;
     let (format, crc) = rest.split_once(", crc ").ok_or_else(|| damaged("no checksum"))?;
     let format: u32 = format.parse().map_err(|_| damaged("no format number"))?;
     if format > FORMAT {
-        return Err(Flaw::Newer(format));
+        return Err(DecodeError::Newer(format));
     }
     let computed = format!("{:08x}", checksum(format, body));
     if format == 0 || crc != computed {
-        return Err(Flaw::Damaged(format!("checksum {crc} stored, {computed} computed")));
+        return Err(DecodeError::Damaged(format!("checksum {crc} stored, {computed} computed")));
     }
-    let layout: Layout = toml::from_str(body).map_err(|error| Flaw::Damaged(error.to_string()))?;
+    let layout: Layout = toml::from_str(body).map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let peers = layout.peers.iter().map(|(node, incarnation)| {
         let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
         Ok((NodeId(node), hexadecimal(incarnation)?))
@@ -338,7 +340,7 @@ fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
         let boot = boot.map(BootId).ok_or_else(|| damaged("a peer's start has no boot id"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
         let recorded = recorded.map_err(|_| damaged("a peer's record count is not a number"))?;
-        Ok((NodeId(node), Start { number, boot, recorded }))
+        Ok((NodeId(node), StartStamp { number, boot, recorded }))
     });
     let cluster_id = match layout.cluster_id {
         Some(text) => Some(ClusterId(
@@ -346,8 +348,8 @@ fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
         )),
         None => None,
     };
-    let birth = layout.inode.map(|inode| Birth { inode, born: layout.born });
-    let facts = Facts {
+    let birth = layout.inode.map(|inode| FileId { inode, born: layout.born });
+    let facts = IdentityRecord {
         node: NodeId(layout.node),
         incarnation: hexadecimal(&layout.incarnation)?,
         cluster_name: layout.cluster_name,
@@ -355,26 +357,26 @@ fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
         feature_level: layout.feature_level.unwrap_or(1),
         members: layout.members.into_iter().map(NodeId).collect(),
         gone: layout.gone.into_iter().map(NodeId).collect(),
-        addresses: addresses.collect::<Result<_, Flaw>>()?,
+        addresses: addresses.collect::<Result<_, DecodeError>>()?,
         disks_through: Index(layout.disks_through),
         joined: layout.joined.map(|[term, applied]| Joined { term: Term(term), applied: Index(applied) }),
         starts: layout.starts,
         refused: layout.refused,
         shards: layout.shards,
         alone_with: layout.alone_with,
-        is_witnessed: layout.witnessed,
-        peers: peers.collect::<Result<_, Flaw>>()?,
-        peer_starts: peer_starts.collect::<Result<_, Flaw>>()?,
+        has_rollback_marker: layout.witnessed,
+        peers: peers.collect::<Result<_, DecodeError>>()?,
+        peer_starts: peer_starts.collect::<Result<_, DecodeError>>()?,
     };
     Ok((facts, birth))
 }
 
-fn hexadecimal(text: &str) -> Result<Incarnation, Flaw> {
+fn hexadecimal(text: &str) -> Result<Incarnation, DecodeError> {
     u64::from_str_radix(text, 16).map(Incarnation).map_err(|_| damaged("an incarnation is not hexadecimal"))
 }
 
-fn damaged(reason: &str) -> Flaw {
-    Flaw::Damaged(reason.to_owned())
+fn damaged(reason: &str) -> DecodeError {
+    DecodeError::Damaged(reason.to_owned())
 }
 
 /// The file's name in the data directory.

@@ -11,41 +11,41 @@ mod copy_token;
 mod error;
 mod file;
 mod permissions;
+mod rollback_marker;
 mod start;
-mod witness;
 
 pub use copy_token::copy_token;
 pub use file::first_release_peers;
-pub use permissions::keep_others_out;
+pub use permissions::restrict_permissions;
 
 pub use error::IdentityError;
-use file::Facts;
+use file::IdentityRecord;
 use parking_lot::Mutex;
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId};
 use raftline_shard::config::Joined;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use rustix::fs::{FlockOperation, flock};
-pub use start::{Outdated, Recorded, Start};
+pub use start::{Recorded, Rollback, StartStamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 
 pub use file::NAME as FILE_NAME;
+use rollback_marker::RollbackMarker;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use witness::Note;
 
 /// A data directory that this process has locked, with its stored facts about itself and its peers.
 #[derive(Debug)]
 pub struct Identity {
     directory: PathBuf,
     /// This lock is never held during disk I/O.
-    facts: Mutex<Facts>,
+    facts: Mutex<IdentityRecord>,
     /// The highest count of recorded writes that each peer has reported for its directory.
     heard: Mutex<BTreeMap<NodeId, u64>>,
     recorded: Recorded,
     /// The count of recorded writes that the previous process saved.
-    noted: u64,
+    saved_count: u64,
     /// The configured initial brokers. They become permanent once this node has joined the cluster.
     members: OnceLock<BTreeSet<NodeId>>,
     /// The lock file; `None` once released. The mutex serialises writes of the identity file. The kernel releases the
@@ -56,7 +56,7 @@ pub struct Identity {
 
 /// The result of comparing a peer's disk with the one on record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meeting {
+pub enum PeerDiskStatus {
     /// The known disk.
     Known,
     /// The first disk seen under this node id. It is now recorded durably.
@@ -64,16 +64,16 @@ pub enum Meeting {
     /// A different disk than the known one.
     Other { known: Incarnation },
     /// The known disk, rolled back to an earlier state.
-    Older(Outdated),
+    RolledBack(Rollback),
 }
 
 /// The policy for a directory whose identity file is a copy of the one that the broker wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Copies {
+pub enum CopyPolicy {
     /// Reject the copy: the node may have acknowledged more writes since it was copied.
     Refused,
     /// Accept the copy once: the operator asserts that no broker has run on the original since.
-    Taken,
+    Adopted,
 }
 
 impl Identity {
@@ -88,30 +88,30 @@ impl Identity {
         cluster_name: &str,
         drawn: Incarnation,
     ) -> Result<Self, IdentityError> {
-        Self::claim_even(directory, node, cluster_name, drawn, Copies::Refused)
+        Self::claim_with_policy(directory, node, cluster_name, drawn, CopyPolicy::Refused)
     }
 
     /// Like [`Identity::claim`], with a policy for copied directories.
     ///
     /// # Errors
     /// See [`Identity::claim`].
-    pub fn claim_even(
+    pub fn claim_with_policy(
         directory: &Path,
         node: NodeId,
         cluster_name: &str,
         drawn: Incarnation,
-        copies: Copies,
+        copies: CopyPolicy,
     ) -> Result<Self, IdentityError> {
         permissions::create(directory).map_err(|error| io_error("create", directory, error))?;
         let lock = lock(directory)?;
         conflict::check(directory)?;
-        ballast::drop_if_tight(directory)
+        ballast::remove_if_disk_full(directory)
             .map_err(|error| io_error("free disk space in", directory, error))?;
         let (mut facts, is_copy, formatted) = match file::read(directory)? {
             Some(found) => (found.facts, found.is_copy, false),
             None => {
                 refuse_foreign_data(directory)?;
-                (Facts::new(node, drawn, cluster_name.to_owned()), false, true)
+                (IdentityRecord::new(node, drawn, cluster_name.to_owned()), false, true)
             }
         };
         if facts.node != node {
@@ -129,20 +129,24 @@ impl Identity {
             let (directory, found) = (directory.to_owned(), facts.feature_level);
             return Err(IdentityError::NewerLevel { directory, found, known: FEATURE_LEVEL_MAX });
         }
-        if is_copy && copies == Copies::Refused {
+        if is_copy && copies == CopyPolicy::Refused {
             return Err(IdentityError::Copied { directory: directory.to_owned() });
         }
         if let Some(message) = facts.refused {
             return Err(IdentityError::OldCopy { directory: directory.to_owned(), message });
         }
-        let noted = match witness::read(directory, facts.is_witnessed)? {
-            Note::Missing if facts.is_witnessed && copies == Copies::Refused => Err("missing"),
-            Note::Copied(_) if facts.is_witnessed && copies == Copies::Refused => Err("a copy"),
-            Note::Missing | Note::Unreadable => Ok(0),
-            Note::Own(recorded) | Note::Copied(recorded) => Ok(recorded),
+        let noted = match rollback_marker::read(directory, facts.has_rollback_marker)? {
+            RollbackMarker::Missing if facts.has_rollback_marker && copies == CopyPolicy::Refused => {
+                Err("missing")
+            }
+            RollbackMarker::Copied(_) if facts.has_rollback_marker && copies == CopyPolicy::Refused => {
+                Err("a copy")
+            }
+            RollbackMarker::Missing | RollbackMarker::Unreadable => Ok(0),
+            RollbackMarker::Own(recorded) | RollbackMarker::Copied(recorded) => Ok(recorded),
         };
         let noted =
-            noted.map_err(|what| IdentityError::WrittenOver { directory: directory.to_owned(), what })?;
+            noted.map_err(|what| IdentityError::Overwritten { directory: directory.to_owned(), what })?;
         // Save the new count before sending any message, so that no two processes share a start number.
         facts.starts += 1;
         file::write(directory, &facts)?;
@@ -152,7 +156,7 @@ impl Identity {
             facts: Mutex::new(facts),
             heard: Mutex::default(),
             recorded: Recorded::default(),
-            noted,
+            saved_count: noted,
             members: OnceLock::new(),
             lock: Mutex::new(Some(lock)),
             formatted,
@@ -207,10 +211,10 @@ impl Identity {
     /// 2. The broker starts while no peer is reachable, and records the ends of its logs: 813.
     /// 3. Its next start would be accepted.
     #[must_use]
-    pub fn start(&self, boot: BootId) -> Start {
+    pub fn start(&self, boot: BootId) -> StartStamp {
         let facts = self.facts.lock();
         let recorded = facts.alone_with.unwrap_or_else(|| self.recorded.sum());
-        Start { number: facts.starts, boot, recorded }
+        StartStamp { number: facts.starts, boot, recorded }
     }
 
     /// Durably notes that a peer has accepted this node, so that all records count from now on. Call it before sending
@@ -218,12 +222,12 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
-    pub fn let_in(&self) -> Result<(), IdentityError> {
+    pub fn mark_accepted(&self) -> Result<(), IdentityError> {
         let lock = self.lock.lock();
         if self.facts.lock().alone_with.is_none() {
             return Ok(());
         }
-        self.replace(&lock, |facts| facts.alone_with = None)
+        self.update(&lock, |facts| facts.alone_with = None)
     }
 
     /// Returns the generation of each shard's state file when it was last opened. Empty if none was opened yet, or only
@@ -237,7 +241,7 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the file is corrupt, unreadable, or in a newer format.
-    pub fn promised(directory: &Path) -> Result<Vec<u64>, IdentityError> {
+    pub fn shards_of(directory: &Path) -> Result<Vec<u64>, IdentityError> {
         Ok(file::read(directory)?.map(|found| found.facts.shards).unwrap_or_default())
     }
 
@@ -256,18 +260,18 @@ impl Identity {
     /// Durably saves the generations of the state files that were just opened, and their total record count.
     ///
     /// # Errors
-    /// [`IdentityError::SetBack`] if the count is lower than the previous process saved, or an I/O error.
-    pub fn note_shards(&self, generations: Vec<u64>, recorded: u64) -> Result<(), IdentityError> {
-        if recorded < self.noted {
+    /// [`IdentityError::RolledBack`] if the count is lower than the previous process saved, or an I/O error.
+    pub fn save_shard_generations(&self, generations: Vec<u64>, recorded: u64) -> Result<(), IdentityError> {
+        if recorded < self.saved_count {
             let directory = self.directory.clone();
-            return Err(IdentityError::SetBack { directory, known: self.noted, found: recorded });
+            return Err(IdentityError::RolledBack { directory, known: self.saved_count, found: recorded });
         }
         // A full disk must not prevent the start.
-        let is_witnessed = witness::write(&self.directory, recorded, true).is_ok();
-        self.replace(&self.lock.lock(), |facts| {
+        let is_witnessed = rollback_marker::write(&self.directory, recorded, true).is_ok();
+        self.update(&self.lock.lock(), |facts| {
             facts.shards = generations;
             facts.alone_with.get_or_insert(recorded);
-            facts.is_witnessed = is_witnessed;
+            facts.has_rollback_marker = is_witnessed;
         })
     }
 
@@ -275,8 +279,8 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
-    pub fn note_refused(&self, message: &str) -> Result<(), IdentityError> {
-        self.replace(&self.lock.lock(), |facts| facts.refused = Some(message.to_owned()))
+    pub fn mark_refused(&self, message: &str) -> Result<(), IdentityError> {
+        self.update(&self.lock.lock(), |facts| facts.refused = Some(message.to_owned()))
     }
 
     #[must_use]
@@ -315,11 +319,11 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError::OtherCluster`] if a different id is on record, or an I/O error.
-    pub fn learn_cluster(&self, id: ClusterId) -> Result<(), IdentityError> {
+    pub fn save_cluster_id(&self, id: ClusterId) -> Result<(), IdentityError> {
         match self.cluster_id() {
             Some(known) if known == id => Ok(()),
             Some(known) => Err(IdentityError::OtherCluster { known, found: id }),
-            None => self.replace(&self.lock.lock(), |facts| facts.cluster_id = Some(id)),
+            None => self.update(&self.lock.lock(), |facts| facts.cluster_id = Some(id)),
         }
     }
 
@@ -355,7 +359,7 @@ impl Identity {
     /// Fails if the identity file cannot be written.
     pub fn join(&self, founders: BTreeSet<NodeId>, joined: Option<Joined>) -> Result<(), IdentityError> {
         if joined.is_some() {
-            self.replace(&self.lock.lock(), |facts| facts.joined = joined)?;
+            self.update(&self.lock.lock(), |facts| facts.joined = joined)?;
         }
         self.members.get_or_init(|| founders);
         Ok(())
@@ -388,7 +392,7 @@ impl Identity {
             return Ok(false);
         }
         self.heard.lock().remove(&node);
-        self.replace(&lock, |facts| {
+        self.update(&lock, |facts| {
             facts.disks_through = through;
             facts.peer_starts.remove(&node);
             match disk {
@@ -413,16 +417,16 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
-    pub fn keep_addresses(&self, addresses: BTreeMap<NodeId, String>) -> Result<(), IdentityError> {
+    pub fn save_addresses(&self, addresses: BTreeMap<NodeId, String>) -> Result<(), IdentityError> {
         let lock = self.lock.lock();
         if self.addresses() == addresses {
             return Ok(());
         }
-        self.replace(&lock, |facts| facts.addresses = addresses)
+        self.update(&lock, |facts| facts.addresses = addresses)
     }
 
     /// Returns whether the node was removed from the cluster.
-    pub fn is_gone(&self, node: NodeId) -> bool {
+    pub fn is_removed(&self, node: NodeId) -> bool {
         self.facts.lock().gone.contains(&node)
     }
 
@@ -442,12 +446,12 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
-    pub fn learn_feature_level(&self, level: u32) -> Result<(), IdentityError> {
+    pub fn save_feature_level(&self, level: u32) -> Result<(), IdentityError> {
         if level <= self.feature_level() {
             return Ok(());
         }
         let members = self.members.get().cloned().unwrap_or_default();
-        self.replace(&self.lock.lock(), |facts| (facts.feature_level, facts.members) = (level, members))
+        self.update(&self.lock.lock(), |facts| (facts.feature_level, facts.members) = (level, members))
     }
 
     /// Compares a peer's disk and start with those on record. Saves them durably, blocking on the disk, if they are the
@@ -455,12 +459,12 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the identity file cannot be written. The peer is then not recorded.
-    pub fn meet(
+    pub fn check_peer(
         &self,
         peer: NodeId,
         incarnation: Incarnation,
-        start: Start,
-    ) -> Result<Meeting, IdentityError> {
+        start: StartStamp,
+    ) -> Result<PeerDiskStatus, IdentityError> {
         // The lock serialises handshakes, so that the second of two processes with one start number is rejected.
         let lock = self.lock.lock();
         let (known, last) = {
@@ -468,26 +472,26 @@ impl Identity {
             (facts.peers.get(&peer).copied(), facts.peer_starts.get(&peer).copied())
         };
         if let Some(known) = known.filter(|known| *known != incarnation) {
-            return Ok(Meeting::Other { known });
+            return Ok(PeerDiskStatus::Other { known });
         }
         let heard = self.heard.lock().get(&peer).copied().unwrap_or(0);
-        let last = last.map(|last| Start { recorded: last.recorded.max(heard), ..last });
+        let last = last.map(|last| StartStamp { recorded: last.recorded.max(heard), ..last });
         if let Some(last) = last
             && let Err(outdated) = start.follows(&last)
         {
-            return Ok(Meeting::Older(outdated));
+            return Ok(PeerDiskStatus::RolledBack(outdated));
         }
         if last.is_none_or(|last| (last.number, last.boot) != (start.number, start.boot)) {
-            self.replace(&lock, |facts| {
+            self.update(&lock, |facts| {
                 facts.peers.insert(peer, incarnation);
                 facts.peer_starts.insert(peer, start);
             })?;
         }
         self.heard(peer, incarnation, start.recorded);
-        Ok(if known.is_none() { Meeting::First } else { Meeting::Known })
+        Ok(if known.is_none() { PeerDiskStatus::First } else { PeerDiskStatus::Known })
     }
 
-    /// Notes the record count that an accepted peer reports. It stays in memory until [`Identity::keep_heard`].
+    /// Notes the record count that an accepted peer reports. It stays in memory until [`Identity::save_peer_counts`].
     pub fn heard(&self, peer: NodeId, incarnation: Incarnation, recorded: u64) {
         if self.peer(peer) != Some(incarnation) {
             // The peer's disk was replaced while this message was in flight.
@@ -502,14 +506,15 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the identity file cannot be written. After a restart, this node may then miss a peer's rollback.
-    pub fn keep_heard(&self) -> Result<(), IdentityError> {
+    pub fn save_peer_counts(&self) -> Result<(), IdentityError> {
         let heard = self.heard.lock().clone();
-        let is_news =
-            |(peer, start): (&NodeId, &Start)| heard.get(peer).is_some_and(|heard| *heard > start.recorded);
+        let is_news = |(peer, start): (&NodeId, &StartStamp)| {
+            heard.get(peer).is_some_and(|heard| *heard > start.recorded)
+        };
         if !self.facts.lock().peer_starts.iter().any(is_news) {
             return Ok(());
         }
-        self.replace(&self.lock.lock(), |facts| {
+        self.update(&self.lock.lock(), |facts| {
             for (peer, start) in &mut facts.peer_starts {
                 start.recorded = heard.get(peer).copied().unwrap_or(0).max(start.recorded);
             }
@@ -518,7 +523,11 @@ impl Identity {
 
     /// Applies `change` to the file first, and to memory only if the write succeeded. `lock` is the held directory
     /// lock.
-    fn replace(&self, lock: &Option<File>, change: impl FnOnce(&mut Facts)) -> Result<(), IdentityError> {
+    fn update(
+        &self,
+        lock: &Option<File>,
+        change: impl FnOnce(&mut IdentityRecord),
+    ) -> Result<(), IdentityError> {
         if lock.is_none() {
             return Err(IdentityError::Released);
         }

@@ -11,7 +11,7 @@ pub(crate) fn create(directory: &Path) -> std::io::Result<()> {
 }
 
 /// Removes all permissions on a data directory from users other than its owner and its group.
-pub fn keep_others_out(directory: &Path) -> Result<(), IdentityError> {
+pub fn restrict_permissions(directory: &Path) -> Result<(), IdentityError> {
     let failed = |error| io_error("remove other users' access (`chmod o=`) to", directory, error);
     let mode = std::fs::metadata(directory).map_err(failed)?.permissions().mode();
     if mode & 0o007 != 0 {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// One start of a data directory, as it is reported to peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Start {
+pub struct StartStamp {
     /// The number of starts on the directory, including this one.
     pub number: u64,
     pub boot: BootId,
@@ -21,7 +21,7 @@ pub struct Start {
 
 /// The evidence that a peer's directory is older than it was at the last contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outdated {
+pub enum Rollback {
     /// The start count is lower than before, or another process has reported the same start.
     Started {
         /// The last start number seen.
@@ -38,21 +38,21 @@ pub enum Outdated {
     },
 }
 
-impl Start {
+impl StartStamp {
     /// Checks that this start can come from the same directory as the earlier start `last`.
     ///
     /// # Errors
     /// Returns the evidence that the directory was rolled back.
-    pub fn follows(&self, last: &Self) -> Result<(), Outdated> {
+    pub fn follows(&self, last: &Self) -> Result<(), Rollback> {
         if self.number == last.number && self.boot == last.boot {
             // The same process: this report may have been delayed behind a later one.
             return Ok(());
         }
         if self.number <= last.number {
-            return Err(Outdated::Started { known: last.number, found: self.number });
+            return Err(Rollback::Started { known: last.number, found: self.number });
         }
         if self.recorded < last.recorded {
-            return Err(Outdated::Recorded { known: last.recorded, found: self.recorded });
+            return Err(Rollback::Recorded { known: last.recorded, found: self.recorded });
         }
         Ok(())
     }
@@ -81,15 +81,15 @@ mod tests {
 
     #[test]
     fn a_start_is_accepted_unless_a_count_went_back() {
-        let start = |number, boot, recorded| Start { number, boot: BootId(boot), recorded };
+        let start = |number, boot, recorded| StartStamp { number, boot: BootId(boot), recorded };
         let last = start(5, 0xb5, 800);
         assert_eq!(start(6, 0xb6, 800).follows(&last), Ok(()));
         assert_eq!(start(9, 0xb6, 900).follows(&last), Ok(()));
         assert_eq!(start(5, 0xb5, 700).follows(&last), Ok(()), "the same process, heard late");
-        let started = |found| Err(Outdated::Started { known: 5, found });
+        let started = |found| Err(Rollback::Started { known: 5, found });
         assert_eq!(start(5, 0xb6, 900).follows(&last), started(5), "two processes, one start");
         assert_eq!(start(4, 0xb4, 900).follows(&last), started(4));
-        let recorded = Err(Outdated::Recorded { known: 800, found: 799 });
+        let recorded = Err(Rollback::Recorded { known: 800, found: 799 });
         assert_eq!(start(6, 0xb6, 799).follows(&last), recorded);
     }
 }

@@ -2,7 +2,7 @@ use super::*;
 use raftline_proto::ids::{BootId, Term};
 
 const DISK: Incarnation = Incarnation(0xd15c);
-const START: Start = Start { number: 3, boot: BootId(0xb0), recorded: 40 };
+const START: StartStamp = StartStamp { number: 3, boot: BootId(0xb0), recorded: 40 };
 
 fn claim(directory: &Path) -> Result<Identity, IdentityError> {
     Identity::claim(directory, NodeId(1), "test", DISK)
@@ -18,8 +18,8 @@ fn identity_survives_a_restart() {
     let path = directory.path().join("not/there/yet");
     let identity = claim(&path).unwrap();
     assert!(identity.formatted());
-    assert_eq!(identity.meet(NodeId(2), Incarnation(7), START).unwrap(), Meeting::First);
-    identity.learn_cluster(ClusterId(9)).unwrap();
+    assert_eq!(identity.check_peer(NodeId(2), Incarnation(7), START).unwrap(), PeerDiskStatus::First);
+    identity.save_cluster_id(ClusterId(9)).unwrap();
     drop(identity);
 
     let identity = Identity::claim(&path, NodeId(1), "test", Incarnation(5)).unwrap();
@@ -27,11 +27,11 @@ fn identity_survives_a_restart() {
     assert_eq!(identity.incarnation(), DISK);
     assert_eq!(identity.cluster_id(), Some(ClusterId(9)));
     assert_eq!(identity.peer(NodeId(2)), Some(Incarnation(7)));
-    assert_eq!(identity.meet(NodeId(2), Incarnation(7), START).unwrap(), Meeting::Known);
-    let other = identity.meet(NodeId(2), Incarnation(8), START).unwrap();
-    assert_eq!(other, Meeting::Other { known: Incarnation(7) });
+    assert_eq!(identity.check_peer(NodeId(2), Incarnation(7), START).unwrap(), PeerDiskStatus::Known);
+    let other = identity.check_peer(NodeId(2), Incarnation(8), START).unwrap();
+    assert_eq!(other, PeerDiskStatus::Other { known: Incarnation(7) });
     assert!(matches!(
-        identity.learn_cluster(ClusterId(10)),
+        identity.save_cluster_id(ClusterId(10)),
         Err(IdentityError::OtherCluster { known: ClusterId(9), found: ClusterId(10) })
     ));
 }
@@ -43,10 +43,10 @@ fn writes_alternate_between_two_files() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     let inode = |name: &str| std::fs::metadata(directory.path().join(name)).unwrap().ino();
-    identity.meet(NodeId(2), Incarnation(7), START).unwrap();
+    identity.check_peer(NodeId(2), Incarnation(7), START).unwrap();
     let [mut own, mut other] = ["identity", "identity.tmp"].map(inode);
     for node in 3..6 {
-        identity.meet(NodeId(node), Incarnation(7), START).unwrap();
+        identity.check_peer(NodeId(node), Incarnation(7), START).unwrap();
         std::mem::swap(&mut own, &mut other);
         assert_eq!(["identity", "identity.tmp"].map(inode), [own, other]);
     }
@@ -67,7 +67,7 @@ fn a_released_directory_is_unlocked_and_read_only() {
     let identity = claim(directory.path()).unwrap();
     identity.release();
     let next = claim(directory.path()).unwrap();
-    assert!(matches!(identity.meet(NodeId(2), Incarnation(7), START), Err(IdentityError::Released)));
+    assert!(matches!(identity.check_peer(NodeId(2), Incarnation(7), START), Err(IdentityError::Released)));
     assert_eq!(next.peer(NodeId(2)), None);
 }
 
@@ -93,7 +93,7 @@ fn data_without_an_identity_file_is_not_formatted() {
 fn every_corrupt_byte_of_the_file_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
-    identity.meet(NodeId(2), Incarnation(7), START).unwrap();
+    identity.check_peer(NodeId(2), Incarnation(7), START).unwrap();
     drop(identity);
     let path = directory.path().join(file::NAME);
     let good = std::fs::read(&path).unwrap();
@@ -116,7 +116,7 @@ fn every_corrupt_byte_of_the_file_is_detected() {
 #[test]
 fn every_single_flipped_bit_of_the_file_is_corrected() {
     let directory = tempfile::tempdir().unwrap();
-    claim(directory.path()).unwrap().meet(NodeId(2), Incarnation(7), START).unwrap();
+    claim(directory.path()).unwrap().check_peer(NodeId(2), Incarnation(7), START).unwrap();
     let path = directory.path().join(file::NAME);
     let (good, facts) = (std::fs::read(&path).unwrap(), file::read(directory.path()).unwrap().unwrap().facts);
     for bit in 0..good.len() * 8 {
@@ -131,17 +131,21 @@ fn every_single_flipped_bit_of_the_file_is_corrected() {
 #[test]
 fn no_flipped_bit_in_the_record_count_refuses_the_directory() {
     let directory = tempfile::tempdir().unwrap();
-    claim(directory.path()).unwrap().note_shards(vec![1], 812).unwrap();
-    let path = directory.path().join(witness::NAME);
+    claim(directory.path()).unwrap().save_shard_generations(vec![1], 812).unwrap();
+    let path = directory.path().join(rollback_marker::NAME);
     let good = std::fs::read(&path).unwrap();
-    assert_eq!(witness::read(directory.path(), true).unwrap(), Note::Own(812));
+    assert_eq!(rollback_marker::read(directory.path(), true).unwrap(), RollbackMarker::Own(812));
     for bit in 0..good.len() * 8 {
         let mut bad = good.clone();
         bad[bit / 8] ^= 1 << (bit % 8);
         std::fs::OpenOptions::new().write(true).open(&path).unwrap().write_all(&bad).unwrap();
-        assert_eq!(witness::read(directory.path(), true).unwrap(), Note::Unreadable, "bit {bit}");
+        assert_eq!(
+            rollback_marker::read(directory.path(), true).unwrap(),
+            RollbackMarker::Unreadable,
+            "bit {bit}"
+        );
     }
-    claim(directory.path()).unwrap().note_shards(vec![2], 812).unwrap();
+    claim(directory.path()).unwrap().save_shard_generations(vec![2], 812).unwrap();
 }
 
 #[test]
@@ -156,7 +160,8 @@ fn a_copy_is_rejected_until_it_is_adopted_once() {
     std::fs::rename(&aside, &path).unwrap();
     let text = refusal(claim(directory.path()));
     assert!(text.contains("is a copy") && text.contains("can be adopted"), "{text}");
-    let taken = Identity::claim_even(directory.path(), NodeId(1), "test", DISK, Copies::Taken).unwrap();
+    let taken =
+        Identity::claim_with_policy(directory.path(), NodeId(1), "test", DISK, CopyPolicy::Adopted).unwrap();
     assert_eq!(taken.starts(), 2);
     drop(taken);
     assert_eq!(claim(directory.path()).unwrap().starts(), 3, "it is no copy any more");
@@ -167,18 +172,18 @@ fn a_peer_with_an_older_start_count_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     let meet = |identity: &Identity, number, boot| {
-        let start = Start { number, boot: BootId(boot), recorded: 0 };
-        identity.meet(NodeId(2), Incarnation(7), start).unwrap()
+        let start = StartStamp { number, boot: BootId(boot), recorded: 0 };
+        identity.check_peer(NodeId(2), Incarnation(7), start).unwrap()
     };
-    assert_eq!(meet(&identity, 5, 1), Meeting::First);
-    assert_eq!(meet(&identity, 5, 1), Meeting::Known);
-    assert_eq!(meet(&identity, 6, 2), Meeting::Known);
+    assert_eq!(meet(&identity, 5, 1), PeerDiskStatus::First);
+    assert_eq!(meet(&identity, 5, 1), PeerDiskStatus::Known);
+    assert_eq!(meet(&identity, 6, 2), PeerDiskStatus::Known);
     drop(identity);
     let identity = claim(directory.path()).unwrap();
-    let older = |found| Meeting::Older(Outdated::Started { known: 6, found });
+    let older = |found| PeerDiskStatus::RolledBack(Rollback::Started { known: 6, found });
     assert_eq!(meet(&identity, 5, 1), older(5));
     assert_eq!(meet(&identity, 6, 3), older(6), "two processes, one start");
-    assert_eq!(meet(&identity, 6, 2), Meeting::Known);
+    assert_eq!(meet(&identity, 6, 2), PeerDiskStatus::Known);
 }
 
 #[test]
@@ -186,11 +191,11 @@ fn a_peer_with_a_lower_record_count_is_detected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     let meet = |identity: &Identity, number, recorded| {
-        let start = Start { number, boot: BootId(number), recorded };
-        identity.meet(NodeId(2), Incarnation(7), start).unwrap()
+        let start = StartStamp { number, boot: BootId(number), recorded };
+        identity.check_peer(NodeId(2), Incarnation(7), start).unwrap()
     };
-    let older = |known, found| Meeting::Older(Outdated::Recorded { known, found });
-    assert_eq!(meet(&identity, 1, 40), Meeting::First);
+    let older = |known, found| PeerDiskStatus::RolledBack(Rollback::Recorded { known, found });
+    assert_eq!(meet(&identity, 1, 40), PeerDiskStatus::First);
     identity.heard(NodeId(2), Incarnation(7), 90);
     identity.heard(NodeId(2), Incarnation(7), 70);
     assert_eq!(meet(&identity, 2, 89), older(90, 89));
@@ -199,21 +204,21 @@ fn a_peer_with_a_lower_record_count_is_detected() {
     let identity = claim(directory.path()).unwrap();
     assert_eq!(meet(&identity, 2, 39), older(40, 39));
     identity.heard(NodeId(2), Incarnation(7), 90);
-    identity.keep_heard().unwrap();
+    identity.save_peer_counts().unwrap();
     drop(identity);
     let identity = claim(directory.path()).unwrap();
     assert_eq!(meet(&identity, 2, 89), older(90, 89));
-    assert_eq!(meet(&identity, 2, 90), Meeting::Known);
+    assert_eq!(meet(&identity, 2, 90), PeerDiskStatus::Known);
 }
 
 #[test]
 fn a_directory_rejected_as_an_old_copy_never_starts_again() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
-    identity.note_refused("node 2 says: start 7 of its \"directory\"").unwrap();
+    identity.mark_refused("node 2 says: start 7 of its \"directory\"").unwrap();
     drop(identity);
-    for copies in [Copies::Refused, Copies::Taken] {
-        let text = refusal(Identity::claim_even(directory.path(), NodeId(1), "test", DISK, copies));
+    for copies in [CopyPolicy::Refused, CopyPolicy::Adopted] {
+        let text = refusal(Identity::claim_with_policy(directory.path(), NodeId(1), "test", DISK, copies));
         assert!(text.contains("node 2 says: start 7"), "{text}");
     }
 }
@@ -227,7 +232,7 @@ fn format_1_is_read_and_upgraded() {
     std::fs::write(directory.path().join(file::NAME), text).unwrap();
     let identity = Identity::claim(directory.path(), NodeId(1), "test", Incarnation(9)).unwrap();
     assert_eq!((identity.incarnation(), identity.starts()), (DISK, 1));
-    assert_eq!(identity.meet(NodeId(2), Incarnation(7), START).unwrap(), Meeting::Known);
+    assert_eq!(identity.check_peer(NodeId(2), Incarnation(7), START).unwrap(), PeerDiskStatus::Known);
     drop(identity);
     assert_eq!(claim(directory.path()).unwrap().starts(), 2);
 }
@@ -244,14 +249,14 @@ fn a_newer_format_is_rejected_with_its_number() {
 fn a_lower_record_count_than_saved_is_a_rollback() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
-    identity.note_shards(vec![1], 0).unwrap();
+    identity.save_shard_generations(vec![1], 0).unwrap();
     identity.recorded().raise(812);
-    identity.witness().unwrap();
+    identity.write_rollback_marker().unwrap();
     drop(identity);
     let next = claim(directory.path()).unwrap();
-    let text = next.note_shards(vec![2], 811).unwrap_err().to_string();
+    let text = next.save_shard_generations(vec![2], 811).unwrap_err().to_string();
     assert!(text.contains("had recorded 812 state changes, but now have 811"), "{text}");
-    next.note_shards(vec![2], 812).unwrap();
+    next.save_shard_generations(vec![2], 812).unwrap();
 }
 
 /// `cp` onto existing files preserves their inodes and creation times.
@@ -259,11 +264,11 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
 fn an_overwritten_or_missing_rollback_marker_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
-    identity.note_shards(vec![1], 0).unwrap();
-    let note = directory.path().join(witness::NAME);
+    identity.save_shard_generations(vec![1], 0).unwrap();
+    let note = directory.path().join(rollback_marker::NAME);
     let old = std::fs::read(&note).unwrap();
     identity.recorded().raise(812);
-    identity.witness().unwrap();
+    identity.write_rollback_marker().unwrap();
     drop(identity);
     let right = std::fs::read(&note).unwrap();
 
@@ -278,8 +283,9 @@ fn an_overwritten_or_missing_rollback_marker_is_rejected() {
     refused("`recorded` is a copy");
     std::fs::remove_file(&note).unwrap();
     refused("`recorded` is missing");
-    let taken = Identity::claim_even(directory.path(), NodeId(1), "test", DISK, Copies::Taken).unwrap();
-    taken.note_shards(vec![2], 900).unwrap();
+    let taken =
+        Identity::claim_with_policy(directory.path(), NodeId(1), "test", DISK, CopyPolicy::Adopted).unwrap();
+    taken.save_shard_generations(vec![2], 900).unwrap();
     drop(taken);
     drop(claim(directory.path()).unwrap());
 
@@ -294,11 +300,14 @@ fn an_overwritten_or_missing_rollback_marker_is_rejected() {
 fn a_rollback_marker_of_the_previous_version_is_accepted() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
-    let note = directory.path().join(witness::NAME);
+    let note = directory.path().join(rollback_marker::NAME);
     std::fs::write(&note, "00000000000000000812\n").unwrap();
     let identity = claim(directory.path()).unwrap();
-    assert!(matches!(identity.note_shards(vec![1], 811), Err(IdentityError::SetBack { known: 812, .. })));
-    identity.note_shards(vec![1], 812).unwrap();
+    assert!(matches!(
+        identity.save_shard_generations(vec![1], 811),
+        Err(IdentityError::RolledBack { known: 812, .. })
+    ));
+    identity.save_shard_generations(vec![1], 812).unwrap();
     drop(identity);
     claim(directory.path()).unwrap();
 }
@@ -313,7 +322,7 @@ fn initial_brokers_are_fixed_once_the_directory_has_joined() {
     claim().configure_members(brokers(2)).unwrap();
     let joined = claim();
     joined.configure_members(brokers(3)).unwrap();
-    joined.learn_feature_level(2).unwrap();
+    joined.save_feature_level(2).unwrap();
     drop(joined);
     let again = claim();
     again.configure_members(brokers(4)).unwrap();
@@ -328,12 +337,12 @@ fn older_metadata_cannot_undo_a_disk_replacement() {
     let directory = tempfile::tempdir().unwrap();
     let (old, new, peer) = (Incarnation(7), Incarnation(8), NodeId(2));
     let identity = claim(directory.path()).unwrap();
-    identity.meet(peer, old, START).unwrap();
+    identity.check_peer(peer, old, START).unwrap();
     assert!(!identity.replace_peer(peer, Some(old), Index(3)).unwrap(), "that is known");
-    assert!(identity.replace_peer(peer, None, Index(5)).unwrap() && identity.is_gone(peer));
-    assert!(identity.replace_peer(peer, Some(new), Index(9)).unwrap() && !identity.is_gone(peer));
+    assert!(identity.replace_peer(peer, None, Index(5)).unwrap() && identity.is_removed(peer));
+    assert!(identity.replace_peer(peer, Some(new), Index(9)).unwrap() && !identity.is_removed(peer));
     let addresses = BTreeMap::from([(peer, "b:2".to_owned())]);
-    identity.keep_addresses(addresses.clone()).unwrap();
+    identity.save_addresses(addresses.clone()).unwrap();
     let joined = Joined { term: Term(4), applied: Index(9) };
     identity.join([NodeId(1)].into(), Some(joined)).unwrap();
     drop(identity);
@@ -341,8 +350,8 @@ fn older_metadata_cannot_undo_a_disk_replacement() {
     let identity = claim(directory.path()).unwrap();
     assert_eq!((identity.addresses(), identity.joined()), (addresses, Some(joined)));
     assert!(!identity.replace_peer(peer, Some(old), Index(3)).unwrap());
-    assert_eq!(identity.meet(peer, new, START).unwrap(), Meeting::Known);
-    assert_eq!(identity.meet(peer, old, START).unwrap(), Meeting::Other { known: new });
+    assert_eq!(identity.check_peer(peer, new, START).unwrap(), PeerDiskStatus::Known);
+    assert_eq!(identity.check_peer(peer, old, START).unwrap(), PeerDiskStatus::Other { known: new });
 }
 
 #[test]

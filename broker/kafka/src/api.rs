@@ -66,7 +66,7 @@ struct Row {
     last: i16,
     /// The highest version that a broker should advertise. Clients infer the broker's release from these versions, so
     /// they must be consistent with each other.
-    advised: i16,
+    recommended: i16,
     /// The first version with varint sizes and tagged fields, or `None` if no version is flexible.
     flexible_from: Option<i16>,
 }
@@ -128,7 +128,7 @@ const fn row(
     advised: i16,
     flexible_from: Option<i16>,
 ) -> Row {
-    Row { api, key, advertised_min, first, last, advised, flexible_from }
+    Row { api, key, advertised_min, first, last, recommended: advised, flexible_from }
 }
 
 impl Api {
@@ -163,8 +163,8 @@ impl Api {
 
     /// Selects all versions of this API that a broker should advertise.
     #[must_use]
-    pub const fn advised(self) -> Serving {
-        Serving { api: self, last: self.row().advised }
+    pub const fn recommended(self) -> ServedApi {
+        ServedApi { api: self, last: self.row().recommended }
     }
 
     /// Selects the versions of this API up to and including `last`.
@@ -172,10 +172,10 @@ impl Api {
     /// # Panics
     /// If `last` is not a supported version of the API.
     #[must_use]
-    pub const fn up_to(self, last: i16) -> Serving {
+    pub const fn up_to(self, last: i16) -> ServedApi {
         let row = self.row();
         assert!(row.first <= last && last <= row.last, "a served version must be one that can be decoded");
-        Serving { api: self, last }
+        ServedApi { api: self, last }
     }
 
     /// Returns the encoding of request and response bodies in `version`.
@@ -190,7 +190,7 @@ impl Api {
     /// Returns the encoding of the response header in `version`. It matches the body's, except for ApiVersions: clients
     /// must parse that header before they know the broker's versions (KIP-511).
     #[must_use]
-    pub const fn answer_header_encoding(self, version: i16) -> Encoding {
+    pub const fn response_header_encoding(self, version: i16) -> Encoding {
         match self {
             Self::ApiVersions => Encoding::Fixed,
             _ => self.encoding(version),
@@ -210,24 +210,24 @@ impl fmt::Display for Api {
 
 /// An API and the highest version in which a listener serves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Serving {
+pub struct ServedApi {
     api: Api,
     last: i16,
 }
 
 /// The APIs and versions that a listener implements. They are advertised, and all other requests are rejected.
 #[derive(Clone, Copy, Debug)]
-pub struct Served {
-    list: &'static [Serving],
+pub struct ServedApis {
+    list: &'static [ServedApi],
 }
 
-impl Served {
+impl ServedApis {
     /// Validates the list. Call this in a constant, so that an invalid list fails to compile.
     ///
     /// # Panics
     /// If the list is not sorted by key, has a duplicate, or lacks ApiVersions.
     #[must_use]
-    pub const fn new(list: &'static [Serving]) -> Self {
+    pub const fn new(list: &'static [ServedApi]) -> Self {
         let mut at = 0;
         let mut handshake = false;
         while at < list.len() {
@@ -243,8 +243,8 @@ impl Served {
     }
 
     /// Returns the entries of the ApiVersions response.
-    pub fn advertised(self) -> impl ExactSizeIterator<Item = Advertised> {
-        self.list.iter().map(|serving| Advertised {
+    pub fn advertised(self) -> impl ExactSizeIterator<Item = AdvertisedApi> {
+        self.list.iter().map(|serving| AdvertisedApi {
             key: serving.api.key(),
             min: serving.api.row().advertised_min,
             max: serving.last,
@@ -269,7 +269,7 @@ impl Served {
 
 /// One API's entry in the ApiVersions response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Advertised {
+pub struct AdvertisedApi {
     pub key: i16,
     pub min: i16,
     pub max: i16,
@@ -333,7 +333,11 @@ mod tests {
             assert_eq!(row.api as usize, at, "the enum and the table have the same order");
             assert_eq!(Api::from_key(row.key), Some(row.api));
             assert_eq!(row.api.to_string(), format!("{:?}", theirs(row.api)));
-            assert!(row.advertised_min <= row.first && row.first <= row.advised && row.advised <= row.last);
+            assert!(
+                row.advertised_min <= row.first
+                    && row.first <= row.recommended
+                    && row.recommended <= row.last
+            );
         }
         assert!(TABLE.is_sorted_by_key(|row| row.key), "lookups use binary search");
         assert_eq!(Api::from_key(4), None, "inter-broker APIs are not supported");
@@ -350,7 +354,7 @@ mod tests {
                 let request = theirs(api).request_header_version(version);
                 let answer = theirs(api).response_header_version(version);
                 assert_eq!(api.encoding(version) == Encoding::Flexible, request == 2, "{api} {version}");
-                assert_eq!(api.answer_header_encoding(version) == Encoding::Flexible, answer == 1);
+                assert_eq!(api.response_header_encoding(version) == Encoding::Flexible, answer == 1);
             }
         }
     }
@@ -374,8 +378,11 @@ mod tests {
 
     #[test]
     fn only_served_apis_and_versions_are_accepted() {
-        const SERVED: Served =
-            Served::new(&[Api::Produce.advised(), Api::Fetch.up_to(11), Api::ApiVersions.advised()]);
+        const SERVED: ServedApis = ServedApis::new(&[
+            Api::Produce.recommended(),
+            Api::Fetch.up_to(11),
+            Api::ApiVersions.recommended(),
+        ]);
         assert_eq!(SERVED.find(1, 11), Ok(Api::Fetch));
         let refused = NotServed::Version { api: Api::Fetch, version: 12, first: 4, last: 11 };
         assert_eq!(SERVED.find(1, 12), Err(refused));

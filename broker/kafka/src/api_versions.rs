@@ -1,6 +1,6 @@
 //! The ApiVersions handshake, which tells a client the supported APIs and versions (KIP-35, KIP-511).
 
-use crate::api::{Advertised, Api, Served};
+use crate::api::{AdvertisedApi, Api, ServedApis};
 use crate::error::ErrorCode;
 use crate::wire::{Encoding, FrameWriter, Input, WireError};
 use bytes::Bytes;
@@ -66,7 +66,13 @@ impl ApiVersionsRequest {
 
     /// Encodes the response frame. A response with an error lists no APIs.
     #[must_use]
-    pub fn answer(&self, correlation_id: i32, error: ErrorCode, throttle_ms: i32, served: Served) -> Bytes {
+    pub fn encode_response(
+        &self,
+        correlation_id: i32,
+        error: ErrorCode,
+        throttle_ms: i32,
+        served: ServedApis,
+    ) -> Bytes {
         let is_ok = error == ErrorCode::None;
         let lines = served.advertised().take(if is_ok { usize::MAX } else { 0 });
         let mut output = encode(self.version, correlation_id, error, throttle_ms, lines);
@@ -88,7 +94,7 @@ impl ApiVersionsRequest {
 /// Builds the response frame for an unsupported ApiVersions version. It uses version 0, which every client can read,
 /// and lists only the versions of ApiVersions itself, so that the client can retry.
 #[must_use]
-pub fn unsupported(correlation_id: i32, served: Served) -> Bytes {
+pub fn unsupported(correlation_id: i32, served: ServedApis) -> Bytes {
     let own = served.advertised().find(|line| line.key == Api::ApiVersions.key());
     encode(0, correlation_id, ErrorCode::UnsupportedVersion, 0, own.into_iter()).finish(0)
 }
@@ -117,14 +123,14 @@ fn encode(
     correlation_id: i32,
     error: ErrorCode,
     throttle_ms: i32,
-    lines: impl ExactSizeIterator<Item = Advertised>,
+    lines: impl ExactSizeIterator<Item = AdvertisedApi>,
 ) -> FrameWriter {
     let mut output = FrameWriter::frame(Encoding::Fixed, BYTES_HINT);
     output.i32(correlation_id);
     output.set_encoding(Api::ApiVersions.encoding(version));
     output.i16(error.code());
     output.size(Some(lines.len()));
-    for Advertised { key, min, max } in lines {
+    for AdvertisedApi { key, min, max } in lines {
         output.i16(key);
         output.i16(min);
         output.i16(max);
@@ -156,8 +162,8 @@ mod tests {
     use kafka_protocol::messages::{ApiVersionsResponse, ResponseHeader};
     use kafka_protocol::protocol::Decodable;
 
-    const SERVED: Served =
-        Served::new(&[Api::Produce.advised(), Api::Fetch.up_to(11), Api::ApiVersions.advised()]);
+    const SERVED: ServedApis =
+        ServedApis::new(&[Api::Produce.recommended(), Api::Fetch.up_to(11), Api::ApiVersions.recommended()]);
 
     /// Decodes the response to correlation id 7, as a client would.
     fn read(mut answer: Bytes, version: i16) -> ApiVersionsResponse {
@@ -177,7 +183,7 @@ mod tests {
     fn response_decodes_in_every_version() {
         for version in 0..=4 {
             let response =
-                read(request(version, "librdkafka").answer(7, ErrorCode::None, 0, SERVED), version);
+                read(request(version, "librdkafka").encode_response(7, ErrorCode::None, 0, SERVED), version);
             assert_eq!(response.error_code, 0);
             assert_eq!(lines(&response), [(0, 0, 13), (1, 4, 11), (18, 0, 5)]);
             assert_eq!(response.supported_features.is_empty(), version < 4);
@@ -197,8 +203,10 @@ mod tests {
     #[test]
     fn java_clients_receive_the_metadata_version() {
         for version in [3, 4] {
-            let response =
-                read(request(version, "apache-kafka-java").answer(7, ErrorCode::None, 0, SERVED), version);
+            let response = read(
+                request(version, "apache-kafka-java").encode_response(7, ErrorCode::None, 0, SERVED),
+                version,
+            );
             let finalized =
                 response.finalized_features.iter().map(|feature| (&*feature.name, feature.max_version_level));
             assert!(finalized.eq(FEATURES) && response.finalized_features_epoch >= 0, "{response:?}");
@@ -224,7 +232,7 @@ mod tests {
             assert_eq!(request(3, name).check("", 1), ErrorCode::InvalidRequest, "{name}");
             assert_eq!(request(2, name).check("", 1), ErrorCode::None, "{name}");
         }
-        let refused = read(request(3, "").answer(7, ErrorCode::InvalidRequest, 0, SERVED), 3);
+        let refused = read(request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED), 3);
         assert_eq!((refused.error_code, lines(&refused).len()), (42, 0));
     }
 }

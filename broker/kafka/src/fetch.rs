@@ -12,9 +12,9 @@ use kafka_protocol::protocol::StrBytes;
 use raftline_proto::ids::Offset;
 use uuid::Uuid;
 
-mod answer;
+mod response;
 
-pub use answer::{AbortedTransaction, EpochEnd, FetchAnswer, FetchPartitionAnswer, FetchTopicAnswer};
+pub use response::{AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchResponse, FetchTopicResponse};
 
 /// A decoded Fetch request. Fields for follower fetches are skipped, because replication uses Raft instead.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,15 +6,15 @@
 //! 1. [`frame::Splitter`] splits the received bytes into frames.
 //! 2. [`request::open`] parses the header and accepts only the APIs in [`api::Served`].
 //! 3. [`messages::Body::decode`] prechecks and decodes the body, which shares the frame's memory.
-//! 4. The listener handles the request. [`api_versions`], [`produce::ProduceAnswer::encode`],
-//!    [`fetch::FetchAnswer::encode`] or [`messages::encode`] turns the response into a size-prefixed frame. If the
-//!    client is not authorised, [`refusals::refuse`] builds the response.
+//! 4. The listener handles the request. [`api_versions`], [`produce::ProduceResponse::encode`],
+//!    [`fetch::FetchResponse::encode`] or [`messages::encode`] turns the response into a size-prefixed frame. If the
+//!    client is not authorised, [`unauthorized::refuse`] builds the response.
 //!
 //! An error in steps 1 to 3 closes the connection, except for [`request::HeaderError::ApiVersions`]. A decoded request
 //! keeps its whole frame allocated, so copy any value that outlives the request, such as a group id.
 //!
 //! Suggested reading order: [`limits`], [`error`], [`api`], [`wire`], [`frame`], [`request`], [`api_versions`],
-//! [`screen`], `shapes`, [`messages`], [`leader`], [`produce`], [`fetch`], [`refusals`], [`batch`].
+//! [`precheck`], `shapes`, [`messages`], [`leader`], [`produce`], [`fetch`], [`unauthorized`], [`batch`].
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -27,11 +27,11 @@ pub mod leader;
 pub mod limits;
 pub mod messages;
 pub mod outcome;
+pub mod precheck;
 pub mod produce;
-pub mod refusals;
 pub mod request;
-pub mod screen;
 mod shapes;
+pub mod unauthorized;
 pub mod wire;
 
 /// The crate that defines the messages which are not hand-written, in the version that this crate's functions use.

@@ -7,9 +7,9 @@ use crate::api::Api;
 use crate::api_versions::ApiVersionsRequest;
 use crate::fetch::FetchRequest;
 use crate::outcome::MayFail;
+use crate::precheck::{Cost, PrecheckError, Shape, precheck};
 use crate::produce::ProduceRequest;
 use crate::request::Request;
-use crate::screen::{Cost, ScreenError, Shape, screen};
 use crate::shapes;
 use crate::wire::{FrameWriter, WireError};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 /// Sets the throttle time in the responses that have one.
-macro_rules! tell_throttle {
+macro_rules! set_throttle_time {
     (SaslHandshake, $answer:ident, $millis:ident) => {
         _ = $millis
     };
@@ -64,7 +64,7 @@ macro_rules! messages {
         impl Body {
             /// Returns the client's timeout, if the request has a positive one.
             #[must_use]
-            pub fn patience(&self) -> Option<Duration> {
+            pub fn client_timeout(&self) -> Option<Duration> {
                 let millis = match self {
                     Self::Produce(request) => request.timeout_ms,
                     Self::CreateTopics(request) => request.timeout_ms,
@@ -128,8 +128,8 @@ macro_rules! messages {
         $(impl Response for m::$answer {
             const API: Api = Api::$api;
 
-            fn tell_throttle(&mut self, millis: i32) {
-                tell_throttle!($api, self, millis);
+            fn set_throttle_time(&mut self, millis: i32) {
+                set_throttle_time!($api, self, millis);
             }
         })+
     };
@@ -195,7 +195,7 @@ pub trait Response: Encodable + MayFail {
     const API: Api;
 
     /// Sets the quota throttle time, in milliseconds. Early versions of some APIs do not encode it.
-    fn tell_throttle(&mut self, millis: i32);
+    fn set_throttle_time(&mut self, millis: i32);
 }
 
 /// Encodes a complete response frame for the request with this version and correlation id.
@@ -205,7 +205,7 @@ pub trait Response: Encodable + MayFail {
 /// caller.
 pub fn encode<A: Response>(version: i16, correlation_id: i32, answer: &A) -> Result<Bytes, EncodeError> {
     let api = A::API;
-    let mut output = FrameWriter::frame(api.answer_header_encoding(version), BYTES_HINT);
+    let mut output = FrameWriter::frame(api.response_header_encoding(version), BYTES_HINT);
     output.i32(correlation_id);
     output.no_tags();
     answer.encode(output.buffer(), version).map_err(|error| EncodeError {
@@ -223,13 +223,13 @@ pub fn encode<A: Response>(version: i16, correlation_id: i32, answer: &A) -> Res
 /// The precheck error that [`Body::decode`] would return.
 pub fn cost(api: Api, version: i16, body: &Bytes) -> Result<Cost, DecodeError> {
     match shape(api) {
-        Some(shape) => Ok(screen(shape, version, api.encoding(version), body)?),
+        Some(shape) => Ok(precheck(shape, version, api.encoding(version), body)?),
         None => Ok(Cost::default()),
     }
 }
 
 fn decode<M: Decodable>(api: Api, shape: &Shape, version: i16, body: &Bytes) -> Result<M, DecodeError> {
-    let cost = screen(shape, version, api.encoding(version), body)?;
+    let cost = precheck(shape, version, api.encoding(version), body)?;
     let refused = |reason| DecodeError::Refused { api, version, reason };
     let mut rest = body.slice(..cost.body_bytes);
     let message = M::decode(&mut rest, version).map_err(|error| refused(error.to_string()))?;
@@ -243,7 +243,7 @@ fn decode<M: Decodable>(api: Api, shape: &Shape, version: i16, body: &Bytes) -> 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DecodeError {
     /// The body failed the precheck: a size is inconsistent, or a limit is exceeded.
-    Screen(ScreenError),
+    Precheck(PrecheckError),
     /// The body passed the precheck, but the decoder rejected it. This means that the shape does not match the decoder,
     /// which is a bug and should raise an alarm.
     Refused {
@@ -257,9 +257,9 @@ pub enum DecodeError {
     Malformed(WireError),
 }
 
-impl From<ScreenError> for DecodeError {
-    fn from(error: ScreenError) -> Self {
-        Self::Screen(error)
+impl From<PrecheckError> for DecodeError {
+    fn from(error: PrecheckError) -> Self {
+        Self::Precheck(error)
     }
 }
 
@@ -272,7 +272,7 @@ impl From<WireError> for DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Screen(error) => write!(formatter, "malformed request: {error}"),
+            Self::Precheck(error) => write!(formatter, "malformed request: {error}"),
             Self::Refused { api, version, reason } => {
                 write!(formatter, "malformed request: {api} version {version}: {reason}")
             }

@@ -107,9 +107,9 @@ fn decode_topic(input: &mut Input<'_>, version: i16) -> Result<ProduceTopic, Wir
 
 /// The response to a Produce request. None is sent for `acks=0`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProduceAnswer {
+pub struct ProduceResponse {
     /// The topics, in request order.
-    pub topics: Vec<ProduceTopicAnswer>,
+    pub topics: Vec<ProduceTopicResponse>,
     /// The time that the client should wait before its next request, in milliseconds. 0 is always valid.
     pub throttle_ms: i32,
     /// The addresses of the leaders named in `current_leader` fields. Sent from version 10.
@@ -118,18 +118,18 @@ pub struct ProduceAnswer {
 
 /// One topic's part of a Produce response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProduceTopicAnswer {
+pub struct ProduceTopicResponse {
     /// The name from the request. Sent before version 13.
     pub name: StrBytes,
     /// The id from the request. Sent from version 13.
     pub id: Uuid,
     /// The partitions, in request order.
-    pub partitions: Vec<ProducePartitionAnswer>,
+    pub partitions: Vec<ProducePartitionResponse>,
 }
 
 /// One partition's part of a Produce response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProducePartitionAnswer {
+pub struct ProducePartitionResponse {
     /// The partition number from the request.
     pub index: i32,
     /// The result. Never `UNKNOWN_SERVER_ERROR`, which makes idempotent Java producers write duplicates (KAFKA-14034).
@@ -157,7 +157,7 @@ pub struct RecordError {
     pub message: Option<StrBytes>,
 }
 
-impl ProducePartitionAnswer {
+impl ProducePartitionResponse {
     /// Creates a result that has only an error code.
     #[must_use]
     pub const fn of_error(index: i32, error: ErrorCode) -> Self {
@@ -174,7 +174,7 @@ impl ProducePartitionAnswer {
     }
 }
 
-impl ProduceAnswer {
+impl ProduceResponse {
     /// Encodes the complete response frame.
     #[must_use]
     pub fn encode(&self, version: i16, correlation_id: i32) -> Bytes {
@@ -200,7 +200,7 @@ impl ProduceAnswer {
     }
 }
 
-fn encode_partition(output: &mut FrameWriter, version: i16, partition: &ProducePartitionAnswer) {
+fn encode_partition(output: &mut FrameWriter, version: i16, partition: &ProducePartitionResponse) {
     output.i32(partition.index);
     output.i16(partition.error.code());
     output.offset(partition.base_offset);

@@ -1,6 +1,6 @@
 //! Parses request headers and checks that the API and version are served.
 
-use crate::api::{Api, NotServed, Served};
+use crate::api::{Api, NotServed, ServedApis};
 use crate::wire::{Encoding, Input, WireError};
 use bytes::Bytes;
 use core::fmt;
@@ -31,7 +31,7 @@ pub struct Request {
 ///
 /// # Errors
 /// [`HeaderError`]. The caller must close the connection, except for [`HeaderError::ApiVersions`].
-pub fn open(frame: &Bytes, served: Served) -> Result<Request, HeaderError> {
+pub fn open(frame: &Bytes, served: ServedApis) -> Result<Request, HeaderError> {
     let mut input = Input::new(frame, Encoding::Fixed, 0);
     let key = input.i16()?;
     let version = input.i16()?;
@@ -91,7 +91,8 @@ impl core::error::Error for HeaderError {}
 mod tests {
     use super::*;
 
-    const SERVED: Served = Served::new(&[Api::Metadata.advised(), Api::ApiVersions.advised()]);
+    const SERVED: ServedApis =
+        ServedApis::new(&[Api::Metadata.recommended(), Api::ApiVersions.recommended()]);
 
     /// Builds a frame from the key, the version, correlation id 7 and `rest`.
     fn frame(key: i16, version: i16, rest: &[u8]) -> Bytes {

@@ -2,7 +2,7 @@
 //! key. The names come from Kafka's message schemas. `tests/shapes.rs` checks byte by byte that the layouts match the
 //! crate's decoders.
 
-use crate::screen::{Field, Shape};
+use crate::precheck::{Field, Shape};
 use kafka_protocol::messages as m;
 
 pub(crate) const LIST_OFFSETS: Shape = Shape::of::<m::ListOffsetsRequest>(

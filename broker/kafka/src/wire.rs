@@ -162,7 +162,7 @@ impl<'a> Input<'a> {
     /// Reads an array's length, and checks it against the element limit and the remaining bytes.
     pub(crate) fn count(&mut self, element_bytes_min: usize) -> Result<usize, WireError> {
         let count = long_size(&mut self.reader, self.encoding)?.ok_or(WireError::Size { found: -1 })?;
-        fits(count, element_bytes_min, self.reader.remaining())?;
+        check_count(count, element_bytes_min, self.reader.remaining())?;
         match self.elements_left.checked_sub(count) {
             Some(left) => self.elements_left = left,
             None => {
@@ -193,7 +193,7 @@ impl<'a> Input<'a> {
 }
 
 /// Checks that `count` elements of at least `element_bytes_min` bytes fit in `available` bytes.
-pub(crate) fn fits(count: usize, element_bytes_min: usize, available: usize) -> Result<(), WireError> {
+pub(crate) fn check_count(count: usize, element_bytes_min: usize, available: usize) -> Result<(), WireError> {
     let needed = count.saturating_mul(element_bytes_min);
     if needed > available {
         return Err(WireError::Truncated { needed: needed as u64, available: available as u64 });
@@ -247,7 +247,7 @@ pub(crate) fn skip_tags(reader: &mut Reader<'_>) -> Result<usize, WireError> {
     if count > REQUEST_TAGS_MAX {
         return Err(WireError::TooMany { found: count as u64, max: REQUEST_TAGS_MAX as u64 });
     }
-    fits(count, TAG_BYTES_MIN, reader.remaining())?;
+    check_count(count, TAG_BYTES_MIN, reader.remaining())?;
     for _ in 0..count {
         varint(reader)?;
         let size = varint(reader)? as usize;

@@ -77,13 +77,13 @@ fn decoding_allocates_in_proportion_to_the_request_size() {
         }
     }
     assert!(passed > 10_000, "only {passed} bodies were decoded");
-    announcements_cost_nothing();
-    noise_costs_nothing();
-    the_densest_requests_stay_within_the_factor();
+    check_huge_counts();
+    check_random_frames();
+    check_densest_requests();
 }
 
 /// Inserts huge counts at every position of a body, and checks that the allocation stays within the limit.
-fn announcements_cost_nothing() {
+fn check_huge_counts() {
     let mut rng = Random(1);
     for (api, version) in every_version() {
         let whole = body(api, version, &mut rng);
@@ -100,7 +100,7 @@ fn announcements_cost_nothing() {
 }
 
 /// Checks the allocation for frames of random bytes.
-fn noise_costs_nothing() {
+fn check_random_frames() {
     for seed in 0..20_000 {
         let mut rng = Random(seed);
         let noise = Bytes::from(rng.blob());
@@ -110,7 +110,7 @@ fn noise_costs_nothing() {
 }
 
 /// Checks requests that consist of very many elements of the smallest encoded size.
-fn the_densest_requests_stay_within_the_factor() {
+fn check_densest_requests() {
     let elements: u32 = 130_000;
     // A three-byte varint of the count plus one.
     let count = elements + 1;

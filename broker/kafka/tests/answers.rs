@@ -25,7 +25,7 @@ fn check<A: Response + Decodable + Default + PartialEq + core::fmt::Debug>() -> 
     for version in A::API.first_version()..=A::API.last_version() {
         let mut answer = A::default();
         let Ok(frame) = encode(version, 7, &answer) else { continue };
-        answer.tell_throttle(5);
+        answer.set_throttle_time(5);
         assert!(encode(version, 7, &answer).is_ok(), "{} {version} cannot be throttled", A::API);
         let read: A = read(frame.clone(), version);
         assert_eq!(encode(version, 7, &read), Ok(frame), "{} {version}", A::API);

@@ -9,7 +9,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use proptest::prelude::*;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::fetch::{
-    AbortedTransaction, EpochEnd, FetchAnswer, FetchPartitionAnswer, FetchRequest, FetchTopicAnswer,
+    AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
     Isolation,
 };
 use raftline_kafka::leader::{Leader, NodeEndpoint};
@@ -68,8 +68,8 @@ fn optional<T>(rng: &mut Random, some: impl FnOnce(&mut Random) -> T) -> Option<
 }
 
 /// Generates a random response that uses every field of `version`.
-fn answer(rng: &mut Random, version: i16) -> FetchAnswer {
-    let topics = rng.many(|rng| FetchTopicAnswer {
+fn answer(rng: &mut Random, version: i16) -> FetchResponse {
+    let topics = rng.many(|rng| FetchTopicResponse {
         name: if version < 13 { rng.str_bytes() } else { StrBytes::new() },
         id: if version < 13 { Uuid::nil() } else { Uuid::from_bytes(rng.bytes()) },
         partitions: rng.many(|rng| partition(rng, version)),
@@ -80,7 +80,7 @@ fn answer(rng: &mut Random, version: i16) -> FetchAnswer {
         port: rng.i32(),
         rack: rng.optional_str_bytes(),
     };
-    FetchAnswer {
+    FetchResponse {
         throttle_ms: rng.i32(),
         error: if version >= 7 { ErrorCode::InvalidFetchSessionEpoch } else { ErrorCode::None },
         session_id: if version >= 7 { rng.i32() } else { 0 },
@@ -89,10 +89,10 @@ fn answer(rng: &mut Random, version: i16) -> FetchAnswer {
     }
 }
 
-fn partition(rng: &mut Random, version: i16) -> FetchPartitionAnswer {
+fn partition(rng: &mut Random, version: i16) -> FetchPartitionResponse {
     let errors: Vec<ErrorCode> =
         ErrorCode::ALL.iter().copied().filter(|error| error.fetch_allowed()).collect();
-    let mut answer = FetchPartitionAnswer::of_error(rng.i32(), errors[rng.below(errors.len())]);
+    let mut answer = FetchPartitionResponse::of_error(rng.i32(), errors[rng.below(errors.len())]);
     answer.high_watermark = optional(rng, offset);
     answer.last_stable_offset = optional(rng, offset);
     if version >= 5 {
@@ -119,7 +119,7 @@ fn wire(offset: Option<Offset>) -> i64 {
 }
 
 /// Converts a response to the type of the `kafka-protocol` crate.
-fn as_theirs(answer: &FetchAnswer) -> m::FetchResponse {
+fn as_theirs(answer: &FetchResponse) -> m::FetchResponse {
     let topics = answer.topics.iter().map(|topic| {
         theirs::FetchableTopicResponse::default()
             .with_topic(m::TopicName(topic.name.clone()))
@@ -141,7 +141,7 @@ fn as_theirs(answer: &FetchAnswer) -> m::FetchResponse {
         .with_node_endpoints(endpoints.collect())
 }
 
-fn partition_as_theirs(partition: &FetchPartitionAnswer) -> theirs::PartitionData {
+fn partition_as_theirs(partition: &FetchPartitionResponse) -> theirs::PartitionData {
     let aborted = partition.aborted_transactions.as_ref().map(|aborted| {
         let one = |transaction: &AbortedTransaction| {
             theirs::AbortedTransaction::default()
@@ -262,11 +262,11 @@ fn fetch_with_too_many_topics_is_rejected() {
 #[test]
 fn fetched_records_are_not_copied() {
     let records = [Bytes::from_static(b"first"), Bytes::from_static(b"second")];
-    let mut partition = FetchPartitionAnswer::of_error(0, ErrorCode::None);
+    let mut partition = FetchPartitionResponse::of_error(0, ErrorCode::None);
     partition.records = records.to_vec();
-    let empty = FetchPartitionAnswer::of_error(1, ErrorCode::None);
-    let topic = FetchTopicAnswer { partitions: vec![partition, empty], ..FetchTopicAnswer::default() };
-    let answer = FetchAnswer {
+    let empty = FetchPartitionResponse::of_error(1, ErrorCode::None);
+    let topic = FetchTopicResponse { partitions: vec![partition, empty], ..FetchTopicResponse::default() };
+    let answer = FetchResponse {
         throttle_ms: 0,
         error: ErrorCode::None,
         session_id: 0,

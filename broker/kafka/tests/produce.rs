@@ -11,7 +11,7 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::leader::{Leader, NodeEndpoint};
 use raftline_kafka::limits::REQUEST_ELEMENTS_MAX;
 use raftline_kafka::produce::{
-    Acks, ProduceAnswer, ProducePartitionAnswer, ProduceRequest, ProduceTopicAnswer, RecordError,
+    Acks, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse, RecordError,
 };
 use raftline_kafka::wire::WireError;
 use raftline_proto::ids::Offset;
@@ -52,8 +52,8 @@ fn assert_same(ours: &ProduceRequest, theirs: &m::ProduceRequest) {
 }
 
 /// Generates a random response that uses every field of `version`.
-fn answer(rng: &mut Random, version: i16) -> ProduceAnswer {
-    let topics = rng.many(|rng| ProduceTopicAnswer {
+fn answer(rng: &mut Random, version: i16) -> ProduceResponse {
+    let topics = rng.many(|rng| ProduceTopicResponse {
         name: if version < 13 { rng.str_bytes() } else { StrBytes::new() },
         id: if version < 13 { Uuid::nil() } else { Uuid::from_bytes(rng.bytes()) },
         partitions: rng.many(|rng| partition(rng, version)),
@@ -68,12 +68,12 @@ fn answer(rng: &mut Random, version: i16) -> ProduceAnswer {
             rack: rng.optional_str_bytes(),
         })
     };
-    ProduceAnswer { topics, throttle_ms: rng.i32(), node_endpoints }
+    ProduceResponse { topics, throttle_ms: rng.i32(), node_endpoints }
 }
 
-fn partition(rng: &mut Random, version: i16) -> ProducePartitionAnswer {
+fn partition(rng: &mut Random, version: i16) -> ProducePartitionResponse {
     let error = ErrorCode::ALL[rng.below(ErrorCode::ALL.len())];
-    let mut answer = ProducePartitionAnswer::of_error(rng.i32(), error);
+    let mut answer = ProducePartitionResponse::of_error(rng.i32(), error);
     let offset = |rng: &mut Random| (!rng.one_in(3)).then(|| Offset(rng.next() >> 1));
     answer.base_offset = offset(rng);
     answer.log_append_time = (!rng.one_in(2)).then(|| Timestamp(rng.i64()));
@@ -92,10 +92,10 @@ fn partition(rng: &mut Random, version: i16) -> ProducePartitionAnswer {
 }
 
 /// Converts a response to the type of the `kafka-protocol` crate.
-fn as_theirs(answer: &ProduceAnswer) -> m::ProduceResponse {
+fn as_theirs(answer: &ProduceResponse) -> m::ProduceResponse {
     let offset =
         |offset: Option<Offset>| offset.map_or(-1, |offset| i64::try_from(offset.get()).expect("63 bits"));
-    let partition = |partition: &ProducePartitionAnswer| {
+    let partition = |partition: &ProducePartitionResponse| {
         let errors = partition.record_errors.iter().map(|error| {
             theirs::BatchIndexAndErrorMessage::default()
                 .with_batch_index(error.at)

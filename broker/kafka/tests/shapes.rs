@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use raftline_kafka::api::Api;
 use raftline_kafka::limits::{BODY_BYTES_MAX, DECODED_BYTES_MAX, REQUEST_TAGS_MAX};
 use raftline_kafka::messages::{Body, DecodeError, cost};
+use raftline_kafka::precheck::PrecheckError;
 use raftline_kafka::request::{self, Request};
-use raftline_kafka::screen::ScreenError;
 use raftline_kafka::wire::WireError;
 use support::{EVERYTHING, Random, Sampler, frame, mutate, sample, shaped};
 
@@ -106,7 +106,7 @@ proptest! {
             match decode(api, version, &body) {
                 // Re-encoding can shrink the body: it uses the shortest varints and one field per tag.
                 Ok(decoded) => prop_assert!(encode(&decoded, version).len() <= body.len()),
-                Err(DecodeError::Screen(_)) => {}
+                Err(DecodeError::Precheck(_)) => {}
                 Err(error) => prop_assert!(false, "{} {}: {}", api, version, error),
             }
         }
@@ -160,7 +160,7 @@ fn huge_count_in_a_tiny_body_is_rejected_with_both_sizes() {
     let reason = WireError::Truncated { needed: u64::from(u32::MAX >> 1) * 2, available: 8 };
     assert_eq!(
         refused,
-        DecodeError::Screen(ScreenError { structure: "Metadata", field: "topics", at: 4, reason })
+        DecodeError::Precheck(PrecheckError { structure: "Metadata", field: "topics", at: 4, reason })
     );
     assert_eq!(
         refused.to_string(),

@@ -10,10 +10,10 @@ pub const PRODUCE_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// How long a gRPC client that connected to a Kafka port gets to read the error.
-pub const WRONG_DOOR_WAIT: Duration = Duration::from_secs(1);
+pub const PROTOCOL_MISMATCH_WAIT: Duration = Duration::from_secs(1);
 
 /// The minimum time between log lines about clients with the wrong protocol, per port. Such clients retry constantly.
-pub const WRONG_DOOR_LINE_EVERY: Duration = Duration::from_secs(60);
+pub const PROTOCOL_MISMATCH_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long a listener pauses when `accept` fails, for example for lack of descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

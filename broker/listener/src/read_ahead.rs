@@ -35,7 +35,7 @@ impl ReadAhead {
     }
 
     /// Returns `Ready` when the socket may be read.
-    pub(crate) fn poll_room(&self, context: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_capacity(&self, context: &Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
         while state.busy_bodies > 0 && state.steps.len() < state.bytes / READ_AHEAD_STEP_BYTES {
             let Ok(step) = Arc::clone(&self.budget).try_acquire_owned() else {
@@ -115,7 +115,7 @@ mod tests {
     use http_body_util::{BodyExt, Full};
 
     fn has_room(account: &ReadAhead) -> bool {
-        account.poll_room(&Context::from_waker(Waker::noop())).is_ready()
+        account.poll_capacity(&Context::from_waker(Waker::noop())).is_ready()
     }
 
     #[tokio::test]

@@ -44,8 +44,8 @@
 //! its partitions and receives its assignment again.
 //!
 //! Suggested reading order: [`types`] (requests and responses), [`record`] and [`codec`] (the log format), `store` and
-//! `committed` (committed state), `log` (uncommitted records), `classic`, `consumer` and `assignor`, `expressions` and
-//! `expression`, `offsets`, `admin`, `expiry`, `refused`, `checks`, [`limits`].
+//! `decode_offset_commit` (committed state), `log` (uncommitted records), `classic`, `consumer` and `assignor`, `expressions` and
+//! `expression`, `offsets`, `admin`, `expiry`, `roll_back`, `validation`, [`limits`].
 
 pub mod codec;
 pub mod limits;
@@ -54,22 +54,22 @@ pub mod types;
 
 mod admin;
 mod assignor;
-mod checks;
 mod classic;
-mod committed;
+mod committed_offsets;
 mod consumer;
 mod expiry;
 mod expression;
-mod expressions;
-mod held;
-mod leading;
-mod log;
+mod expression_cache;
+mod held_heartbeats;
+mod leader;
 mod names;
 mod offsets;
-mod refused;
+mod pending_log;
+mod rollback;
 mod snapshot;
 mod store;
 mod subscription;
+mod validation;
 
 #[cfg(test)]
 mod testing;
@@ -78,14 +78,14 @@ pub use names::coordinator_partition;
 pub use snapshot::Cursor;
 pub use subscription::assignment_of;
 
-use crate::machine::{Expiry, KeyValue, Machine, StatePart, TopicFacts};
+use crate::machine::{Expiry, KeyValue, Machine, StatePart, TopicSummary};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use consumer::{Topics, TopicsChange};
-use leading::{Lead, Leading};
+use leader::{LeaderContext, LeaderState};
 use limits::GroupsConfig;
-use log::{After, Turn};
+use pending_log::{CallContext, CommitAction};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 use record::GroupRecord;
@@ -101,16 +101,16 @@ pub struct Groups {
     /// The cluster's topics. `None` until the first call of `topics_changed`.
     topics: Option<Topics>,
     /// The leader-only state. `Some` exactly while this replica leads.
-    lead: Option<Lead>,
+    lead: Option<LeaderState>,
     /// The legacy-format keys that still have a live record in the log.
-    earlier: BTreeSet<Vec<u8>>,
+    legacy_keys: BTreeSet<Vec<u8>>,
 }
 
 impl Groups {
     /// Creates a coordinator that has no state and does not lead.
     #[must_use]
     pub fn new(config: GroupsConfig) -> Self {
-        Self { config, store: Store::default(), topics: None, lead: None, earlier: BTreeSet::new() }
+        Self { config, store: Store::default(), topics: None, lead: None, legacy_keys: BTreeSet::new() }
     }
 
     /// Returns the committed state as one record per key, like a fully compacted log. Applying these records to a new
@@ -130,12 +130,16 @@ impl Groups {
         self.topics.as_ref()?.get(name).map(|topic| topic.id)
     }
 
-    fn leading<'a>(&'a mut self, now: Now, outputs: &'a mut Vec<GroupOutput>) -> Option<Leading<'a>> {
+    fn leader_context<'a>(
+        &'a mut self,
+        now: Now,
+        outputs: &'a mut Vec<GroupOutput>,
+    ) -> Option<LeaderContext<'a>> {
         let lead = self.lead.as_mut()?;
-        let turn = Turn { now, config: &self.config, log: &mut lead.log, outputs };
+        let turn = CallContext { now, config: &self.config, log: &mut lead.log, outputs };
         let topics = self.topics.as_ref();
         let (groups, expressions) = (&mut lead.groups, &mut lead.expressions);
-        Some(Leading { store: &self.store, topics, groups, expressions, turn })
+        Some(LeaderContext { store: &self.store, topics, groups, expressions, turn })
     }
 }
 
@@ -148,7 +152,7 @@ impl Machine for Groups {
     fn load(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
         let unknown = |error: codec::RecordError| error.to_string();
         if !codec::earlier::is_earlier(key) {
-            match codec::committed(key, value).map_err(unknown)? {
+            match codec::decode_offset_commit(key, value).map_err(unknown)? {
                 Some((group, topic, partition, value)) => self.store.commit(group, topic, partition, value),
                 None => self.store.apply(&GroupRecord::decode(key, value).map_err(unknown)?),
             }
@@ -158,34 +162,34 @@ impl Machine for Groups {
             self.store.apply(&record);
         }
         if value.is_some() {
-            self.earlier.insert(key.to_vec());
+            self.legacy_keys.insert(key.to_vec());
         } else {
-            self.earlier.remove(key);
+            self.legacy_keys.remove(key);
         }
         Ok(())
     }
 
     fn snapshot(&self, after: Option<&Cursor>, bytes_max: usize) -> StatePart<Cursor> {
-        self.packed(after, bytes_max)
+        self.encode_snapshot_part(after, bytes_max)
     }
 
     fn restore(&mut self, part: &[u8]) -> Result<u64, String> {
-        self.unpack(part)
+        self.load_snapshot_part(part)
     }
 
-    fn rewritten(&mut self) -> Vec<Vec<KeyValue>> {
-        let keys = core::mem::take(&mut self.earlier);
+    fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>> {
+        let keys = core::mem::take(&mut self.legacy_keys);
         if keys.is_empty() {
             return Vec::new();
         }
-        codec::earlier::moved(self.store.records(), &keys, &|topic| self.topic_id(topic))
+        codec::earlier::rewrite_batches(self.store.records(), &keys, &|topic| self.topic_id(topic))
     }
 
     fn encode(&self, record: &GroupRecord) -> KeyValue {
         record.encode(&|topic| self.topic_id(topic))
     }
 
-    fn loading() -> Answer {
+    fn loading_answer() -> Answer {
         Err(GroupError::CoordinatorLoadInProgress)
     }
 
@@ -198,13 +202,13 @@ impl Machine for Groups {
         }
         while let Some(after) = lead.log.take_ready() {
             match after {
-                After::Respond { request, group: _, response } => {
+                CommitAction::Respond { request, group: _, response } => {
                     outputs.push(GroupOutput::Respond { request, answer: Ok(response) });
                 }
-                After::Synced { group, generation } => {
-                    let turn = &mut Turn { now, config: &self.config, log: &mut lead.log, outputs };
+                CommitAction::Synced { group, generation } => {
+                    let turn = &mut CallContext { now, config: &self.config, log: &mut lead.log, outputs };
                     if let Some(group) = lead.groups.classic(&group) {
-                        group.synced(generation, turn);
+                        group.complete_sync(generation, turn);
                     }
                     lead.groups.rearm(&group);
                 }
@@ -218,9 +222,9 @@ impl Machine for Groups {
     /// If this replica already leads.
     fn lead(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
         assert!(self.lead.is_none(), "the coordinator is already the leader");
-        self.lead = Some(Lead::load(&self.store, &self.config, now));
-        if let Some(leading) = self.leading(now, outputs) {
-            leading.follow_topics(TopicsChange::Came);
+        self.lead = Some(LeaderState::load(&self.store, &self.config, now));
+        if let Some(leading) = self.leader_context(now, outputs) {
+            leading.follow_topics(TopicsChange::Added);
         }
     }
 
@@ -229,7 +233,7 @@ impl Machine for Groups {
     fn topics_changed(
         &mut self,
         now: Now,
-        changed: BTreeMap<String, Option<TopicFacts>>,
+        changed: BTreeMap<String, Option<TopicSummary>>,
         outputs: &mut Vec<GroupOutput>,
     ) {
         let mut is_news = self.topics.is_none();
@@ -251,10 +255,10 @@ impl Machine for Groups {
         if let Some(lead) = &mut self.lead {
             lead.expressions.forget_matches();
         }
-        if let Some(mut leading) = self.leading(now, outputs) {
-            let change = if gone.is_empty() { TopicsChange::Came } else { TopicsChange::Went };
-            if change == TopicsChange::Went {
-                leading.forget_topics(&gone);
+        if let Some(mut leading) = self.leader_context(now, outputs) {
+            let change = if gone.is_empty() { TopicsChange::Added } else { TopicsChange::Deleted };
+            if change == TopicsChange::Deleted {
+                leading.delete_topic_offsets(&gone);
             }
             leading.follow_topics(change);
         }
@@ -264,8 +268,8 @@ impl Machine for Groups {
     fn resign(&mut self, outputs: &mut Vec<GroupOutput>) {
         let Some(mut lead) = self.lead.take() else { return };
         let withheld = lead.log.take_all().into_iter().filter_map(|after| match after {
-            After::Respond { request, .. } => Some(request),
-            After::Synced { .. } => None,
+            CommitAction::Respond { request, .. } => Some(request),
+            CommitAction::Synced { .. } => None,
         });
         for request in withheld.chain(lead.groups.take_waiting()) {
             outputs.push(GroupOutput::Respond { request, answer: Err(GroupError::NotCoordinator) });
@@ -277,21 +281,21 @@ impl Machine for Groups {
             outputs.push(GroupOutput::Respond { request: id, answer: Err(GroupError::NotCoordinator) });
             return;
         };
-        let checked = checks::check(&request, &self.config).and_then(|()| {
-            let full = lead.log.withheld() >= limits::WITHHELD_MAX;
+        let checked = validation::check(&request, &self.config).and_then(|()| {
+            let full = lead.log.withheld() >= limits::COMMIT_WAITERS_MAX;
             if full { Err(GroupError::CoordinatorLoadInProgress) } else { Ok(()) }
         });
         if let Err(error) = checked {
             outputs.push(GroupOutput::Respond { request: id, answer: Err(error) });
             return;
         }
-        if let Some(leading) = self.leading(now, outputs) {
+        if let Some(leading) = self.leader_context(now, outputs) {
             leading.handle(id, request);
         }
     }
 
-    fn refused(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
-        self.go_on_without(now, outputs);
+    fn roll_back(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
+        self.discard_uncommitted(now, outputs);
     }
 
     /// Handles commit timeouts, session and rebalance timeouts, and offset expiry.
@@ -299,12 +303,12 @@ impl Machine for Groups {
         let Some(lead) = &mut self.lead else { return };
         while let Some(after) = lead.log.take_overdue(now.monotonic) {
             match after {
-                After::Respond { request, .. } => {
+                CommitAction::Respond { request, .. } => {
                     let answer = Err(GroupError::CoordinatorNotAvailable);
                     outputs.push(GroupOutput::Respond { request, answer });
                 }
-                After::Synced { group, generation } => {
-                    let turn = &mut Turn { now, config: &self.config, log: &mut lead.log, outputs };
+                CommitAction::Synced { group, generation } => {
+                    let turn = &mut CallContext { now, config: &self.config, log: &mut lead.log, outputs };
                     if let Some(group) = lead.groups.classic(&group) {
                         group.sync_failed(generation, turn);
                     }
@@ -313,7 +317,7 @@ impl Machine for Groups {
             }
         }
         let cleans_up = lead.cleanup_at <= now.monotonic;
-        let Some(mut leading) = self.leading(now, outputs) else { return };
+        let Some(mut leading) = self.leader_context(now, outputs) else { return };
         leading.tick_groups();
         if cleans_up {
             let more = expiry == Expiry::Allowed && leading.expire();

@@ -48,7 +48,7 @@ pub trait Machine {
 
     /// Returns batches that rewrite the loaded legacy records in the current format. They are appended before any other
     /// record, and each one leaves the state unchanged.
-    fn rewritten(&mut self) -> Vec<Vec<KeyValue>>;
+    fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>>;
 
     /// Starts serving requests. Called once this replica leads and has loaded all committed records.
     fn lead(&mut self, now: Now, outputs: &mut Outputs<Self>);
@@ -62,7 +62,7 @@ pub trait Machine {
     fn topics_changed(
         &mut self,
         now: Now,
-        changed: BTreeMap<String, Option<TopicFacts>>,
+        changed: BTreeMap<String, Option<TopicSummary>>,
         outputs: &mut Outputs<Self>,
     );
 
@@ -76,7 +76,7 @@ pub trait Machine {
     fn apply(&mut self, now: Now, record: &Self::Record, outputs: &mut Outputs<Self>);
 
     /// Rolls back to the committed state, because all records that are not applied yet were discarded.
-    fn refused(&mut self, now: Now, outputs: &mut Outputs<Self>);
+    fn roll_back(&mut self, now: Now, outputs: &mut Outputs<Self>);
 
     /// Handles the deadlines that have passed.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Outputs<Self>);
@@ -85,7 +85,7 @@ pub trait Machine {
     fn next_deadline(&self) -> Option<Monotonic>;
 
     /// Returns the retriable error for requests that arrive before the log is loaded.
-    fn loading() -> Self::Answer;
+    fn loading_answer() -> Self::Answer;
 }
 
 /// One encoded piece of a snapshot, with the cursor for the next piece.
@@ -120,7 +120,7 @@ pub type Outputs<M> = Vec<Output<<M as Machine>::Answer, <M as Machine>::Record>
 pub enum Freshness {
     /// The local state is enough, even if a newer leader exists. This is safe for writes, because only the real leader
     /// can commit.
-    AsKnown,
+    Local,
     /// The state must include every write that any leader acknowledged before the request arrived. This costs a round
     /// trip to a majority, but no log entry.
     Linearizable,
@@ -128,17 +128,17 @@ pub enum Freshness {
 
 /// The append timeout and snapshot interval of a runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct RuntimeConfig {
     /// The time after which an unfinished append is abandoned and its waiting requests fail. Without it, they would
     /// wait forever if a majority of the disks were full.
-    pub patience: Duration,
+    pub append_timeout: Duration,
     /// The fewest records between snapshots; see [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
     pub snapshot_after: u64,
 }
 
 /// The id and partition count of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TopicFacts {
+pub struct TopicSummary {
     /// The number of partitions.
     pub partitions: i32,
     /// The topic id, which changes if a topic is recreated under the same name.
@@ -151,5 +151,5 @@ pub enum Expiry {
     /// The wall clock is trusted.
     Allowed,
     /// This broker's wall clock has jumped or is skewed. A clock that is days ahead would make everything expire.
-    Held,
+    Paused,
 }

@@ -26,7 +26,7 @@ mod snapshots;
 mod writer;
 
 use crate::limits::{CLOCK_JUMP_MS, CLOCK_JUMP_PAUSE, SETTLE_PAUSE};
-use crate::machine::{Expiry, Freshness, KeyValue, Machine, Output, Outputs, Pace, TopicFacts};
+use crate::machine::{Expiry, Freshness, KeyValue, Machine, Output, Outputs, RuntimeConfig, TopicSummary};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -50,15 +50,15 @@ pub struct Runtime<M: Machine> {
     writer: Writer<M::Record>,
     reads: Reads<M::Request>,
     snapshots: Snapshots<M::Cursor>,
-    clock: WallJumps,
+    clock: ClockJumpDetector,
 }
 
 /// The runtime's progress in loading the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Waiting until the whole log is committed. `look_at` is the time of the next check, or `None` while one is in
+    /// Waiting until the whole log is committed. `check_at` is the time of the next check, or `None` while one is in
     /// flight.
-    Settling { look_at: Option<Monotonic> },
+    AwaitingCommit { check_at: Option<Monotonic> },
     /// Loading the log up to `end`: so far, `parts` snapshot parts that represent `restored` records, and then
     /// `records` records starting at `from`.
     Loading { since: Monotonic, end: Offset, parts: u32, restored: u64, from: Offset, records: u64 },
@@ -69,12 +69,12 @@ enum Stage {
 /// An effect that the caller must perform. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<A> {
-    /// Sends a request to the log. At most one is in flight, in addition to one [`LogQuestion::Confirm`].
-    Ask(LogQuestion),
+    /// Sends a request to the log. At most one is in flight, in addition to one [`LogRequest::Confirm`].
+    Ask(LogRequest),
     /// Sends the response to a client's request.
     Respond { request: RequestId, answer: A },
     /// Logs an event for the operator.
-    Report(Milestone),
+    Report(RuntimeEvent),
 }
 
 /// The effects that a runtime requests during one call.
@@ -82,7 +82,7 @@ pub type Actions<M> = Vec<Action<<M as Machine>::Answer>>;
 
 /// An operation that the runtime needs from the partition's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogQuestion {
+pub enum LogRequest {
     /// Queries the leadership and commit status. The result goes to [`Runtime::state`].
     State,
     /// Checks that a majority still follows this replica in the runtime's term. The result goes to
@@ -118,7 +118,7 @@ pub enum LogQuestion {
 
 /// An event that is worth logging for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Milestone {
+pub enum RuntimeEvent {
     /// The state machine has loaded its state and is serving requests.
     Leads {
         /// The number of records replayed from the log.
@@ -144,7 +144,7 @@ pub enum Milestone {
 
 /// A snapshot part that was read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PartFound<'a> {
+pub struct LoadedPart<'a> {
     /// The state in the machine's own encoding.
     pub state: &'a [u8],
     /// The offset of the first record after this part.
@@ -189,16 +189,16 @@ impl core::error::Error for Halt {}
 
 impl<M: Machine> Runtime<M> {
     /// Starts a runtime for `term`. `machine` must not have loaded any records yet.
-    pub fn new(machine: M, term: Term, pace: Pace, now: Now, actions: &mut Actions<M>) -> Self {
-        actions.push(Action::Ask(LogQuestion::State));
+    pub fn new(machine: M, term: Term, pace: RuntimeConfig, now: Now, actions: &mut Actions<M>) -> Self {
+        actions.push(Action::Ask(LogRequest::State));
         Self {
             machine,
             term,
-            stage: Stage::Settling { look_at: None },
-            writer: Writer::new(pace.patience),
+            stage: Stage::AwaitingCommit { check_at: None },
+            writer: Writer::new(pace.append_timeout),
             reads: Reads::new(),
             snapshots: Snapshots::new(pace.snapshot_after),
-            clock: WallJumps { distance: wall_distance(now), held_until: Monotonic::ZERO },
+            clock: ClockJumpDetector { distance: wall_distance(now), held_until: Monotonic::ZERO },
         }
     }
 
@@ -217,7 +217,7 @@ impl<M: Machine> Runtime<M> {
         &self.machine
     }
 
-    /// Handles the result of a `LogQuestion::State` request.
+    /// Handles the result of a `LogRequest::State` request.
     ///
     /// # Errors
     /// Fails if this replica no longer leads in the runtime's term.
@@ -226,12 +226,12 @@ impl<M: Machine> Runtime<M> {
             return Err(Halt::Deposed);
         }
         self.stage = if state.is_committed {
-            actions.push(Action::Ask(LogQuestion::Snapshot { part: 0 }));
+            actions.push(Action::Ask(LogRequest::Snapshot { part: 0 }));
             let (since, end, from) = (now.monotonic, state.end, Offset::ZERO);
             Stage::Loading { since, end, parts: 0, restored: 0, from, records: 0 }
         } else {
             // A new leader appends an entry of its own, which commits within a round trip.
-            Stage::Settling { look_at: Some(now.monotonic + SETTLE_PAUSE) }
+            Stage::AwaitingCommit { check_at: Some(now.monotonic + SETTLE_PAUSE) }
         };
         Ok(())
     }
@@ -240,10 +240,10 @@ impl<M: Machine> Runtime<M> {
     ///
     /// # Errors
     /// Fails if the part cannot be decoded, or compaction removed the snapshot during loading.
-    pub fn restored(&mut self, part: Option<PartFound<'_>>, actions: &mut Actions<M>) -> Result<(), Halt> {
+    pub fn restored(&mut self, part: Option<LoadedPart<'_>>, actions: &mut Actions<M>) -> Result<(), Halt> {
         let Stage::Loading { parts, restored, from, .. } = &mut self.stage else { return Ok(()) };
         let is_last = match part {
-            Some(PartFound { state, offset, is_last }) => {
+            Some(LoadedPart { state, offset, is_last }) => {
                 if *parts == 0 {
                     *from = offset;
                 }
@@ -255,7 +255,7 @@ impl<M: Machine> Runtime<M> {
             None => return Err(Halt::Append("the log was compacted while it was read".into())),
         };
         let next =
-            if is_last { LogQuestion::Read { from: *from } } else { LogQuestion::Snapshot { part: *parts } };
+            if is_last { LogRequest::Read { from: *from } } else { LogRequest::Snapshot { part: *parts } };
         actions.push(Action::Ask(next));
         Ok(())
     }
@@ -276,11 +276,11 @@ impl<M: Machine> Runtime<M> {
     pub fn read(&mut self, now: Now, next: Option<Offset>, actions: &mut Actions<M>) {
         let Stage::Loading { since, end, restored, records, .. } = self.stage else { return };
         match next {
-            Some(next) if next < end => actions.push(Action::Ask(LogQuestion::Read { from: next })),
+            Some(next) if next < end => actions.push(Action::Ask(LogRequest::Read { from: next })),
             Some(_) | None => {
                 let took = now.monotonic.since(since);
-                actions.push(Action::Report(Milestone::Leads { records, restored, took }));
-                self.snapshots.found(restored, records);
+                actions.push(Action::Report(RuntimeEvent::Leads { records, restored, took }));
+                self.snapshots.set_baseline(restored, records);
                 self.lead(now, actions);
             }
         }
@@ -290,11 +290,11 @@ impl<M: Machine> Runtime<M> {
     ///
     /// # Errors
     /// Fails for every other cause.
-    pub fn unreadable(&mut self, error: FetchError, actions: &mut Actions<M>) -> Result<(), Halt> {
+    pub fn read_failed(&mut self, error: FetchError, actions: &mut Actions<M>) -> Result<(), Halt> {
         match error {
             // Retention or compaction removed the start of the log.
             FetchError::OffsetOutOfRange { asked, start_offset, .. } if asked < start_offset => {
-                actions.push(Action::Ask(LogQuestion::Read { from: start_offset }));
+                actions.push(Action::Ask(LogRequest::Read { from: start_offset }));
                 Ok(())
             }
             FetchError::Storage(why) => Err(Halt::Log(why)),
@@ -318,15 +318,15 @@ impl<M: Machine> Runtime<M> {
         actions: &mut Actions<M>,
     ) -> Result<(), Halt> {
         let mut outputs = Vec::new();
-        match outcome.map_err(NotMade::of) {
+        match outcome.map_err(AppendFailure::of) {
             Ok(()) => {
-                let made = self.writer.made()?;
-                if self.writer.can_write() {
-                    actions.push(Action::Report(Milestone::WritesAgain));
+                let made = self.writer.complete()?;
+                if self.writer.mark_writable() {
+                    actions.push(Action::Report(RuntimeEvent::WritesAgain));
                 }
                 match made {
                     Appended::Records(records) => {
-                        self.snapshots.note(records.len());
+                        self.snapshots.count_records(records.len());
                         for record in &records {
                             self.machine.apply(now, record, &mut outputs);
                         }
@@ -335,20 +335,20 @@ impl<M: Machine> Runtime<M> {
                     Appended::Snapshot => self.snapshots.written(),
                 }
             }
-            Err(NotMade::Surely(why)) => match self.writer.not_made() {
+            Err(AppendFailure::Rejected(why)) => match self.writer.reject() {
                 Some(Appended::Snapshot) => self.snapshots.refused(),
                 Some(Appended::Records(_) | Appended::Rewritten) | None => {
-                    self.take_back(now, &why, &mut outputs, actions);
+                    self.roll_back(now, &why, &mut outputs, actions);
                 }
             },
-            Err(NotMade::Perhaps(why)) => return Err(Halt::Append(why)),
+            Err(AppendFailure::Unknown(why)) => return Err(Halt::Append(why)),
         }
         self.perform(now, outputs, actions);
         Ok(())
     }
 
     /// Handles a client's request. It is answered exactly once, at the latest by [`Runtime::end`].
-    pub fn asked(
+    pub fn handle_request(
         &mut self,
         now: Now,
         id: RequestId,
@@ -357,7 +357,7 @@ impl<M: Machine> Runtime<M> {
         actions: &mut Actions<M>,
     ) {
         if self.stage != Stage::Leading {
-            actions.push(Action::Respond { request: id, answer: M::loading() });
+            actions.push(Action::Respond { request: id, answer: M::loading_answer() });
             return;
         }
         if freshness == Freshness::Linearizable {
@@ -374,7 +374,7 @@ impl<M: Machine> Runtime<M> {
     pub fn topics_changed(
         &mut self,
         now: Now,
-        changed: BTreeMap<String, Option<TopicFacts>>,
+        changed: BTreeMap<String, Option<TopicSummary>>,
         actions: &mut Actions<M>,
     ) {
         let mut outputs = Vec::new();
@@ -384,20 +384,20 @@ impl<M: Machine> Runtime<M> {
 
     /// Handles the deadlines that have passed. Expiry is paused while this broker's wall clock is not trusted.
     pub fn tick(&mut self, now: Now, clock_is_doubted: bool, actions: &mut Actions<M>) {
-        if let Stage::Settling { look_at } = &mut self.stage
+        if let Stage::AwaitingCommit { check_at: look_at } = &mut self.stage
             && look_at.is_some_and(|at| at <= now.monotonic)
         {
             *look_at = None;
-            actions.push(Action::Ask(LogQuestion::State));
+            actions.push(Action::Ask(LogRequest::State));
         }
         let mut outputs = Vec::new();
-        if self.writer.patience_ends().is_some_and(|at| at <= now.monotonic) {
+        if self.writer.append_deadline().is_some_and(|at| at <= now.monotonic) {
             self.writer.give_up();
-            self.take_back(now, NO_MAJORITY, &mut outputs, actions);
+            self.roll_back(now, NO_MAJORITY, &mut outputs, actions);
         }
         let jumped = self.clock.jumped(now);
         if self.machine.next_deadline().is_some_and(|at| at <= now.monotonic) {
-            let expiry = if jumped || clock_is_doubted { Expiry::Held } else { Expiry::Allowed };
+            let expiry = if jumped || clock_is_doubted { Expiry::Paused } else { Expiry::Allowed };
             self.machine.tick(now, expiry, &mut outputs);
         }
         self.perform(now, outputs, actions);
@@ -406,10 +406,10 @@ impl<M: Machine> Runtime<M> {
     /// Returns the time at which [`Runtime::tick`] must be called, or `None` if no deadline is pending.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let look = match self.stage {
-            Stage::Settling { look_at } => look_at,
+            Stage::AwaitingCommit { check_at: look_at } => look_at,
             Stage::Loading { .. } | Stage::Leading => None,
         };
-        [look, self.writer.patience_ends(), self.machine.next_deadline()].into_iter().flatten().min()
+        [look, self.writer.append_deadline(), self.machine.next_deadline()].into_iter().flatten().min()
     }
 
     /// Stops the runtime, and fails all waiting requests with errors that clients retry.
@@ -422,9 +422,9 @@ impl<M: Machine> Runtime<M> {
 
     fn lead(&mut self, now: Now, actions: &mut Actions<M>) {
         self.stage = Stage::Leading;
-        let rewritten = self.machine.rewritten();
+        let rewritten = self.machine.take_rewrites();
         if !rewritten.is_empty() {
-            actions.push(Action::Report(Milestone::Rewrites { batches: rewritten.len() }));
+            actions.push(Action::Report(RuntimeEvent::Rewrites { batches: rewritten.len() }));
         }
         self.writer.rewrite(rewritten);
         let mut outputs = Vec::new();
@@ -437,7 +437,7 @@ impl<M: Machine> Runtime<M> {
         loop {
             self.respond(&mut outputs, actions);
             if self.writer.is_stuck() {
-                self.take_back(now, NO_MAJORITY, &mut outputs, actions);
+                self.roll_back(now, NO_MAJORITY, &mut outputs, actions);
                 continue;
             }
             let machine = &self.machine;
@@ -448,11 +448,11 @@ impl<M: Machine> Runtime<M> {
             {
                 self.writer.begin_snapshot(now.monotonic);
                 let Part { number: part, is_last, state } = part;
-                actions.push(Action::Ask(LogQuestion::WriteSnapshot { part, is_last, state }));
+                actions.push(Action::Ask(LogRequest::WriteSnapshot { part, is_last, state }));
                 return;
             }
             if let Some(records) = self.writer.next(now.monotonic, |record| machine.encode(record)) {
-                actions.push(Action::Ask(LogQuestion::Append { records }));
+                actions.push(Action::Ask(LogRequest::Append { records }));
             }
             return;
         }
@@ -469,11 +469,11 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// Rolls back after a failed append. Queued records are dropped too, because they depend on it.
-    fn take_back(&mut self, now: Now, why: &str, outputs: &mut Outputs<M>, actions: &mut Actions<M>) {
-        if self.writer.cannot_write() {
-            actions.push(Action::Report(Milestone::CannotWrite { why: why.into() }));
+    fn roll_back(&mut self, now: Now, why: &str, outputs: &mut Outputs<M>, actions: &mut Actions<M>) {
+        if self.writer.mark_unwritable() {
+            actions.push(Action::Report(RuntimeEvent::CannotWrite { why: why.into() }));
         }
-        self.machine.refused(now, outputs);
+        self.machine.roll_back(now, outputs);
     }
 }
 
@@ -481,21 +481,21 @@ const NO_MAJORITY: &str =
     "a majority of replicas did not acknowledge the write: check whether their disks are full";
 
 /// The outcome of a failed append, with a human-readable cause.
-enum NotMade {
+enum AppendFailure {
     /// The batch is not in the log, and never will be.
-    Surely(String),
+    Rejected(String),
     /// The batch may or may not be in the log.
-    Perhaps(String),
+    Unknown(String),
 }
 
-impl NotMade {
+impl AppendFailure {
     fn of(error: ProduceError) -> Self {
         match error {
-            ProduceError::DiskFull { free_bytes, reserve_bytes } => Self::Surely(format!(
+            ProduceError::DiskFull { free_bytes, reserve_bytes } => Self::Rejected(format!(
                 "the disk is full: {free_bytes} bytes are free, and {reserve_bytes} must stay free"
             )),
-            ProduceError::Busy => Self::Surely("too many writes are queued".into()),
-            ProduceError::TooLarge { batch_bytes, bytes_max } => Self::Surely(format!(
+            ProduceError::Busy => Self::Rejected("too many writes are queued".into()),
+            ProduceError::TooLarge { batch_bytes, bytes_max } => Self::Rejected(format!(
                 "a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max}"
             )),
             ProduceError::UnknownGroup
@@ -504,20 +504,20 @@ impl NotMade {
             | ProduceError::TimedOut
             | ProduceError::OutOfOrderSequence { .. }
             | ProduceError::ProducerFenced { .. }
-            | ProduceError::Stopping => Self::Perhaps(format!("{error:?}")),
+            | ProduceError::Stopping => Self::Unknown(format!("{error:?}")),
         }
     }
 }
 
 /// A detector of wall clock jumps. The comparison of broker clocks also detects them, but possibly too late.
 #[derive(Clone, Copy, Debug)]
-struct WallJumps {
+struct ClockJumpDetector {
     /// The offset between the wall clock and the monotonic clock at the last check, in milliseconds.
     distance: i64,
     held_until: Monotonic,
 }
 
-impl WallJumps {
+impl ClockJumpDetector {
     /// Samples the clock, and returns whether it jumped within the last `CLOCK_JUMP_PAUSE`.
     fn jumped(&mut self, now: Now) -> bool {
         let distance = wall_distance(now);

@@ -2,9 +2,9 @@
 
 use raftline_machines::limits::{CLOCK_JUMP_PAUSE, SETTLE_PAUSE};
 use raftline_machines::machine::{
-    Expiry, Freshness, KeyValue, Machine, Output, Outputs, Pace, StatePart, TopicFacts,
+    Expiry, Freshness, KeyValue, Machine, Output, Outputs, RuntimeConfig, StatePart, TopicSummary,
 };
-use raftline_machines::runtime::{Action, Halt, LogQuestion, LogState, Milestone, PartFound, Runtime};
+use raftline_machines::runtime::{Action, Halt, LoadedPart, LogRequest, LogState, Runtime, RuntimeEvent};
 use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::types::{FetchError, ProduceError, RequestId};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// A state machine that appends each request and responds with the number of committed records. It ticks once a second.
 #[derive(Debug, Default)]
-struct Notes {
+struct CountingMachine {
     committed: u64,
     waiting: Vec<RequestId>,
     looks: Vec<Expiry>,
@@ -23,16 +23,16 @@ struct Notes {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Said {
+enum Reply {
     Committed(u64),
     Loading,
     Resigned,
     Refused,
 }
 
-impl Machine for Notes {
+impl Machine for CountingMachine {
     type Request = u8;
-    type Answer = Said;
+    type Answer = Reply;
     type Record = u8;
     type Cursor = u64;
 
@@ -60,7 +60,7 @@ impl Machine for Notes {
         Ok((*committed).into())
     }
 
-    fn rewritten(&mut self) -> Vec<Vec<KeyValue>> {
+    fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>> {
         std::mem::take(&mut self.old).into_iter().map(|record| vec![record]).collect()
     }
 
@@ -69,10 +69,10 @@ impl Machine for Notes {
     }
 
     fn resign(&mut self, outputs: &mut Outputs<Self>) {
-        self.answer(Said::Resigned, outputs);
+        self.answer(Reply::Resigned, outputs);
     }
 
-    fn topics_changed(&mut self, _: Now, _: BTreeMap<String, Option<TopicFacts>>, _: &mut Outputs<Self>) {}
+    fn topics_changed(&mut self, _: Now, _: BTreeMap<String, Option<TopicSummary>>, _: &mut Outputs<Self>) {}
 
     fn handle(&mut self, _: Now, id: RequestId, request: u8, outputs: &mut Outputs<Self>) {
         self.waiting.push(id);
@@ -86,11 +86,11 @@ impl Machine for Notes {
     fn apply(&mut self, _: Now, _: &u8, outputs: &mut Outputs<Self>) {
         self.committed += 1;
         let request = self.waiting.remove(0);
-        outputs.push(Output::Respond { request, answer: Said::Committed(self.committed) });
+        outputs.push(Output::Respond { request, answer: Reply::Committed(self.committed) });
     }
 
-    fn refused(&mut self, _: Now, outputs: &mut Outputs<Self>) {
-        self.answer(Said::Refused, outputs);
+    fn roll_back(&mut self, _: Now, outputs: &mut Outputs<Self>) {
+        self.answer(Reply::Refused, outputs);
     }
 
     fn tick(&mut self, now: Now, expiry: Expiry, _: &mut Outputs<Self>) {
@@ -102,26 +102,26 @@ impl Machine for Notes {
         self.due
     }
 
-    fn loading() -> Said {
-        Said::Loading
+    fn loading_answer() -> Reply {
+        Reply::Loading
     }
 }
 
-impl Notes {
-    fn answer(&mut self, answer: Said, outputs: &mut Outputs<Self>) {
+impl CountingMachine {
+    fn answer(&mut self, answer: Reply, outputs: &mut Outputs<Self>) {
         outputs.extend(self.waiting.drain(..).map(|request| Output::Respond { request, answer }));
     }
 }
 
 const TERM: Term = Term(4);
 const PATIENCE: Duration = Duration::from_secs(4);
-const PACE: Pace = Pace { patience: PATIENCE, snapshot_after: 12 };
+const PACE: RuntimeConfig = RuntimeConfig { append_timeout: PATIENCE, snapshot_after: 12 };
 const SETTLED: LogState = LogState { leads_in: Some(TERM), is_committed: true, end: Offset(2) };
 
 struct World {
-    runtime: Runtime<Notes>,
+    runtime: Runtime<CountingMachine>,
     now: Now,
-    actions: Vec<Action<Said>>,
+    actions: Vec<Action<Reply>>,
     asked: u64,
 }
 
@@ -130,9 +130,9 @@ impl World {
     fn begin() -> Self {
         let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000_000_000) };
         let mut actions = Vec::new();
-        let runtime = Runtime::new(Notes::default(), TERM, PACE, now, &mut actions);
+        let runtime = Runtime::new(CountingMachine::default(), TERM, PACE, now, &mut actions);
         let mut world = Self { runtime, now, actions, asked: 0 };
-        assert_eq!(world.take(), [Action::Ask(LogQuestion::State)]);
+        assert_eq!(world.take(), [Action::Ask(LogRequest::State)]);
         world
     }
 
@@ -148,7 +148,7 @@ impl World {
         world
     }
 
-    fn take(&mut self) -> Vec<Action<Said>> {
+    fn take(&mut self) -> Vec<Action<Reply>> {
         std::mem::take(&mut self.actions)
     }
 
@@ -158,7 +158,13 @@ impl World {
 
     fn ask(&mut self, request: u8) {
         self.asked += 1;
-        self.runtime.asked(self.now, RequestId(self.asked), request, Freshness::AsKnown, &mut self.actions);
+        self.runtime.handle_request(
+            self.now,
+            RequestId(self.asked),
+            request,
+            Freshness::Local,
+            &mut self.actions,
+        );
     }
 
     fn appended(&mut self, outcome: Result<(), ProduceError>) -> Result<(), Halt> {
@@ -173,11 +179,11 @@ impl World {
     }
 }
 
-fn append(keys: &[u8]) -> Action<Said> {
-    Action::Ask(LogQuestion::Append { records: keys.iter().map(|key| (vec![*key], None)).collect() })
+fn append(keys: &[u8]) -> Action<Reply> {
+    Action::Ask(LogRequest::Append { records: keys.iter().map(|key| (vec![*key], None)).collect() })
 }
 
-fn respond(request: u64, answer: Said) -> Action<Said> {
+fn respond(request: u64, answer: Reply) -> Action<Reply> {
     Action::Respond { request: RequestId(request), answer }
 }
 
@@ -185,25 +191,25 @@ fn respond(request: u64, answer: Said) -> Action<Said> {
 fn log_is_loaded_only_after_it_is_fully_committed() {
     let mut world = World::begin();
     world.ask(1);
-    assert_eq!(world.take(), [respond(1, Said::Loading)]);
+    assert_eq!(world.take(), [respond(1, Reply::Loading)]);
     world.state(LogState { is_committed: false, ..SETTLED }).expect("it leads");
     assert_eq!(world.take(), []);
     world.pass(SETTLE_PAUSE, 0);
-    assert_eq!(world.take(), [Action::Ask(LogQuestion::State)]);
+    assert_eq!(world.take(), [Action::Ask(LogRequest::State)]);
     world.pass(SETTLE_PAUSE, 0);
     assert_eq!(world.take(), [], "only one log request is in flight");
     world.state(SETTLED).expect("it leads");
-    assert_eq!(world.take(), [Action::Ask(LogQuestion::Snapshot { part: 0 })]);
+    assert_eq!(world.take(), [Action::Ask(LogRequest::Snapshot { part: 0 })]);
     world.runtime.restored(None, &mut world.actions).expect("there is none");
-    assert_eq!(world.take(), [Action::Ask(LogQuestion::Read { from: Offset(0) })]);
+    assert_eq!(world.take(), [Action::Ask(LogRequest::Read { from: Offset(0) })]);
 
     let gone =
         FetchError::OffsetOutOfRange { asked: Offset(0), start_offset: Offset(1), high_watermark: Offset(2) };
-    world.runtime.unreadable(gone, &mut world.actions).expect("the read restarts at the log start");
-    assert_eq!(world.take(), [Action::Ask(LogQuestion::Read { from: Offset(1) })]);
+    world.runtime.read_failed(gone, &mut world.actions).expect("the read restarts at the log start");
+    assert_eq!(world.take(), [Action::Ask(LogRequest::Read { from: Offset(1) })]);
     world.runtime.record(b"a", None).expect("the data is valid");
     world.runtime.read(world.now, Some(Offset(2)), &mut world.actions);
-    let leads = Milestone::Leads { records: 1, restored: 0, took: Duration::ZERO };
+    let leads = RuntimeEvent::Leads { records: 1, restored: 0, took: Duration::ZERO };
     assert_eq!(world.take(), [Action::Report(leads)]);
 }
 
@@ -216,8 +222,8 @@ fn runtime_halts_when_deposed_or_the_log_is_unreadable() {
     world.state(SETTLED).expect("it leads");
     assert!(matches!(world.runtime.record(b"?", None), Err(Halt::Log(_))));
     let broken = FetchError::Storage("rot".to_owned());
-    assert_eq!(world.runtime.unreadable(broken, &mut world.actions), Err(Halt::Log("rot".to_owned())));
-    assert_eq!(world.runtime.unreadable(FetchError::Busy, &mut world.actions), Err(Halt::Deposed));
+    assert_eq!(world.runtime.read_failed(broken, &mut world.actions), Err(Halt::Log("rot".to_owned())));
+    assert_eq!(world.runtime.read_failed(FetchError::Busy, &mut world.actions), Err(Halt::Deposed));
 }
 
 #[test]
@@ -229,10 +235,10 @@ fn records_queued_during_an_append_form_the_next_batch() {
     }
     assert_eq!(world.take(), [append(&[1])]);
     world.appended(Ok(())).expect("the runtime continues");
-    assert_eq!(world.take(), [respond(1, Said::Committed(1)), append(&[2, 3])]);
+    assert_eq!(world.take(), [respond(1, Reply::Committed(1)), append(&[2, 3])]);
     world.ask(4);
     world.runtime.end(&mut world.actions);
-    assert_eq!(world.take(), [2, 3, 4].map(|request| respond(request, Said::Resigned)));
+    assert_eq!(world.take(), [2, 3, 4].map(|request| respond(request, Reply::Resigned)));
 }
 
 #[test]
@@ -244,17 +250,17 @@ fn rejected_append_also_drops_the_queued_records() {
     }
     world.take();
     world.appended(Err(ProduceError::Busy)).expect("the runtime continues");
-    let refused = [1, 2].map(|request| respond(request, Said::Refused));
+    let refused = [1, 2].map(|request| respond(request, Reply::Refused));
     let told = world.take();
-    assert!(matches!(&told[0], Action::Report(Milestone::CannotWrite { .. })), "{told:?}");
+    assert!(matches!(&told[0], Action::Report(RuntimeEvent::CannotWrite { .. })), "{told:?}");
     assert_eq!(told[1..], refused);
     world.ask(3);
     world.appended(Err(ProduceError::Busy)).expect("the runtime continues");
-    assert_eq!(world.take(), [append(&[3]), respond(3, Said::Refused)], "the failure is reported once");
+    assert_eq!(world.take(), [append(&[3]), respond(3, Reply::Refused)], "the failure is reported once");
     world.ask(4);
     world.appended(Ok(())).expect("the runtime continues");
-    let again = Action::Report(Milestone::WritesAgain);
-    assert_eq!(world.take(), [append(&[4]), again, respond(4, Said::Committed(1))]);
+    let again = Action::Report(RuntimeEvent::WritesAgain);
+    assert_eq!(world.take(), [append(&[4]), again, respond(4, Reply::Committed(1))]);
     world.ask(5);
     assert!(matches!(world.appended(Err(ProduceError::TimedOut)), Err(Halt::Append(_))));
 }
@@ -268,10 +274,10 @@ fn timed_out_append_is_rolled_back_and_a_late_commit_halts() {
     world.take();
     world.pass(PATIENCE, 0);
     let told = world.take();
-    assert!(matches!(&told[0], Action::Report(Milestone::CannotWrite { .. })), "{told:?}");
-    assert_eq!(told[1..], [1, 2].map(|request| respond(request, Said::Refused)));
+    assert!(matches!(&told[0], Action::Report(RuntimeEvent::CannotWrite { .. })), "{told:?}");
+    assert_eq!(told[1..], [1, 2].map(|request| respond(request, Reply::Refused)));
     world.ask(3);
-    assert_eq!(world.take(), [respond(3, Said::Refused)], "the first append is still in flight");
+    assert_eq!(world.take(), [respond(3, Reply::Refused)], "the first append is still in flight");
     assert!(matches!(world.appended(Ok(())), Err(Halt::Append(_))), "a late commit halts the runtime");
 }
 
@@ -279,9 +285,9 @@ fn timed_out_append_is_rolled_back_and_a_late_commit_halts() {
 fn legacy_records_are_rewritten_before_other_appends() {
     let mut world = World::leading(&[(b"old", b"1"), (b"old", b"2")]);
     let rewrite = |value: &[u8]| {
-        Action::Ask(LogQuestion::Append { records: vec![(b"new".to_vec(), Some(value.to_vec()))] })
+        Action::Ask(LogRequest::Append { records: vec![(b"new".to_vec(), Some(value.to_vec()))] })
     };
-    assert_eq!(world.take()[3..], [Action::Report(Milestone::Rewrites { batches: 2 }), rewrite(b"1")]);
+    assert_eq!(world.take()[3..], [Action::Report(RuntimeEvent::Rewrites { batches: 2 }), rewrite(b"1")]);
     world.ask(7);
     world.appended(Err(ProduceError::Busy)).expect("the runtime continues");
     assert!(!world.take().contains(&rewrite(b"1")), "the retry waits for new records");
@@ -300,7 +306,7 @@ fn expiry_pauses_while_the_clock_is_untrusted() {
     world.pass(second, 8 * 86_400_000);
     world.pass(second, 0);
     world.pass(CLOCK_JUMP_PAUSE, 0);
-    let (held, allowed) = (Expiry::Held, Expiry::Allowed);
+    let (held, allowed) = (Expiry::Paused, Expiry::Allowed);
     assert_eq!(
         world.runtime.machine().looks,
         [allowed, held, held, allowed],
@@ -311,26 +317,26 @@ fn expiry_pauses_while_the_clock_is_untrusted() {
     assert_eq!(world.runtime.machine().looks.last(), Some(&held));
 }
 
-fn part(part: u32, state: u8, is_last: bool) -> Action<Said> {
-    Action::Ask(LogQuestion::WriteSnapshot { part, is_last, state: vec![state] })
+fn part(part: u32, state: u8, is_last: bool) -> Action<Reply> {
+    Action::Ask(LogRequest::WriteSnapshot { part, is_last, state: vec![state] })
 }
 
 #[test]
 fn loading_starts_from_the_last_snapshot() {
     let found =
-        |state: &'static [u8], offset, is_last| Some(PartFound { state, offset: Offset(offset), is_last });
+        |state: &'static [u8], offset, is_last| Some(LoadedPart { state, offset: Offset(offset), is_last });
     let mut world = World::begin();
     world.state(SETTLED).expect("it leads");
     world.runtime.restored(found(&[5], 70, false), &mut world.actions).expect("the data is valid");
     world.runtime.restored(found(&[3], 90, true), &mut world.actions).expect("the data is valid");
-    let snapshot = |part| Action::Ask(LogQuestion::Snapshot { part });
-    let read = Action::Ask(LogQuestion::Read { from: Offset(70) });
+    let snapshot = |part| Action::Ask(LogRequest::Snapshot { part });
+    let read = Action::Ask(LogRequest::Read { from: Offset(70) });
     assert_eq!(world.take(), [snapshot(0), snapshot(1), read], "records between the parts are read too");
     world.runtime.record(b"a", None).expect("the data is valid");
     world.runtime.read(world.now, None, &mut world.actions);
     assert_eq!(
         world.take(),
-        [Action::Report(Milestone::Leads { records: 1, restored: 8, took: Duration::ZERO })]
+        [Action::Report(RuntimeEvent::Leads { records: 1, restored: 8, took: Duration::ZERO })]
     );
     assert_eq!(world.runtime.machine().committed, 9);
 
@@ -353,12 +359,12 @@ fn snapshots_are_written_between_appends() {
     assert_eq!(world.take(), [append(&[1])]);
     world.ask(2);
     world.appended(Ok(())).expect("the runtime continues");
-    assert_eq!(world.take(), [respond(1, Said::Committed(12)), part(0, 10, false)]);
+    assert_eq!(world.take(), [respond(1, Reply::Committed(12)), part(0, 10, false)]);
     world.ask(3);
     world.appended(Ok(())).expect("the runtime continues");
     assert_eq!(world.take(), [append(&[2, 3])], "queued records go before the next part");
     world.appended(Ok(())).expect("the runtime continues");
-    let committed = [2, 3].map(|request| respond(request, Said::Committed(u64::from(request == 3) + 13)));
+    let committed = [2, 3].map(|request| respond(request, Reply::Committed(u64::from(request == 3) + 13)));
     assert_eq!(world.take(), [&committed[..], &[part(1, 4, true)]].concat());
     world.appended(Ok(())).expect("the runtime continues");
     // The snapshot represents 14 records, and two were appended since it started.
@@ -380,7 +386,7 @@ fn no_snapshot_is_written_until_legacy_records_are_rewritten() {
     let mut world = World::leading(&[(&b"old"[..], &b""[..]); 13]);
     for _ in 0..13 {
         let told = world.take();
-        assert!(matches!(told.last(), Some(Action::Ask(LogQuestion::Append { .. }))), "{told:?}");
+        assert!(matches!(told.last(), Some(Action::Ask(LogRequest::Append { .. }))), "{told:?}");
         world.appended(Ok(())).expect("the runtime continues");
     }
     assert_eq!(world.take(), [part(0, 10, false)]);
@@ -392,16 +398,16 @@ fn read_waits_for_a_confirmation_requested_after_it_arrived() {
     world.take();
     let read = |world: &mut World, number: u8| {
         let id = RequestId(number.into());
-        world.runtime.asked(world.now, id, number, Freshness::Linearizable, &mut world.actions);
+        world.runtime.handle_request(world.now, id, number, Freshness::Linearizable, &mut world.actions);
     };
-    let confirm = || Action::Ask(LogQuestion::Confirm);
+    let confirm = || Action::Ask(LogRequest::Confirm);
     (1..=3).for_each(|number| read(&mut world, number));
     assert_eq!(world.take(), [confirm()]);
     world.runtime.confirmed(world.now, &Ok(()), &mut world.actions);
     assert_eq!(world.take(), [append(&[1]), confirm()], "only the first read reaches the machine");
     read(&mut world, 4);
     world.runtime.confirmed(world.now, &Err(FetchError::Busy), &mut world.actions);
-    assert_eq!(world.take(), [respond(2, Said::Loading), respond(3, Said::Loading), confirm()]);
+    assert_eq!(world.take(), [respond(2, Reply::Loading), respond(3, Reply::Loading), confirm()]);
     world.runtime.end(&mut world.actions);
-    assert_eq!(world.take(), [respond(4, Said::Loading), respond(1, Said::Resigned)]);
+    assert_eq!(world.take(), [respond(4, Reply::Loading), respond(1, Reply::Resigned)]);
 }

@@ -3,8 +3,8 @@
 //! [`run`] is the whole binary. [`server`] starts and stops a broker, and [`shutdown`] handles signals. The re-exports are for the CLI
 //! and for tests that embed a broker.
 
+mod dev_banner;
 pub mod free_addresses;
-mod greeting;
 mod limits;
 pub mod server;
 pub mod shutdown;
@@ -33,16 +33,16 @@ pub const VERSION: &str = env!("RAFTLINE_BUILD_VERSION");
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     Build { version: VERSION, commit: env!("RAFTLINE_BUILD_COMMIT") }.register();
     let parsed = config::parse(args);
-    let unread = config::variables_that_nobody_reads();
+    let unread = config::unknown_variable_warnings();
     if !matches!(parsed, Ok(Invocation::Run(_))) {
         // Print these first, because a misspelt variable may be the cause of the other errors.
-        unread.iter().for_each(|line| complain(line));
+        unread.iter().for_each(|line| print_error(line));
     }
     match parsed {
         Ok(Invocation::Run(config)) => run_broker(*config, &unread),
         Ok(Invocation::Check(config)) => check(&config).map_or_else(
             |error| {
-                complain(&error);
+                print_error(&error);
                 ExitCode::from(2)
             },
             |()| ExitCode::SUCCESS,
@@ -50,7 +50,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(Invocation::Print { listing, refused }) => {
             let printed = std::io::stdout().write_all(listing.as_bytes());
             if let Some(refused) = refused {
-                complain(&format_args!("a broker would not start with this configuration: {refused}"));
+                print_error(&format_args!("a broker would not start with this configuration: {refused}"));
             }
             if printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
@@ -59,21 +59,21 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
         }
         Err(error) => {
-            complain(&error);
+            print_error(&error);
             ExitCode::from(2)
         }
     }
 }
 
 /// Prints to stderr and ignores write errors, since the exit code also reports the failure.
-fn complain(what: &dyn std::fmt::Display) {
+fn print_error(what: &dyn std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "raftlined: {what}");
 }
 
 fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let security = runtime.block_on(server::prepare(config))?;
-    security.warnings(clock::Clock::start().now().wall).iter().for_each(|warning| complain(warning));
+    security.warnings(clock::Clock::start().now().wall).iter().for_each(|warning| print_error(warning));
     Ok(writeln!(
         std::io::stdout(),
         "the configuration of node {} of cluster {} is valid; its ports and its data directory were not tried",
@@ -83,7 +83,7 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Notifies systemd of the broker's state. Does nothing unless systemd started this process.
-fn tell_systemd(state: &[NotifyState<'_>]) {
+fn notify_systemd(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "failed to notify systemd of the broker's status");
     }
@@ -91,7 +91,7 @@ fn tell_systemd(state: &[NotifyState<'_>]) {
 
 fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .on_thread_park(allocator::trim_own_end)
+        .on_thread_park(allocator::trim_thread_arena)
         .worker_threads(config.workers)
         .max_blocking_threads(limits::BLOCKING_THREADS_MAX)
         .thread_name("raftline-io")
@@ -100,7 +100,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            complain(&format_args!("the socket threads could not be started: {error}"));
+            print_error(&format_args!("the socket threads could not be started: {error}"));
             return ExitCode::FAILURE;
         }
     };
@@ -114,11 +114,11 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
             .then(|| signal(SignalKind::hangup()))
             .transpose()
             .map_err(server::ServeError::Signals)?;
-        let greet = greeting::greet(&config);
-        tell_systemd(&[NotifyState::Status("starting: a new cluster waits for a majority of its brokers")]);
+        let greet = dev_banner::banner_printer(&config);
+        notify_systemd(&[NotifyState::Status("starting: a new cluster waits for a majority of its brokers")]);
         let ready = |ready: &server::Ready| {
             greet(ready);
-            tell_systemd(&[NotifyState::Ready, NotifyState::Status(&format!("serving at {}", ready.grpc))]);
+            notify_systemd(&[NotifyState::Ready, NotifyState::Status(&format!("serving at {}", ready.grpc))]);
         };
         server::serve_with(None, config, asked, ready).await
     });

@@ -18,7 +18,7 @@ pub const HTTP2_CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 pub const HTTP2_FRAME_BYTES: u32 = 1 << 20;
 
 /// How often the rollback marker is rewritten, if the record count has grown.
-pub const RECORDED_NOTE_INTERVAL: Duration = Duration::from_secs(1);
+pub const ROLLBACK_MARKER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum concurrent HTTP/2 streams per connection. Clients rely on it: they keep 200 subscriptions on one
 /// connection.

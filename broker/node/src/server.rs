@@ -5,7 +5,7 @@ use crate::shutdown::Stop;
 use raftline_common::clock::Clock;
 use raftline_config::Config;
 use raftline_config::security::Security;
-use raftline_engine::background::clock_note::ClockNote;
+use raftline_engine::background::clock_file::ClockFile;
 use raftline_engine::capacity::{Connections, RequestedConnections};
 use raftline_engine::view::NodeView;
 use raftline_engine::{Engine, EngineOptions};
@@ -15,7 +15,7 @@ use raftline_peer::Peers;
 use raftline_proto::ids::{BootId, GroupId, Incarnation};
 use raftline_services::admission::gate::Gate;
 use raftline_services::broker::{Broker, ServiceOptions};
-use raftline_services::cluster::NewTopics;
+use raftline_services::cluster::NewTopicDefaults;
 use raftline_services::connection_slots::ListenerSlots;
 use raftline_services::local_node::LocalNode;
 use raftline_services::registration::{self, Addresses};
@@ -29,11 +29,11 @@ use tokio_util::sync::CancellationToken;
 
 mod directory_watch;
 mod error;
-mod joining;
+mod join;
 mod listeners;
 mod preflight;
-mod readmitting;
-mod serving;
+mod readmission;
+mod tasks;
 
 pub use error::ServeError;
 pub use listeners::{ADDRESS_FILE, HTTP_ADDRESS_FILE, KAFKA_ADDRESS_FILE};
@@ -102,35 +102,42 @@ async fn open_and_run(
     let boot = BootId(rand::random());
     let peers = Peers::with_connector(Arc::clone(&identity), boot, &config.peers, security.peer_connector());
     let joins = tokio::select! {
-        joins = joining::learn_members(&config, &identity, &peers) => joins?,
-        () = asked.in_order.cancelled() => return Ok(()),
+        joins = join::learn_members(&config, &identity, &peers) => joins?,
+        () = asked.graceful.cancelled() => return Ok(()),
     };
     let disk =
         RealDisk::new(&config.data_dir).map_err(|error| io("inspect the data directory's disk", error))?;
     // Finish an interrupted resharding first. A shard directory that is only staged would otherwise count as lost.
     resharding::settle(&disk, &config.data_dir, &identity.shards())?;
     tokio::select! {
-        replaced = readmitting::replace_states(&config, &identity, &peers, &disk) => replaced?,
-        () = asked.in_order.cancelled() => return Ok(()),
+        replaced = readmission::replace_states(&config, &identity, &peers, &disk) => replaced?,
+        () = asked.graceful.cancelled() => return Ok(()),
     }
     // Remove stale address files, so that a reader finds this process's address or none.
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     remove_addresses(&config);
     config.shards = reshard(&config, &identity, &disk)?;
-    let pending = readmitting::pending(&config, &disk);
+    let pending = readmission::pending(&config, &disk);
 
-    let own =
-        Own { identity: &identity, disk: &disk, boot, clock, joins, pending: &pending, security: &security };
-    let clock_note = ClockNote::read(&config.data_dir);
+    let own = StartupContext {
+        identity: &identity,
+        disk: &disk,
+        boot,
+        clock,
+        joins,
+        pending: &pending,
+        security: &security,
+    };
+    let clock_note = ClockFile::read(&config.data_dir);
     let mut engine = start_engine(&config, own, &clock_note, &peers)?;
     // Check for a rollback before any peer sees this node.
-    let noted = identity.note_shards(engine.generations().to_vec(), engine.recorded());
+    let noted = identity.save_shard_generations(engine.generations().to_vec(), engine.recorded());
     let is_right = noted.is_ok();
     let ended = match noted {
         Ok(()) => {
             let mut keeping = tokio::task::JoinSet::new();
             keeping.spawn(clock_note.keep(Arc::clone(engine.view())));
-            keeping.spawn(directory_watch::keep(Arc::clone(&identity)));
+            keeping.spawn(directory_watch::keep_updated(Arc::clone(&identity)));
             let ended = run(gate, &config, &asked, own, &peers, &mut engine, ready).await;
             keeping.shutdown().await;
             ended
@@ -140,7 +147,7 @@ async fn open_and_run(
     // Stop the engine even after an error. It would otherwise keep writing to a directory that may be deleted, or owned
     // by another process.
     stop_engine(engine).await;
-    leave(&identity, is_right).await;
+    release_directory(&identity, is_right).await;
     ended
 }
 
@@ -153,10 +160,15 @@ pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
 /// Locks the data directory for this process.
 fn claim(config: &Config) -> Result<Identity, IdentityError> {
     let drawn = Incarnation(rand::random());
-    let identity =
-        Identity::claim_even(&config.data_dir, config.node, &config.cluster_name, drawn, config.copies)?;
-    if config.security.tells_users_apart {
-        raftline_identity::keep_others_out(&config.data_dir)?;
+    let identity = Identity::claim_with_policy(
+        &config.data_dir,
+        config.node,
+        &config.cluster_name,
+        drawn,
+        config.copies,
+    )?;
+    if config.security.identifies_users {
+        raftline_identity::restrict_permissions(&config.data_dir)?;
     }
     Ok(identity)
 }
@@ -165,13 +177,15 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
 fn reshard(config: &Config, identity: &Identity, disk: &RealDisk) -> Result<u32, ServeError> {
     let (owner, promised) = (identity.incarnation(), &identity.shards());
     Resharding { disk, data_dir: &config.data_dir, owner, promised, copies: config.copies }
-        .run(config.shards, |generations, recorded| Ok(identity.note_shards(generations, recorded)?))
+        .run(config.shards, |generations, recorded| {
+            Ok(identity.save_shard_generations(generations, recorded)?)
+        })
 }
 
 fn start_engine(
     config: &Config,
-    Own { identity, disk, boot, clock, .. }: Own<'_>,
-    clock_note: &ClockNote,
+    StartupContext { identity, disk, boot, clock, .. }: StartupContext<'_>,
+    clock_note: &ClockFile,
     peers: &Peers,
 ) -> Result<Engine, ServeError> {
     if disk.kernel_is_too_old() {
@@ -188,7 +202,7 @@ fn start_engine(
         sync_threads: limits::SYNC_THREADS,
         promised: identity.shards(),
         copies: config.copies,
-        clock_doubt: clock_note.doubt(Clock::ahead_of_machine()),
+        clock_doubt: clock_note.doubt(Clock::boot_wall_time()),
         recorded: identity.recorded().clone(),
         reserve_bytes: config.disk_reserve_bytes,
     };
@@ -207,13 +221,13 @@ async fn stop_engine(engine: Engine) {
 
 /// Saves the state that the next start needs, and unlocks the directory. If the rollback check failed, the marker is
 /// not updated, because the directory would then pass at its next start.
-async fn leave(identity: &Arc<Identity>, is_right: bool) {
+async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
     let own = Arc::clone(identity);
     let keeping = move || {
         if is_right {
-            let _ = own.witness();
+            let _ = own.write_rollback_marker();
         }
-        own.keep_heard()
+        own.save_peer_counts()
     };
     match tokio::task::spawn_blocking(keeping).await {
         Ok(Ok(())) => {}
@@ -229,7 +243,7 @@ async fn leave(identity: &Arc<Identity>, is_right: bool) {
 
 /// The identity, disk and clock of this process, as shared by the startup steps.
 #[derive(Clone, Copy)]
-struct Own<'a> {
+struct StartupContext<'a> {
     identity: &'a Arc<Identity>,
     disk: &'a RealDisk,
     security: &'a Arc<Security>,
@@ -238,7 +252,7 @@ struct Own<'a> {
     /// Whether this broker or its disk is new to an existing cluster, and may not be registered yet.
     joins: bool,
     /// The state that shards lost with their state files and have not yet recovered.
-    pending: &'a readmitting::Pending,
+    pending: &'a readmission::Pending,
 }
 
 /// Serves until asked to stop, then transfers leadership and closes the listeners. The caller stops the engine.
@@ -246,30 +260,30 @@ async fn run(
     gate: Option<Arc<dyn Gate>>,
     config: &Config,
     asked: &Stop,
-    own: Own<'_>,
+    own: StartupContext<'_>,
     peers: &Peers,
     engine: &mut Engine,
     ready: impl FnOnce(&Ready) + Send + 'static,
 ) -> Result<(), ServeError> {
     let began = own.clock.monotonic();
     tokio::select! {
-        open = recovered(engine.view(), peers) => {
+        open = wait_for_metadata(engine.view(), peers) => {
             open?;
             let took_ms = own.clock.monotonic().since(began).as_millis();
             tracing::info!(took_ms, "loaded the cluster's metadata");
         }
-        () = asked.in_order.cancelled() => {}
+        () = asked.graceful.cancelled() => {}
     }
     let stop = CancellationToken::new();
     let _stopped_in_any_case = stop.clone().drop_guard();
     let listeners = listen(config).await?;
-    let told = listeners.told();
+    let told = listeners.advertised_addresses();
     let addresses = Addresses {
         grpc: told.grpc.clone(),
         kafka: told.kafka.iter().cloned().collect(),
         rack: config.rack.clone(),
     };
-    let arrival = joining::Newcomer {
+    let arrival = join::Registrant {
         config,
         identity: own.identity,
         peers,
@@ -279,16 +293,16 @@ async fn run(
     if own.joins {
         tokio::select! {
             biased;
-            () = joining::until_known(config.node, engine.view()) => {}
+            () = join::until_known(config.node, engine.view()) => {}
             registered = arrival.register() => registered?,
-            () = asked.in_order.cancelled() => return Ok(()),
+            () = asked.graceful.cancelled() => return Ok(()),
         }
     }
     let options = service_options(config, own.security, gate);
     let broker =
-        Arc::new(Broker::new(local_node(own, peers, engine, &stop), options, asked.in_order.clone()));
+        Arc::new(Broker::new(local_node(own, peers, engine, &stop), options, asked.graceful.clone()));
     let bound = listeners.bound;
-    let mut serving = serving::start(config, own, peers, engine, &broker, listeners);
+    let mut serving = tasks::start(config, own, peers, engine, &broker, listeners);
     write_address(&config.data_dir.join(ADDRESS_FILE), bound)?;
     log_start(config, own, bound, &told.grpc, engine.reserve_bytes());
     let cluster = &broker.cluster;
@@ -300,8 +314,8 @@ async fn run(
 
     let arriving = async {
         let readmitting =
-            readmitting::readmit_the_rest(own.pending.clone(), arrival, engine.shards(), own.disk);
-        tokio::try_join!(arrival.tell_address(), async {
+            readmission::readmit_the_rest(own.pending.clone(), arrival, engine.shards(), own.disk);
+        tokio::try_join!(arrival.update_address(), async {
             readmitting.await;
             Ok(())
         })
@@ -311,12 +325,12 @@ async fn run(
         registration::register(cluster, &addresses).await
     };
     let ended = tokio::select! {
-        () = asked.in_order.cancelled() => Ok(()),
-        message = peers.unwanted() => Err(ServeError::Unwanted(message)),
-        message = registering => Err(ServeError::Unwanted(message)),
+        () = asked.graceful.cancelled() => Ok(()),
+        message = peers.wait_for_rejection() => Err(ServeError::Rejected(message)),
+        message = registering => Err(ServeError::Rejected(message)),
         Err(error) = Box::pin(arriving) => Err(error),
-        error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
-        error = directory_watch::until_gone(own.identity) => Err(error.into()),
+        error = persist_cluster_identity(own.identity, engine.view()) => Err(error.into()),
+        error = directory_watch::wait_for_identity_loss(own.identity) => Err(error.into()),
         error = serving.failed() => Err(error),
     };
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
@@ -324,13 +338,13 @@ async fn run(
         tracing::info!("stopping: handing leadership over");
         let handed_over = tokio::select! {
             handed_over = engine.drain(config.timings.drain + limits::DRAIN_SLACK) => handed_over,
-            () = asked.at_once.cancelled() => false,
+            () = asked.immediate.cancelled() => false,
         };
         tracing::info!(handed_over, "closing connections");
         // Finish HTTP requests while the other brokers are still reachable, since a response may need them.
         tokio::select! {
             () = serving.finish_http() => {}
-            () = asked.at_once.cancelled() => {}
+            () = asked.immediate.cancelled() => {}
         }
     }
     stop.cancel();
@@ -345,7 +359,7 @@ fn service_options(config: &Config, security: &Arc<Security>, gate: Option<Arc<d
         security: Arc::clone(security),
         gate,
         slots: ListenerSlots::new(connections.grpc, connections.kafka, connections.http),
-        new_topics: NewTopics {
+        new_topics: NewTopicDefaults {
             auto_create: config.auto_create_topics,
             replication: config.default_replication,
             partitions: config.default_partitions,
@@ -360,13 +374,18 @@ fn service_options(config: &Config, security: &Arc<Security>, gate: Option<Arc<d
     }
 }
 
-fn local_node(own: Own<'_>, peers: &Peers, engine: &Engine, stop: &CancellationToken) -> LocalNode {
+fn local_node(
+    own: StartupContext<'_>,
+    peers: &Peers,
+    engine: &Engine,
+    stop: &CancellationToken,
+) -> LocalNode {
     LocalNode {
         identity: Arc::clone(own.identity),
         view: Arc::clone(engine.view()),
         shards: engine.shards().clone(),
         peers: peers.clone(),
-        pulse: engine.pulse().clone(),
+        pulse: engine.heartbeat().clone(),
         clock: own.clock,
         reserve_bytes: engine.reserve_bytes(),
         stop: stop.clone(),
@@ -382,13 +401,13 @@ fn connection_limits(config: &Config) -> Connections {
 }
 
 /// Waits until this node's metadata replica is open. Its image is published shortly afterwards, if it is recent enough.
-async fn recovered(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
+async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
     let mut changes = view.changes();
     loop {
         changes.borrow_and_update();
         if let Some(reason) = view.failure(GroupId::COORDINATOR) {
             let may_heal = view.were_metadata_damaged.load(Ordering::Relaxed) && !peers.states().is_empty();
-            return if may_heal { Ok(()) } else { Err(ServeError::Coordinator { reason }) };
+            return if may_heal { Ok(()) } else { Err(ServeError::Metadata { reason }) };
         }
         if view.leader(GroupId::COORDINATOR).is_some() || changes.changed().await.is_err() {
             return Ok(());
@@ -398,7 +417,7 @@ async fn recovered(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
 
 /// Saves the cluster's id and feature level in the identity file as soon as they are known. Returns only if the file
 /// has a different id, or cannot be written.
-async fn learn_cluster(identity: &Arc<Identity>, view: &NodeView) -> IdentityError {
+async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> IdentityError {
     let mut changes = view.changes();
     loop {
         changes.borrow_and_update();
@@ -408,7 +427,7 @@ async fn learn_cluster(identity: &Arc<Identity>, view: &NodeView) -> IdentityErr
             && (known != Some(id) || level > identity.feature_level())
         {
             let noting = Arc::clone(identity);
-            let note = move || noting.learn_cluster(id).and_then(|()| noting.learn_feature_level(level));
+            let note = move || noting.save_cluster_id(id).and_then(|()| noting.save_feature_level(level));
             match tokio::task::spawn_blocking(note).await {
                 Ok(Ok(())) if known.is_none() => {
                     tracing::info!(cluster_id = %id, feature_level = level, "joined the cluster");
@@ -438,8 +457,8 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
         cluster_id_seed,
         seed: rand::random(),
         timings: Timings {
-            alive_interval: config.timings.alive_interval,
-            alive_lapse: config.timings.alive_lapse,
+            heartbeat_interval: config.timings.heartbeat_interval,
+            heartbeat_timeout: config.timings.heartbeat_timeout,
             election_min: config.timings.election_timeout_min,
             election_max: config.timings.election_timeout_max,
             resend: config.timings.resend,
@@ -462,7 +481,7 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
 
 fn log_start(
     config: &Config,
-    Own { identity, boot, .. }: Own<'_>,
+    StartupContext { identity, boot, .. }: StartupContext<'_>,
     bound: SocketAddr,
     advertised: &str,
     reserve_bytes: u64,

@@ -7,9 +7,9 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone, Debug, Default)]
 pub struct Stop {
     /// Requests a graceful stop, which transfers leadership first.
-    pub in_order: CancellationToken,
+    pub graceful: CancellationToken,
     /// Requests that the stop no longer waits for leadership transfers.
-    pub at_once: CancellationToken,
+    pub immediate: CancellationToken,
 }
 
 impl Stop {
@@ -21,7 +21,7 @@ impl Stop {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let stop = Self::default();
-        let requests = [stop.in_order.clone(), stop.at_once.clone()];
+        let requests = [stop.graceful.clone(), stop.immediate.clone()];
         tokio::spawn(async move {
             for request in requests {
                 let signal = tokio::select! {

@@ -5,7 +5,10 @@
 mod common;
 
 use bytes::Bytes;
-use common::{Client, PATIENCE, Producing, Running, batch, configured, create, lone, values};
+use common::{
+    Client, ProduceStream, RunningBroker, TEST_TIMEOUT, batch, configured, create, start_single_broker,
+    values,
+};
 use raftline_broker::server::ServeError;
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::list_offset_request::At;
@@ -42,7 +45,7 @@ async fn list_offset(client: &mut Client, topic: &str, at: At) -> u64 {
 
 /// Asserts that the broker can still produce and fetch.
 async fn assert_alive(client: &mut Client) {
-    let mut producing = Producing::open(client).await;
+    let mut producing = ProduceStream::open(client).await;
     let offset = producing.produce("t", 0, batch(0, &["alive"])).await;
     let reply = fetch(client, "t", From::Offset(offset)).await;
     assert_eq!((reply.error.as_ref(), values(&reply)), (None, vec!["alive".to_owned()]));
@@ -51,9 +54,9 @@ async fn assert_alive(client: &mut Client) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_fetched_in_order_and_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
-    let mut producing = Producing::open(&mut broker.client).await;
+    let mut producing = ProduceStream::open(&mut broker.client).await;
     for number in 0..200_u64 {
         let (first, second) = (format!("{number}a"), format!("{number}b"));
         producing.send(number, "t", 0, batch(1_000 + 10 * number.cast_signed(), &[&first, &second])).await;
@@ -78,7 +81,7 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
     drop(producing);
     broker.stop().await.unwrap();
 
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     common::leaders(&mut broker.client, "t").await;
     let all = FetchRequest { max_bytes: 8 << 20, ..fetch_from("t", From::Start(true)) };
     let reply = broker.client.fetch(all).await.unwrap().into_inner();
@@ -89,10 +92,10 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscription_replies_shrink_as_subscriptions_multiply() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
     let client = &mut broker.client;
-    let (mut producing, value) = (Producing::open(client).await, "x".repeat(100_000));
+    let (mut producing, value) = (ProduceStream::open(client).await, "x".repeat(100_000));
     for _ in 0..8 {
         producing.produce("t", 0, batch(0, &[&value])).await;
     }
@@ -119,7 +122,7 @@ async fn subscription_replies_shrink_as_subscriptions_multiply() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_poll_and_subscription_receive_new_records() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
     let client = &mut broker.client;
 
@@ -134,14 +137,14 @@ async fn long_poll_and_subscription_receive_new_records() {
         "the offset that it resolved to comes at once"
     );
 
-    let mut producing = Producing::open(client).await;
+    let mut producing = ProduceStream::open(client).await;
     producing.produce("t", 0, batch(0, &["one", "two"])).await;
     let reply = subscription.message().await.unwrap().unwrap();
     assert_eq!(values(&reply), ["one", "two"]);
     producing.produce("t", 0, batch(0, &["three"])).await;
     // The poll may have started after the first produce. It then resolved to a later end offset, and waited for the
     // next record.
-    let reply = tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap();
+    let reply = tokio::time::timeout(TEST_TIMEOUT, waiting).await.unwrap().unwrap();
     let got = values(&reply);
     assert!(got == ["one", "two"] || got == ["three"], "{got:?}");
     let reply = subscription.message().await.unwrap().unwrap();
@@ -160,7 +163,7 @@ async fn long_poll_and_subscription_receive_new_records() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_created_altered_described_and_deleted() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     let client = &mut broker.client;
     create(client, "orders", 2, &[("retention.ms", "60000")]).await;
     let describe = || DescribeTopicRequest { name: "orders".to_owned() };
@@ -212,9 +215,9 @@ async fn topics_are_created_altered_described_and_deleted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_batches_get_a_specific_error() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[("max.message.bytes", "4000")]).await;
-    let mut producing = Producing::open(&mut broker.client).await;
+    let mut producing = ProduceStream::open(&mut broker.client).await;
     let good = || batch(0, &["value"]).to_vec();
     let changed = |at: usize, byte: u8| {
         let mut bytes = good();
@@ -237,7 +240,12 @@ async fn invalid_batches_get_a_specific_error() {
     for (what, bytes, code) in cases {
         let topic = "t".to_owned();
         let refusal = producing
-            .refusal(ProduceRequest { correlation_id: 7, topic, batch: bytes, ..ProduceRequest::default() })
+            .produce_error(ProduceRequest {
+                correlation_id: 7,
+                topic,
+                batch: bytes,
+                ..ProduceRequest::default()
+            })
             .await;
         let range = [ErrorCode::InvalidBatch, ErrorCode::BatchTooLarge];
         let alike = refusal.code() == code || (range.contains(&code) && range.contains(&refusal.code()));
@@ -251,10 +259,10 @@ async fn invalid_batches_get_a_specific_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_requests_get_a_specific_error() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     let client = &mut broker.client;
     create(client, "t", 1, &[]).await;
-    let mut producing = Producing::open(client).await;
+    let mut producing = ProduceStream::open(client).await;
     let request = |topic: &str, partition, durability| ProduceRequest {
         topic: topic.to_owned(),
         partition,
@@ -262,15 +270,15 @@ async fn invalid_requests_get_a_specific_error() {
         batch: batch(0, &["v"]),
         ..ProduceRequest::default()
     };
-    let refusal = producing.refusal(request("nowhere", 0, 0)).await;
+    let refusal = producing.produce_error(request("nowhere", 0, 0)).await;
     assert_eq!(refusal.code(), ErrorCode::UnknownTopicOrPartition);
     assert!(refusal.message.contains("`nowhere`"), "{}", refusal.message);
-    let refusal = producing.refusal(request("__consumer_offsets", 0, 0)).await;
+    let refusal = producing.produce_error(request("__consumer_offsets", 0, 0)).await;
     assert_eq!(refusal.code(), ErrorCode::InternalTopic, "whether or not the topic exists");
-    let refusal = producing.refusal(request("t", 9, 0)).await;
+    let refusal = producing.produce_error(request("t", 9, 0)).await;
     assert_eq!(refusal.code(), ErrorCode::UnknownTopicOrPartition);
     assert!(refusal.message.contains("partition 9"), "{}", refusal.message);
-    let refusal = producing.refusal(request("t", 0, 17)).await;
+    let refusal = producing.produce_error(request("t", 0, 17)).await;
     assert_eq!(refusal.code(), ErrorCode::InvalidRequest);
     assert!(refusal.message.contains("durability 17"), "{}", refusal.message);
 
@@ -330,7 +338,7 @@ async fn invalid_requests_get_a_specific_error() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_closes_only_its_own_connection() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let huge_frame = [preface.as_slice(), &[0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1]].concat();
@@ -341,7 +349,7 @@ async fn garbage_closes_only_its_own_connection() {
         socket.shutdown().await.unwrap();
         let mut answer = Vec::new();
         // The reply does not matter, only that the connection ends and the broker keeps running.
-        let ended = tokio::time::timeout(PATIENCE, socket.read_to_end(&mut answer)).await;
+        let ended = tokio::time::timeout(TEST_TIMEOUT, socket.read_to_end(&mut answer)).await;
         drop(ended.expect("the broker ends the connection"));
     }
     assert_alive(&mut broker.client).await;
@@ -351,9 +359,9 @@ async fn garbage_closes_only_its_own_connection() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn produce_accepts_every_durability_level() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
-    let mut producing = Producing::open(&mut broker.client).await;
+    let mut producing = ProduceStream::open(&mut broker.client).await;
     let levels = [Durability::Quorum, Durability::Memory, Durability::Leader, Durability::None];
     for (durability, offset) in levels.into_iter().zip(0..) {
         let request = ProduceRequest {
@@ -378,12 +386,12 @@ async fn data_directory_may_be_a_relative_path() {
     let relative = std::path::Path::new(directory.path().file_name().unwrap());
     assert!(relative.is_relative() && relative.is_dir());
     for run in 0..2 {
-        let mut broker = lone(relative, &[]).await;
+        let mut broker = start_single_broker(relative, &[]).await;
         match run {
             0 => create(&mut broker.client, "t", 1, &[]).await,
             _ => drop(common::leaders(&mut broker.client, "t").await),
         }
-        let mut producing = Producing::open(&mut broker.client).await;
+        let mut producing = ProduceStream::open(&mut broker.client).await;
         assert_eq!(producing.produce("t", 0, batch(0, &["a"])).await, run);
         drop(producing);
         broker.stop().await.unwrap();
@@ -393,7 +401,7 @@ async fn data_directory_may_be_a_relative_path() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn startup_failures_name_their_cause() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let data_dir = directory.path().to_str().unwrap();
     let serve = |args: Vec<String>| {
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
@@ -425,7 +433,7 @@ async fn startup_failures_name_their_cause() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idempotent_retry_is_detected_as_a_duplicate() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
     let id = broker.client.init_producer(InitProducerRequest::default()).await.unwrap().into_inner();
     let stamped = |epoch: u32, base_sequence| {
@@ -435,7 +443,7 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
         builder.push(Timestamp(0), None, Some(b"v"), &[]).unwrap();
         ProduceRequest { topic: "t".to_owned(), batch: builder.build(), ..ProduceRequest::default() }
     };
-    let mut producing = Producing::open(&mut broker.client).await;
+    let mut producing = ProduceStream::open(&mut broker.client).await;
     for (sequence, duplicate, offset) in
         [(0, false, 0), (1, false, 1), (1, true, 1), (0, true, 0), (2, false, 2)]
     {
@@ -444,14 +452,14 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
         let Some(ReplyResult::Produced(produced)) = reply.result else { panic!("{reply:?}") };
         assert_eq!((produced.base_offset, produced.duplicate), (offset, duplicate), "sequence {sequence}");
     }
-    let refusal = producing.refusal(stamped(1, 9)).await;
+    let refusal = producing.produce_error(stamped(1, 9)).await;
     assert_eq!(refusal.code(), ErrorCode::OutOfOrderSequence);
     assert!(
         refusal.message.contains("sequence 3") && refusal.message.contains("got 9"),
         "{}",
         refusal.message
     );
-    let refusal = producing.refusal(stamped(0, 3)).await;
+    let refusal = producing.produce_error(stamped(0, 3)).await;
     assert_eq!(refusal.code(), ErrorCode::ProducerFenced);
     broker.stop().await.unwrap();
 }
@@ -460,17 +468,17 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
 async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock() {
     let directory = tempfile::tempdir().unwrap();
     let note = directory.path().join("clock");
-    let doubted = async |broker: &mut Running| {
+    let doubted = async |broker: &mut RunningBroker| {
         let status = broker.client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
         status.condition.unwrap_or_default().clock_off
     };
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     let noted = async {
         while !note.exists() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, noted).await.expect("the broker writes its clock file");
+    tokio::time::timeout(TEST_TIMEOUT, noted).await.expect("the broker writes its clock file");
     assert!(!doubted(&mut broker).await);
     broker.stop().await.unwrap();
 
@@ -480,21 +488,21 @@ async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock
     let then = ahead.parse::<i64>().unwrap() - 8 * 24 * 3_600_000;
     std::fs::write(&note, format!("{start} {then}\n")).unwrap();
     for _ in 0..2 {
-        let mut broker = lone(directory.path(), &[]).await;
+        let mut broker = start_single_broker(directory.path(), &[]).await;
         assert!(doubted(&mut broker).await, "a restart does not clear the flag");
         broker.stop().await.unwrap();
     }
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     broker.client.trust_clock(TrustClockRequest::default()).await.unwrap();
     let trusted = async { while doubted(&mut broker).await {} };
-    tokio::time::timeout(PATIENCE, trusted).await.expect("TrustClock clears the flag");
+    tokio::time::timeout(TEST_TIMEOUT, trusted).await.expect("TrustClock clears the flag");
     broker.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn forwarding_service_rejects_brokers_of_other_clusters() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &["--cluster", "ours"]).await;
+    let mut broker = start_single_broker(directory.path(), &["--cluster", "ours"]).await;
     create(&mut broker.client, "t", 1, &[]).await;
     let endpoint = Endpoint::from_shared(format!("http://{}", broker.address)).unwrap();
     let mut asked = ForwardingClient::new(endpoint.connect().await.unwrap());

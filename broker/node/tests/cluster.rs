@@ -5,7 +5,7 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::{Producing, batch, connect, create, leaders, values};
+use common::{ProduceStream, batch, connect, create, leaders, values};
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::produce_reply::Result as ProduceResult;
 use raftline_proto::api::{
@@ -48,7 +48,7 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
 
     let led = leaders(&mut clients[0], "topic-1").await;
     let (leader, other) = (led[0] as usize, led[1] as usize);
-    let mut producing = Producing::open(&mut clients[leader - 1]).await;
+    let mut producing = ProduceStream::open(&mut clients[leader - 1]).await;
     producing.send(1, "topic-1", 0, batch(0, &["a", "b"])).await;
     match producing.reply().await.result.unwrap() {
         ProduceResult::Produced(produced) => {
@@ -57,20 +57,20 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
         }
         ProduceResult::Error(error) => panic!("{}", error.message),
     }
-    let mut refused = Producing::open(&mut clients[other - 1]).await;
+    let mut refused = ProduceStream::open(&mut clients[other - 1]).await;
     let request = raftline_proto::api::ProduceRequest {
         topic: "topic-1".to_owned(),
         batch: batch(0, &["c"]),
         ..raftline_proto::api::ProduceRequest::default()
     };
-    let error = refused.refusal(request).await;
+    let error = refused.produce_error(request).await;
     assert_eq!((error.code(), error.leader_node), (ErrorCode::NotLeader, Some(led[0])));
 
     let transfer = TransferRequest { topic: "topic-1".to_owned(), partition: 0, to_node: Some(led[1]) };
     let reply = clients[other - 1].transfer(transfer).await.unwrap().into_inner();
     assert_eq!(reply.error, None, "any broker forwards the transfer");
     while leaders(&mut clients[other - 1], "topic-1").await[0] != led[1] {}
-    let mut producing = Producing::open(&mut clients[other - 1]).await;
+    let mut producing = ProduceStream::open(&mut clients[other - 1]).await;
     assert_eq!(producing.produce("topic-1", 0, batch(0, &["c"])).await, 2);
     drop((producing, refused));
     cluster.stop().await;
@@ -83,7 +83,7 @@ async fn restarted_broker_catches_up() {
     let mut first = cluster.client(1);
     create(&mut first, "t", 1, &[]).await;
     let leader = leaders(&mut first, "t").await[0] as usize;
-    let mut producing = Producing::open(&mut cluster.client(leader)).await;
+    let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
     producing.produce("t", 0, batch(0, &["before"])).await;
     drop((producing, first));
     cluster.stop_node(leader).await;
@@ -94,7 +94,7 @@ async fn restarted_broker_catches_up() {
     while led == leader {
         led = leaders(&mut client, "t").await[0] as usize;
     }
-    let mut producing = Producing::open(&mut cluster.client(led)).await;
+    let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     assert_eq!(producing.produce("t", 0, batch(0, &["meanwhile"])).await, 1);
     cluster.start_node(leader).await;
     assert_eq!(producing.produce("t", 0, batch(0, &["after"])).await, 2);
@@ -112,7 +112,7 @@ async fn restarted_broker_catches_up() {
             }
         }
     };
-    tokio::time::timeout(common::PATIENCE, caught_up).await.expect("it catches up");
+    tokio::time::timeout(common::TEST_TIMEOUT, caught_up).await.expect("it catches up");
     let request =
         FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
     let led = leaders(&mut back, "t").await[0] as usize;
@@ -174,9 +174,9 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     ];
     create(&mut first, "state", 1, &configs).await;
     let leader = leaders(&mut first, "state").await[0] as usize;
-    let mut producing = Producing::open(&mut cluster.client(leader)).await;
+    let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
     let refused = producing
-        .refusal(raftline_proto::api::ProduceRequest {
+        .produce_error(raftline_proto::api::ProduceRequest {
             topic: "state".to_owned(),
             batch: batch(0, &["without a key"]),
             ..raftline_proto::api::ProduceRequest::default()
@@ -198,7 +198,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         let cluster = &cluster;
         async move {
             let read = async { while records(cluster, "state").await != kept {} };
-            if tokio::time::timeout(common::PATIENCE, read).await.is_err() {
+            if tokio::time::timeout(common::TEST_TIMEOUT, read).await.is_err() {
                 panic!("{:?}, not {kept:?}", records(cluster, "state").await);
             }
         }
@@ -213,7 +213,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     while leaders(&mut other, "state").await[0] as usize == leader {}
     assert_eq!(records(&cluster, "state").await, [(57, "a".to_owned(), true), (59, "c".to_owned(), true)]);
     let led = leaders(&mut other, "state").await[0] as usize;
-    let mut producing = Producing::open(&mut cluster.client(led)).await;
+    let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     assert_eq!(producing.produce("state", 0, keyed("a", Some("new"))).await, 61, "offsets continue");
     drop(producing);
     cluster.start_node(leader).await;
@@ -230,7 +230,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
             }
         }
     };
-    tokio::time::timeout(common::PATIENCE, back).await.expect("it takes the lead again");
+    tokio::time::timeout(common::TEST_TIMEOUT, back).await.expect("it takes the lead again");
     assert_eq!(records(&cluster, "state").await, last);
     cluster.stop().await;
 }
@@ -263,7 +263,7 @@ async fn any_broker_serves_every_consumer_group() {
                 }
             }
         };
-        tokio::time::timeout(common::PATIENCE, committed).await.expect("it is committed");
+        tokio::time::timeout(common::TEST_TIMEOUT, committed).await.expect("it is committed");
     }
     let mut coordinators = BTreeSet::new();
     for client in &mut clients {

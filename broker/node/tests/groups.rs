@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Client, PATIENCE, create, lone};
+use common::{Client, TEST_TIMEOUT, create, start_single_broker};
 use raftline_proto::api::{
     CommitOffsetsRequest, CommittedOffset, ConsumerGroupHeartbeatReply, ConsumerGroupHeartbeatRequest,
     DeleteConsumerGroupRequest, DeleteOffsetsRequest, DescribeConsumerGroupReply,
@@ -16,12 +16,12 @@ fn of(topic: &str, partitions: &[u32]) -> Vec<TopicPartitions> {
 }
 
 /// Returns true for the retriable errors of a coordinator that is still starting.
-fn begins(code: Option<ErrorCode>) -> bool {
+fn is_starting(code: Option<ErrorCode>) -> bool {
     matches!(code, Some(ErrorCode::Busy | ErrorCode::NotCoordinator))
 }
 
 /// Sends a heartbeat for a member of group `g` that subscribes to topic `t`.
-async fn beat(
+async fn heartbeat(
     client: &mut Client,
     member_id: &str,
     member_epoch: i32,
@@ -40,12 +40,12 @@ async fn beat(
     let answered = async {
         loop {
             let reply = client.consumer_group_heartbeat(request.clone()).await.unwrap().into_inner();
-            if !begins(reply.error.as_ref().map(Error::code)) {
+            if !is_starting(reply.error.as_ref().map(Error::code)) {
                 return reply;
             }
         }
     };
-    tokio::time::timeout(PATIENCE, answered).await.expect("the coordinator answers")
+    tokio::time::timeout(TEST_TIMEOUT, answered).await.expect("the coordinator answers")
 }
 
 async fn commit(
@@ -73,12 +73,12 @@ async fn commit(
             let reply = client.commit_offsets(request.clone()).await.unwrap().into_inner();
             assert_eq!(reply.failures, []);
             let code = reply.error.map(|error| error.code());
-            if !begins(code) {
+            if !is_starting(code) {
                 return code;
             }
         }
     };
-    tokio::time::timeout(PATIENCE, answered).await.expect("the coordinator answers")
+    tokio::time::timeout(TEST_TIMEOUT, answered).await.expect("the coordinator answers")
 }
 
 async fn committed(client: &mut Client, partitions: Vec<TopicPartitions>) -> Vec<(u32, Option<u64>)> {
@@ -96,14 +96,14 @@ async fn describe(client: &mut Client) -> DescribeConsumerGroupReply {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_share_partitions_and_commit() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let mut client = broker.client.clone();
     create(&mut client, "t", 2, &[]).await;
-    let first = beat(&mut client, "one", 0, vec![]).await;
+    let first = heartbeat(&mut client, "one", 0, vec![]).await;
     assert_eq!((first.error, first.assignment), (None, of("t", &[0, 1])));
     assert!(first.heartbeat_interval_ms < first.session_timeout_ms);
     let epoch = first.member_epoch;
-    let settled = beat(&mut client, "one", epoch, of("t", &[0, 1])).await;
+    let settled = heartbeat(&mut client, "one", epoch, of("t", &[0, 1])).await;
     assert_eq!(settled.member_epoch, epoch);
     assert_eq!(commit(&mut client, Some(("one", epoch)), 0, 7).await, None);
     assert_eq!(commit(&mut client, Some(("one", epoch + 9)), 0, 8).await, Some(ErrorCode::StaleMemberEpoch));
@@ -112,16 +112,16 @@ async fn members_share_partitions_and_commit() {
     assert_eq!(committed(&mut client, of("t", &[1, 0])).await, [(1, None), (0, Some(7))]);
 
     // The second member gets a partition only after the first has released it.
-    let second = beat(&mut client, "two", 0, vec![]).await;
+    let second = heartbeat(&mut client, "two", 0, vec![]).await;
     assert_eq!((second.error, second.assignment), (None, vec![]));
-    let asked = beat(&mut client, "one", epoch, of("t", &[0, 1])).await;
+    let asked = heartbeat(&mut client, "one", epoch, of("t", &[0, 1])).await;
     assert_eq!((asked.member_epoch, asked.assignment.len()), (epoch, 1), "one partition is to be given up");
     let kept = asked.assignment;
-    let waits = beat(&mut client, "two", second.member_epoch, vec![]).await;
+    let waits = heartbeat(&mut client, "two", second.member_epoch, vec![]).await;
     assert_eq!(waits.assignment, vec![]);
-    let given_up = beat(&mut client, "one", epoch, kept.clone()).await;
+    let given_up = heartbeat(&mut client, "one", epoch, kept.clone()).await;
     assert!(given_up.member_epoch > epoch);
-    let got = beat(&mut client, "two", waits.member_epoch, vec![]).await;
+    let got = heartbeat(&mut client, "two", waits.member_epoch, vec![]).await;
     let other = 1 - kept[0].partitions[0];
     assert_eq!(got.assignment, of("t", &[other]));
 
@@ -133,10 +133,10 @@ async fn members_share_partitions_and_commit() {
     );
     assert_eq!(described.members[0].client_host, "/127.0.0.1");
     for (member, epoch) in [("one", given_up.member_epoch), ("two", got.member_epoch)] {
-        assert_eq!(beat(&mut client, member, -1, vec![]).await.error, None, "left in epoch {epoch}");
+        assert_eq!(heartbeat(&mut client, member, -1, vec![]).await.error, None, "left in epoch {epoch}");
     }
     assert_eq!(describe(&mut client).await.group.unwrap().state, "Empty");
-    let fenced = beat(&mut client, "one", given_up.member_epoch, vec![]).await.error.unwrap();
+    let fenced = heartbeat(&mut client, "one", given_up.member_epoch, vec![]).await.error.unwrap();
     assert_eq!(fenced.code(), ErrorCode::UnknownMember);
     broker.stop().await.unwrap();
 }
@@ -144,7 +144,7 @@ async fn members_share_partitions_and_commit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_group_accepts_admin_commits_and_deletion() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let mut client = broker.client.clone();
     create(&mut client, "t", 2, &[]).await;
     let unknown = describe(&mut client).await.error.unwrap();

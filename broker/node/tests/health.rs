@@ -4,8 +4,8 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::http::{Answer, Door};
-use common::{ANY, PATIENCE, Running, configured, create, lone};
+use common::http::{HttpClient, HttpResponse};
+use common::{ANY, RunningBroker, TEST_TIMEOUT, configured, create, start_single_broker};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::{CreateTopicRequest, MovePartitionRequest, NodeStatusRequest};
@@ -18,11 +18,11 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 /// Polls a path until it returns `status`, and returns the body.
-async fn until(door: &Door, path: &str, status: u16) -> Value {
-    until_it_says(door, path, status, "").await.json()
+async fn until(door: &HttpClient, path: &str, status: u16) -> Value {
+    until_body_contains(door, path, status, "").await.json()
 }
 
-async fn until_it_says(door: &Door, path: &str, status: u16, words: &str) -> Answer {
+async fn until_body_contains(door: &HttpClient, path: &str, status: u16, words: &str) -> HttpResponse {
     let mut last = None;
     let said = async {
         loop {
@@ -34,7 +34,7 @@ async fn until_it_says(door: &Door, path: &str, status: u16, words: &str) -> Ans
             tokio::task::yield_now().await;
         }
     };
-    let said = tokio::time::timeout(PATIENCE, said).await;
+    let said = tokio::time::timeout(TEST_TIMEOUT, said).await;
     said.unwrap_or_else(|_| panic!("{path} never has status {status} with {words:?}: {last:?}"))
 }
 
@@ -54,8 +54,9 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
     // One leader may report the missing replica before this broker notices that the node is down.
-    let told =
-        until_it_says(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1").await.json();
+    let told = until_body_contains(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1")
+        .await
+        .json();
     assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");
     // `raftline cluster health` gets the same reasons.
     let status = client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
@@ -64,9 +65,9 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     assert_eq!(json!(health.not_safe_to_stop), told["reasons"]);
     // With two of three brokers down, there is no controller.
     cluster.stop_node(2).await;
-    until_it_says(&door, "/health/ready", 503, "no contact with a controller").await;
+    until_body_contains(&door, "/health/ready", 503, "no contact with a controller").await;
     // Each group detects separately that it has lost its majority.
-    until_it_says(&door, "/metrics", 200, "\nraftline_partitions_leaderless 2\n").await;
+    until_body_contains(&door, "/metrics", 200, "\nraftline_partitions_leaderless 2\n").await;
     cluster.start_node(2).await;
     cluster.start_node(3).await;
     let back = cluster.nodes[2].as_ref().unwrap().http.clone().unwrap();
@@ -80,7 +81,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_health_checks_give_their_reasons() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     until(&door, "/health/ready", 200).await;
     let told = door.get("/health/safe-to-stop").await;
@@ -95,7 +96,7 @@ async fn failed_health_checks_give_their_reasons() {
     let data_dir = directory.path().to_str().unwrap();
     let args =
         ["--cluster", "c", "--node-id", "1", "--data-dir", data_dir, "--http", ANY, &peers[0], &peers[1]];
-    let alone = Running::start(configured(&args)).await;
+    let alone = RunningBroker::start(configured(&args)).await;
     let door = alone.http.clone().unwrap();
     let told = door.get("/health/ready").await;
     assert_eq!(told.status, 503);
@@ -106,12 +107,12 @@ async fn failed_health_checks_give_their_reasons() {
 
 /// A gate that stops the broker when a health request arrives.
 #[derive(Default)]
-struct Stopping(OnceLock<Stop>);
+struct StopOnHealthCheck(OnceLock<Stop>);
 
-impl Gate for Stopping {
+impl Gate for StopOnHealthCheck {
     fn audit(&self, request: &RequestContext, _: Result<(), Denied>) {
         if request.api == "DescribeHealth" {
-            self.0.wait().in_order.cancel();
+            self.0.wait().graceful.cancel();
         }
     }
 }
@@ -120,9 +121,9 @@ impl Gate for Stopping {
 async fn stopping_broker_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
-    let gate = Arc::new(Stopping::default());
+    let gate = Arc::new(StopOnHealthCheck::default());
     let config = configured(&["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY]);
-    let broker = Running::start_behind(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
+    let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
     gate.0.set(broker.stop.clone()).unwrap();
     let told = broker.http.as_ref().unwrap().get("/health/ready").await;
     assert_eq!(told.status, 503, "{told:?}");
@@ -133,7 +134,7 @@ async fn stopping_broker_is_not_ready() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grpc_health_service_reports_serving_and_unknown_services() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     until(broker.http.as_ref().unwrap(), "/health/ready", 200).await;
     let channel =
         Endpoint::from_shared(format!("http://{}", broker.address)).unwrap().connect().await.unwrap();
@@ -156,7 +157,7 @@ async fn grpc_health_service_reports_serving_and_unknown_services() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_connections_do_not_block_health_probes() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     until(&door, "/health/live", 200).await;
     let mut silent = Vec::new();
@@ -175,7 +176,7 @@ async fn idle_connections_do_not_block_health_probes() {
             .contains(" 200 ")
         {}
     };
-    tokio::time::timeout(PATIENCE, asked).await.expect("an idle connection is evicted");
+    tokio::time::timeout(TEST_TIMEOUT, asked).await.expect("an idle connection is evicted");
     assert_eq!(door.get("/health/live").await.status, 200, "the next probe succeeds too");
     drop(silent);
     broker.stop().await.unwrap();

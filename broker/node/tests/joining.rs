@@ -4,7 +4,10 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::{ANY, Client, PATIENCE, Producing, Running, batch, configured, create, leaders, lone, values};
+use common::{
+    ANY, Client, ProduceStream, RunningBroker, TEST_TIMEOUT, batch, configured, create, leaders,
+    start_single_broker, values,
+};
 use raftline_broker::config::Config;
 use raftline_broker::free_addresses::free_addresses;
 use raftline_broker::server;
@@ -46,7 +49,7 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, moved).await.expect("the replicas move");
+    tokio::time::timeout(TEST_TIMEOUT, moved).await.expect("the replicas move");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,15 +58,15 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
     let mut cluster = Cluster::start(directory.path()).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
     let led = leaders(&mut cluster.client(1), "t").await[0] as usize;
-    let mut producing = Producing::open(&mut cluster.client(led)).await;
+    let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     producing.produce("t", 0, batch(0, &["before"])).await;
     drop(producing);
 
     let [own, nobody] = <[String; 2]>::try_from(free_addresses(2).unwrap()).unwrap();
     let by = [nobody.as_str(), &cluster.addresses[1]];
-    let fourth = Running::start(joining(directory.path(), 4, &own, "test", &by)).await;
+    let fourth = RunningBroker::start(joining(directory.path(), 4, &own, "test", &by)).await;
     move_to(&mut fourth.client.clone(), "t", &[4]).await;
-    let mut producing = Producing::open(&mut fourth.client.clone()).await;
+    let mut producing = ProduceStream::open(&mut fourth.client.clone()).await;
     assert_eq!(producing.produce("t", 0, batch(0, &["after"])).await, 1);
     drop(producing);
     fourth.stop().await.unwrap();
@@ -72,7 +75,7 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
     for node in 1..=3 {
         cluster.stop_node(node).await;
     }
-    let fourth = tokio::spawn(Running::start(joining(directory.path(), 4, &own, "test", &[&nobody])));
+    let fourth = tokio::spawn(RunningBroker::start(joining(directory.path(), 4, &own, "test", &[&nobody])));
     for node in 1..=3 {
         cluster.start_node(node).await;
     }
@@ -92,10 +95,10 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_broker_grows_to_three() {
     let directory = tempfile::tempdir().unwrap();
-    let first = lone(&directory.path().join("n1"), &[]).await;
+    let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
     let [second, third] = more;
-    let (second, third) = (Running::start(second).await, Running::start(third).await);
+    let (second, third) = (RunningBroker::start(second).await, RunningBroker::start(third).await);
     create(&mut third.client.clone(), "t", 3, &[]).await;
     let found = second.client.clone().metadata(MetadataRequest::default()).await.unwrap().into_inner();
     assert!(found.topics[0].partitions.iter().all(|partition| partition.replicas.len() == 3), "{found:?}");
@@ -107,13 +110,13 @@ async fn single_broker_grows_to_three() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_broker_is_safe_to_stop_only_once_the_new_brokers_are_voters() {
     let directory = tempfile::tempdir().unwrap();
-    let first = lone(&directory.path().join("n1"), &[]).await;
+    let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
-    let more = more.map(|config| tokio::spawn(Running::start(config)));
+    let more = more.map(|config| tokio::spawn(RunningBroker::start(config)));
     let mut client = first.client.clone();
     let mut status = async || client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
     let safe = async { while !status().await.health.unwrap().not_safe_to_stop.is_empty() {} };
-    tokio::time::timeout(PATIENCE, safe).await.expect("the new brokers become voters");
+    tokio::time::timeout(TEST_TIMEOUT, safe).await.expect("the new brokers become voters");
     let coordinator = status().await.replicas.remove(0);
     assert_eq!((coordinator.voters, coordinator.voters_before), (vec![1, 2, 3], vec![]));
     for broker in more {
@@ -123,7 +126,7 @@ async fn single_broker_is_safe_to_stop_only_once_the_new_brokers_are_voters() {
 }
 
 /// Returns the status of the broker's replica of the metadata group.
-async fn coordinator(broker: &Running) -> ReplicaStatus {
+async fn metadata_replica(broker: &RunningBroker) -> ReplicaStatus {
     let request = NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
     broker.client.clone().node_status(request).await.unwrap().into_inner().replicas.remove(0)
 }
@@ -141,32 +144,32 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
         }
         _ => joining(directory.path(), node, &addresses[node as usize - 1], "dev", &[&addresses[0]]),
     };
-    let first = Running::start(config(1)).await;
+    let first = RunningBroker::start(config(1)).await;
     // Broker 2's own log must contain its registration. Otherwise it would register again at its next start, and learn
     // of all brokers that way.
-    let second = Running::start(config(2)).await;
-    let registered = coordinator(&first).await.commit_index;
-    let copied = async { while coordinator(&second).await.commit_index < registered {} };
-    tokio::time::timeout(PATIENCE, copied).await.expect("it has a copy of the metadata");
+    let second = RunningBroker::start(config(2)).await;
+    let registered = metadata_replica(&first).await.commit_index;
+    let copied = async { while metadata_replica(&second).await.commit_index < registered {} };
+    tokio::time::timeout(TEST_TIMEOUT, copied).await.expect("it has a copy of the metadata");
     second.stop().await.unwrap();
-    let (third, fourth) = (Running::start(config(3)).await, Running::start(config(4)).await);
+    let (third, fourth) = (RunningBroker::start(config(3)).await, RunningBroker::start(config(4)).await);
     create(&mut fourth.client.clone(), "t", 1, &[]).await;
     let decide = async {
         loop {
-            let replica = coordinator(&first).await;
+            let replica = metadata_replica(&first).await;
             if replica.voters == [1, 3, 4] && replica.voters_before.is_empty() {
                 return;
             }
         }
     };
-    tokio::time::timeout(PATIENCE, decide).await.expect("the metadata group has three voters");
+    tokio::time::timeout(TEST_TIMEOUT, decide).await.expect("the metadata group has three voters");
     // Make one of the new brokers the controller.
     first.stop().await.unwrap();
     create(&mut fourth.client.clone(), "u", 1, &[]).await;
-    let first = Running::start(config(1)).await;
+    let first = RunningBroker::start(config(1)).await;
     // With `--join`, broker 2 would ask for the member list at startup.
     let peers = [1, 2].map(|node| (NodeId(node), addresses[node as usize - 1].clone())).into();
-    let second = Running::start(Config { peers, join: Vec::new(), ..config(2) }).await;
+    let second = RunningBroker::start(Config { peers, join: Vec::new(), ..config(2) }).await;
     leaders(&mut second.client.clone(), "u").await;
     for broker in [second, first, third, fourth] {
         broker.stop().await.unwrap();
@@ -176,13 +179,13 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
-    let first = lone(&directory.path().join("n1"), &[]).await;
+    let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     for (node, cluster, told) in [
         (2, "other", "a broker of cluster `other` sent a request to a broker of cluster `dev`"),
         (1, "dev", "node 1"),
     ] {
         let config = joining(&directory.path().join("new"), node, ANY, cluster, &[&first.address]);
-        let ended = tokio::time::timeout(PATIENCE, server::serve(config, Stop::default())).await.unwrap();
+        let ended = tokio::time::timeout(TEST_TIMEOUT, server::serve(config, Stop::default())).await.unwrap();
         let refused = ended.unwrap_err().to_string();
         assert!(refused.contains(told), "{refused}");
     }

@@ -4,7 +4,7 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::{ANY, PATIENCE, Producing, batch, create, leaders, lone};
+use common::{ANY, ProduceStream, TEST_TIMEOUT, batch, create, leaders, start_single_broker};
 use raftline_proto::api::{self, CommitOffsetsRequest, CommittedOffset, CreateTopicRequest, Replicas};
 use raftline_shard::limits::GROUP_PARTITIONS;
 use std::collections::BTreeMap;
@@ -22,11 +22,11 @@ fn read(text: &str) -> (BTreeMap<&str, f64>, Vec<&str>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documented_metrics_are_exported_and_count_activity() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &["--metrics-series-max", "1"]).await;
+    let mut broker = start_single_broker(directory.path(), &["--metrics-series-max", "1"]).await;
     let door = broker.http.clone().unwrap();
     create(&mut broker.client, "busy", 2, &[]).await;
     create(&mut broker.client, "quiet", 1, &[]).await;
-    let mut producing = Producing::open(&mut broker.client).await;
+    let mut producing = ProduceStream::open(&mut broker.client).await;
     producing.produce("busy", 0, batch(0, &["one", "two", "three"])).await;
     producing.produce("busy", 1, batch(0, &["four"])).await;
     producing.produce("quiet", 0, batch(0, &["x"])).await;
@@ -44,7 +44,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
             let committed = async {
                 while client.commit_offsets(commit.clone()).await.unwrap().into_inner().error.is_some() {}
             };
-            tokio::time::timeout(PATIENCE, committed).await.expect("the coordinator starts");
+            tokio::time::timeout(TEST_TIMEOUT, committed).await.expect("the coordinator starts");
         }
     }
     let from = Some(api::fetch_request::From::Start(true));
@@ -102,7 +102,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_traced_record_is_the_exemplar_of_its_bucket() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = lone(directory.path(), &[]).await;
+    let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
     let request = api::ProduceRequest { topic: "t".into(), batch: batch(0, &["one"]), ..<_>::default() };
     let trace = broker.client.trace_produce(request).await.unwrap().into_inner();
@@ -123,7 +123,7 @@ async fn a_traced_record_is_the_exemplar_of_its_bucket() {
     broker.stop().await.unwrap();
 }
 
-/// Scrapes the given brokers until `is_so` holds for their samples.
+/// Scrapes the given brokers until `update` holds for their samples.
 async fn until(
     cluster: &Cluster,
     nodes: &[usize],
@@ -143,7 +143,7 @@ async fn until(
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asked).await.unwrap_or_else(|_| panic!("{what}"));
+    tokio::time::timeout(TEST_TIMEOUT, asked).await.unwrap_or_else(|_| panic!("{what}"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,7 +157,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
     assert_eq!(client.create_topic(request).await.unwrap().into_inner().error, None);
     leaders(&mut client, "t").await;
     for node in 1..=3_u32 {
-        let mut producing = Producing::open(&mut cluster.client(node as usize)).await;
+        let mut producing = ProduceStream::open(&mut cluster.client(node as usize)).await;
         producing.produce("t", node - 1, batch(0, &["one", "two"])).await;
     }
     let offsets = (0..3).map(|partition| CommittedOffset {
@@ -173,7 +173,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
     };
     let committed =
         async { while client.commit_offsets(commit.clone()).await.unwrap().into_inner().error.is_some() {} };
-    tokio::time::timeout(PATIENCE, committed).await.expect("the coordinator starts");
+    tokio::time::timeout(TEST_TIMEOUT, committed).await.expect("the coordinator starts");
     let lag = r#"raftline_group_lag_records{group="g"}"#;
     until(&cluster, &[1, 2, 3], "one broker reports the lag", |told| {
         told.iter().filter_map(|of_one| of_one.get(lag)).eq([&4.0])
@@ -199,7 +199,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
         for value in ["one", "two", "three"] {
             loop {
                 let leader = leaders(&mut client, "r").await[0] as usize;
-                let mut producing = Producing::open(&mut cluster.client(leader)).await;
+                let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
                 producing.send(1, "r", 0, batch(0, &[value])).await;
                 if matches!(producing.reply().await.result, Some(api::produce_reply::Result::Produced(_))) {
                     break;
@@ -207,7 +207,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, produced).await.expect("two of three are enough");
+    tokio::time::timeout(TEST_TIMEOUT, produced).await.expect("two of three are enough");
     let lacks = format!(r#"raftline_peer_lag_entries{{peer="{away}"}}"#);
     let lacks =
         |told: &[BTreeMap<&str, f64>]| told.iter().filter_map(|of_one| of_one.get(&*lacks)).sum::<f64>();

@@ -4,7 +4,7 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::{Client, PATIENCE, Producing, batch, create, leaders, values};
+use common::{Client, ProduceStream, TEST_TIMEOUT, batch, create, leaders, values};
 use raftline_proto::api::{
     Consistency, FetchReply, FetchRequest, ListOffsetReply, ListOffsetRequest, MetadataRequest,
     fetch_request, list_offset_request,
@@ -33,7 +33,7 @@ async fn end(client: &mut Client, consistency: Consistency) -> ListOffsetReply {
 /// Repeats an offset query until the reply provides this consistency level.
 async fn until_fresh(client: &mut Client, consistency: Consistency) {
     let asked = async { while end(client, consistency).await.freshness() != consistency {} };
-    tokio::time::timeout(PATIENCE, asked).await.expect("the broker reaches the level");
+    tokio::time::timeout(TEST_TIMEOUT, asked).await.expect("the broker reaches the level");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -46,7 +46,7 @@ async fn every_replica_serves_linearizable_reads_and_reports_the_level_reached()
     }
     let leader = leaders(&mut cluster.client(1), "t").await[0] as usize;
     let mut follower = cluster.client(leader % 3 + 1);
-    let mut producing = Producing::open(&mut cluster.client(leader)).await;
+    let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
     for count in 1..=20 {
         producing.produce("t", 0, batch(1, &["x"])).await;
         let reply = fetch(&mut follower, Consistency::Linearizable).await;

@@ -4,7 +4,7 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::{Client, PATIENCE, Producing, batch, create, leaders, values};
+use common::{Client, ProduceStream, TEST_TIMEOUT, batch, create, leaders, values};
 use raftline_broker::server;
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::fetch_request::From;
@@ -18,7 +18,7 @@ async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), Str
     reply.error.map_or(Ok(()), |error| Err(error.message))
 }
 
-/// Waits until `is_so` holds for the topic's first partition.
+/// Waits until `update` holds for the topic's first partition.
 async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) -> bool) {
     let looking = async {
         loop {
@@ -31,7 +31,7 @@ async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) 
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, looking).await.expect("the replicas are there");
+    tokio::time::timeout(TEST_TIMEOUT, looking).await.expect("the replicas are there");
 }
 
 /// Waits until the metadata lists `count` brokers, and returns their ids.
@@ -45,13 +45,13 @@ async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, looking).await.expect("as many brokers")
+    tokio::time::timeout(TEST_TIMEOUT, looking).await.expect("as many brokers")
 }
 
 /// Starts a broker that must be rejected, and returns its error message.
-async fn ends(cluster: &Cluster, node: usize) -> String {
+async fn startup_error(cluster: &Cluster, node: usize) -> String {
     let serving = server::serve(cluster.config(node), Stop::default());
-    tokio::time::timeout(PATIENCE, serving).await.unwrap().unwrap_err().to_string()
+    tokio::time::timeout(TEST_TIMEOUT, serving).await.unwrap().unwrap_err().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,13 +60,13 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     let mut cluster = Cluster::start(directory.path()).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
     let led = leaders(&mut cluster.client(1), "t").await[0] as usize;
-    Producing::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["before"])).await;
+    ProduceStream::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["before"])).await;
     let refused = remove(&mut cluster.client(1), 3, true).await.unwrap_err();
     assert!(refused.contains("it answers"), "{refused}");
     cluster.stop_node(3).await;
     let lost = directory.path().join("lost");
     std::fs::rename(&cluster.directories[2], &lost).unwrap();
-    let told = ends(&cluster, 3).await;
+    let told = startup_error(&cluster, 3).await;
     assert!(told.contains("cluster replace 3"), "{told}");
 
     // Retry until the broker is known to be down.
@@ -75,12 +75,13 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
             assert!(why.contains("it answers"), "{why}");
         }
     };
-    tokio::time::timeout(PATIENCE, removed).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, removed).await.unwrap();
     cluster.start_node(3).await;
     until(&mut cluster.client(1), "t", |found| found.in_sync.len() == 3 && found.adding.is_empty()).await;
     cluster.stop_node(1).await;
     let led = leaders(&mut cluster.client(3), "t").await[0] as usize;
-    let offset = Producing::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["after"])).await;
+    let offset =
+        ProduceStream::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["after"])).await;
     assert_eq!(offset, 1);
     let request =
         FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
@@ -91,7 +92,7 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     std::fs::rename(&cluster.directories[2], directory.path().join("new")).unwrap();
     std::fs::rename(&lost, &cluster.directories[2]).unwrap();
     for _ in 0..2 {
-        let told = ends(&cluster, 3).await;
+        let told = startup_error(&cluster, 3).await;
         assert!(told.contains("removed from the cluster"), "{told}");
     }
     cluster.stop().await;

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::lone;
+use common::start_single_broker;
 use raftline_schemas::{Language, ParsedSchema, parse};
 use serde_json::{Value, json};
 
@@ -20,13 +20,13 @@ fn descriptor(text: &str) -> String {
     let Ok(ParsedSchema::Protobuf(parsed)) = parse(Language::Protobuf, text, &[]) else {
         panic!("invalid: {text}")
     };
-    parsed.described()
+    parsed.descriptor_base64()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_spelling_of_a_schema_has_one_id() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let http = broker.http.clone().unwrap();
     let written = proto3("message Order { Item item = 1; } message Item { string sku = 1; }");
     let id = http.send("/subjects/a/versions?normalize=true", &protobuf(&written)).await.json()["id"].clone();
@@ -51,7 +51,7 @@ async fn every_spelling_of_a_schema_has_one_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn descriptors_keep_custom_options_and_match_schemas_stored_without_them() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let http = broker.http.clone().unwrap();
     let file = |options: &str| {
         proto3(&format!("import 'confluent/meta.proto'; message M {{ string s = 1 {options}; }}"))
@@ -76,7 +76,7 @@ async fn descriptors_keep_custom_options_and_match_schemas_stored_without_them()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn imported_schemas_are_not_validated_and_stay_usable() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let http = broker.http.clone().unwrap();
     let avro = r#"{"type":"record","name":"R","fields":[{"name":"note","type":"string","default":null}]}"#;
     let json = r#"{"properties":{"note":{"type":"string","required":true}}}"#;
@@ -116,7 +116,7 @@ async fn imported_schemas_are_not_validated_and_stay_usable() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_registry_reports_its_cluster_version_and_limits() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let http = broker.http.clone().unwrap();
     let too_long = json!({ "compatibilityGroup": "x".repeat(2_000) }).to_string();
     assert_eq!(http.ask("PUT", "/config/a", &too_long).await.code(), (422, 42205));

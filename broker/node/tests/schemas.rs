@@ -4,8 +4,8 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::http::Door;
-use common::{ANY, Running, configured, create, lone};
+use common::http::HttpClient;
+use common::{ANY, RunningBroker, configured, create, start_single_broker};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_proto::api::MetadataRequest;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn record(fields: &[&str], with_default: &[&str]) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schema_lifecycle_matches_confluents_registry() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     assert_eq!(door.get("/").await.json(), json!({}));
     assert_eq!(door.get("/subjects").await.json(), json!([]));
@@ -118,7 +118,7 @@ async fn schema_lifecycle_matches_confluents_registry() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subject_compatibility_and_mode_are_enforced() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let (one, two) = (avro(&record(&["a"], &[])), avro(&record(&["a", "b"], &[])));
     assert_eq!(door.get("/config").await.json(), json!({ "compatibilityLevel": "BACKWARD" }));
@@ -176,7 +176,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn base_url_may_include_a_context() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let sent = |major: &str| {
         let metadata = json!({ "properties": { "major": major, "by": "me" } });
@@ -228,7 +228,7 @@ async fn base_url_may_include_a_context() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn references_work_in_every_schema_language() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let cases = [
         (
@@ -277,7 +277,7 @@ async fn references_work_in_every_schema_language() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn imports_keep_their_ids_and_versions_within_limits() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let versions = "/subjects/:.copy:a/versions";
     assert_eq!(door.ask("PUT", "/mode/:.copy:", r#"{"mode":"IMPORT"}"#).await.status, 200);
@@ -319,9 +319,9 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
 
 /// A gate that denies every HTTP request.
 #[derive(Default)]
-struct Closed(Mutex<BTreeSet<&'static str>>);
+struct DenyHttp(Mutex<BTreeSet<&'static str>>);
 
-impl Gate for Closed {
+impl Gate for DenyHttp {
     fn authorize(&self, request: &RequestContext) -> Result<(), Denied> {
         if &*request.listener != "HTTP" {
             return Ok(());
@@ -336,9 +336,9 @@ impl Gate for Closed {
 async fn gate_denial_returns_403_on_every_route() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
-    let gate = Arc::new(Closed::default());
+    let gate = Arc::new(DenyHttp::default());
     let config = configured(&["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY]);
-    let broker = Running::start_behind(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
+    let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
     let door = broker.http.clone().unwrap();
     let paths: [(&str, &[&str]); 27] = [
         ("/metrics", &["GET"]),
@@ -382,7 +382,7 @@ async fn gate_denial_returns_403_on_every_route() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_protocols_and_oversized_bodies_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let told = door.raw(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
     assert!(told.contains(&broker.address), "{told}");
@@ -397,7 +397,7 @@ async fn wrong_protocols_and_oversized_bodies_are_rejected() {
 async fn concurrent_registrations_on_all_brokers_agree() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
-    let doors: Vec<Door> =
+    let doors: Vec<HttpClient> =
         cluster.nodes.iter().map(|node| node.as_ref().unwrap().http.clone().unwrap()).collect();
     let mut ids = BTreeSet::new();
     for round in 0..30 {
@@ -445,7 +445,7 @@ async fn stopping_broker_finishes_requests_in_progress() {
     let mut said = [0; 25];
     asking.read_exact(&mut said).await.unwrap();
     assert_eq!(&said, heard);
-    stopping.stop.in_order.cancel();
+    stopping.stop.graceful.cancel();
     while TcpStream::connect(&door.0).await.is_ok() {
         tokio::task::yield_now().await;
     }
@@ -461,7 +461,7 @@ async fn stopping_broker_finishes_requests_in_progress() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let plain = |kind: &str| avro(&json!(kind));
     door.send("/subjects/other/versions", &plain("string")).await;
@@ -502,7 +502,7 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compatibility_is_checked_within_a_compatibility_group() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let set = json!({ "compatibility": "BACKWARD", "compatibilityGroup": "major" });
     assert_eq!(door.ask("PUT", "/config/s", &set.to_string()).await.json(), set);
@@ -523,7 +523,7 @@ async fn compatibility_is_checked_within_a_compatibility_group() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_registry_media_types_are_accepted_and_returned() {
     let directory = tempfile::tempdir().unwrap();
-    let broker = lone(directory.path(), &[]).await;
+    let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let ask = async |method: &str, headers: &str, body: &str| {
         let length = body.len();

@@ -1,20 +1,20 @@
 //! Incoming peer connections: performs the handshake, then validates batches and delivers their messages to the shards.
 
 use super::SharedPeers;
-use super::convert::{self, Cost, Inbound};
-use super::coordinate;
+use super::controller_requests;
+use super::convert::{self, Impact, Inbound};
 use super::handshake::Remote;
-use super::inflow_queue::InflowQueue;
+use super::inbound_queue::InboundQueue;
 use super::outbox::ConnectionClass;
-use super::wire::{FrameReader, Outgoing};
+use super::wire::{FrameReader, SendBuffer};
 use crate::limits;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
-use raftline_common::log_limit::OnceEach;
-use raftline_engine::threads::coordinator::{Coordinator, Reason, Refused};
+use raftline_common::log_limit::KeyedLogLimit;
+use raftline_engine::threads::controller::{LocalController, Reason, Refused};
 use raftline_engine::threads::handle::Shards;
-use raftline_engine::threads::pulse::{PulseEvent, PulseLine};
-use raftline_engine::threads::seat::calling_once;
+use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
+use raftline_engine::threads::inbox_lock::with_batched_wakes;
 use raftline_engine::view::NodeView;
 use raftline_executor::payload::Payload;
 use raftline_proto::ids::{Incarnation, NodeId};
@@ -25,7 +25,7 @@ use raftline_proto::peer::{
     Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason,
 };
 use raftline_proto::time::Monotonic;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Event, FailureCause};
+use raftline_shard::types::{ControllerCommand, ControllerReply, Event, FailureCause};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
@@ -42,16 +42,16 @@ use tonic::{Request, Response, Status};
 pub struct PeerService {
     shared: Arc<SharedPeers>,
     shards: Shards,
-    pulse: PulseLine,
+    heartbeat: HeartbeatSender,
     view: Arc<NodeView>,
     clock: Clock,
-    coordinator: Coordinator,
+    controller: LocalController,
     stop: CancellationToken,
     /// The cancellation token of the current connection for each peer and class. A new connection ends the previous
     /// one, which the peer has abandoned.
     streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), CancellationToken>>>,
     /// The rate limit for logging refusals.
-    refused: Arc<OnceEach>,
+    refused: Arc<KeyedLogLimit>,
 }
 
 /// The evidence that a connection gives of the calling broker's identity.
@@ -69,7 +69,7 @@ impl PeerProof {
         "it presented no certificate of a node of this cluster: start both brokers with --peer-tls required";
 
     /// Returns the reason why the caller cannot be the node `claimed`, if there is one.
-    fn against(self, claimed: NodeId) -> Option<String> {
+    fn rejection_reason(self, claimed: NodeId) -> Option<String> {
         match self {
             Self::Node(certified) if certified != claimed => {
                 Some(format!("its certificate belongs to node {certified}"))
@@ -84,15 +84,25 @@ impl PeerService {
     pub(crate) fn new(
         shared: Arc<SharedPeers>,
         shards: Shards,
-        pulse: PulseLine,
+        pulse: HeartbeatSender,
         view: Arc<NodeView>,
         clock: Clock,
         stop: CancellationToken,
     ) -> Self {
         let brokers_max = shared.known.members().len();
-        let coordinator = Coordinator::new(shards.clone(), Arc::clone(&view), clock, brokers_max);
-        let (streams, refused) = (<_>::default(), Arc::new(OnceEach::new(limits::PEER_LINE_EVERY)));
-        Self { shared, shards, pulse, view, clock, coordinator, stop, streams, refused }
+        let coordinator = LocalController::new(shards.clone(), Arc::clone(&view), clock, brokers_max);
+        let (streams, refused) = (<_>::default(), Arc::new(KeyedLogLimit::new(limits::PEER_LOG_INTERVAL)));
+        Self {
+            shared,
+            shards,
+            heartbeat: pulse,
+            view,
+            clock,
+            controller: coordinator,
+            stop,
+            streams,
+            refused,
+        }
     }
 
     /// Serves a frame connection until it ends. `is_allowed` authorises the connection, given the name of its class.
@@ -112,7 +122,7 @@ impl PeerService {
         if !is_allowed(class.method()) {
             return Ok(());
         }
-        let (mut watch, mut outgoing) = (reader.watch(class), Outgoing::beginning(class));
+        let (mut watch, mut outgoing) = (reader.keep_alive_timer(class), SendBuffer::with_preface(class));
         let mut verdicts = self.serve(class, caller, reader).await?;
         loop {
             tokio::select! {
@@ -137,7 +147,7 @@ impl PeerService {
     ) -> io::Result<mpsc::Receiver<PeerVerdict>> {
         let first = timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.frame()).await??;
         let judged = match first.frame {
-            Some(Frame::Hello(hello)) => self.judge(hello, proof).await?,
+            Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
                 message: "the first frame on a peer connection must be a hello".to_owned(),
@@ -149,13 +159,14 @@ impl PeerService {
                 let welcome = Verdict::Welcome(self.shared.local.welcome(remote.protocol));
                 drop(sender.try_send(PeerVerdict { verdict: Some(welcome) }));
                 let ends = self.replace(remote.node, class);
-                self.shared.known.lend(remote.node, |peer| peer.bell.notify_one());
-                let stream = Inflow { service: self.clone(), remote, class, frames, verdicts: sender };
-                tokio::spawn(calling_once(stream.run(ends)));
+                self.shared.known.with_peer(remote.node, |peer| peer.reconnect.notify_one());
+                let stream =
+                    InboundConnection { service: self.clone(), remote, class, frames, verdicts: sender };
+                tokio::spawn(with_batched_wakes(stream.run(ends)));
             }
             Err(refusal) => {
                 if refusal.reason() == RefusalReason::UnknownNode {
-                    self.shared.stranger.notify_one();
+                    self.shared.unknown_caller.notify_one();
                 }
                 self.log_refusal(address, &refusal);
                 drop(sender.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
@@ -178,15 +189,16 @@ impl PeerService {
         }
     }
 
-    async fn judge(&self, hello: Hello, proof: PeerProof) -> io::Result<Result<Remote, Refusal>> {
-        if let Some(why) = proof.against(NodeId(hello.from_node)) {
+    async fn check_hello(&self, hello: Hello, proof: PeerProof) -> io::Result<Result<Remote, Refusal>> {
+        if let Some(why) = proof.rejection_reason(NodeId(hello.from_node)) {
             let message =
                 format!("node {} refuses node {}: {why}", self.shared.local.identity.node(), hello.from_node);
             return Ok(Err(Refusal { reason: RefusalReason::Certificate.into(), message }));
         }
         let (shared, uptime) = (Arc::clone(&self.shared), self.clock.monotonic().since(Monotonic::ZERO));
-        let judge =
-            move || shared.local.judge(&hello).inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime));
+        let judge = move || {
+            shared.local.check_hello(&hello).inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime))
+        };
         // The first handshake with a disk writes the identity file.
         Ok(tokio::task::spawn_blocking(judge).await?)
     }
@@ -200,20 +212,20 @@ impl PeerService {
         token
     }
 
-    async fn execute(&self, request: CoordinateRequest) -> Result<CoordinatorReply, Refused> {
+    async fn execute(&self, request: CoordinateRequest) -> Result<ControllerReply, Refused> {
         let refused = |text| Refused { reason: Reason::InvalidRequest, text, leader: None };
         self.shared.local.identity.check_cluster(&request.cluster_name).map_err(refused)?;
-        let command = coordinate::command(request)
+        let command = controller_requests::decode_command(request)
             .ok_or_else(|| refused("a broker of another version sent an unknown request".to_owned()))?;
         // Use a known broker's new address immediately. Without that broker, there may be no majority to commit its
         // registration.
-        if let CoordinatorCommand::RegisterBroker(broker) = &command
+        if let ControllerCommand::RegisterBroker(broker) = &command
             && self.shared.local.identity.peer(broker.node) == Some(broker.incarnation)
             && self.shared.known.get(broker.node).is_some()
         {
             self.shared.known.add(broker.node, &broker.grpc_address);
         }
-        self.coordinator.execute(command).await
+        self.controller.execute(command).await
     }
 }
 
@@ -223,7 +235,7 @@ impl Peer for PeerService {
         &self,
         request: Request<CoordinateRequest>,
     ) -> Result<Response<CoordinateReply>, Status> {
-        Ok(Response::new(coordinate::reply(self.execute(request.into_inner()).await)))
+        Ok(Response::new(controller_requests::encode_reply(self.execute(request.into_inner()).await)))
     }
 }
 
@@ -236,7 +248,7 @@ async fn next_frame(reader: &mut FrameReader) -> Result<Option<PeerFrame>, Strin
 }
 
 /// An accepted incoming connection.
-struct Inflow {
+struct InboundConnection {
     service: PeerService,
     remote: Remote,
     class: ConnectionClass,
@@ -244,12 +256,12 @@ struct Inflow {
     verdicts: mpsc::Sender<PeerVerdict>,
 }
 
-impl Inflow {
+impl InboundConnection {
     async fn run(mut self, ends: CancellationToken) {
         let peer = self.remote.node;
         // The peer may have been removed since the handshake.
         let gone = self.service.shared.known.get(peer).map(|peer| peer.gone.clone());
-        let (queue, handing_over) = InflowQueue::new(&self.service.shards, self.class);
+        let (queue, handing_over) = InboundQueue::new(&self.service.shards, self.class);
         let receiving = receive(&self.service, self.remote, &mut self.frames, queue);
         let outcome = tokio::select! {
             () = ends.cancelled() => Ok(()),
@@ -258,7 +270,7 @@ impl Inflow {
             (outcome, ()) = async { tokio::join!(receiving, handing_over) } => outcome,
         };
         if self.class == ConnectionClass::Control {
-            self.service.shared.keep_heard().await;
+            self.service.shared.save_peer_counts().await;
         }
         if let Err(why) = outcome {
             let local = &self.service.shared.local;
@@ -286,9 +298,9 @@ async fn receive(
     service: &PeerService,
     remote: Remote,
     frames: &mut FrameReader,
-    queue: InflowQueue<'_>,
+    queue: InboundQueue<'_>,
 ) -> Result<(), String> {
-    let dropped = OnceEach::new(limits::PEER_LINE_EVERY);
+    let dropped = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
     loop {
         let batch = match next_frame(frames).await? {
             Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
@@ -300,9 +312,9 @@ async fn receive(
         for message in batch.messages {
             let inbound = match convert::decode(message) {
                 Ok(inbound) => inbound,
-                Err(malformed) => match malformed.cost() {
-                    Cost::Connection => return Err(malformed.to_string()),
-                    Cost::Message => {
+                Err(malformed) => match malformed.impact() {
+                    Impact::Connection => return Err(malformed.to_string()),
+                    Impact::Message => {
                         service.view.drops.count_damaged();
                         let reason = malformed.to_string();
                         if dropped.admit(&reason, service.clock.monotonic()) {
@@ -310,14 +322,14 @@ async fn receive(
                         }
                         continue;
                     }
-                    Cost::Replica(group) => {
+                    Impact::Replica(group) => {
                         let reason = format!(
                             "node {} sent data that this node cannot store: {malformed}",
                             remote.node
                         );
                         if dropped.admit(&reason, service.clock.monotonic()) {
                             tracing::error!(
-                                partition = service.view.place_of(group),
+                                partition = service.view.name_of(group),
                                 %reason,
                                 "replica closed"
                             );
@@ -335,25 +347,25 @@ async fn receive(
                 Inbound::Leads { group, news }
                     if news.leader == Some(service.shared.local.identity.node()) =>
                 {
-                    service.view.heard_of_itself(group, news);
+                    service.view.deny_stale_leadership(group, news);
                     continue;
                 }
                 Inbound::Leads { group, news } => {
-                    has_news |= service.view.heard_of_leader(group, news, remote.node);
+                    has_news |= service.view.record_announcement(group, news, remote.node);
                     continue;
                 }
                 Inbound::Applied { index } => {
-                    service.view.heard_of_applied(remote.node, index);
+                    service.view.set_peer_applied(remote.node, index);
                     continue;
                 }
                 Inbound::Closed { groups } => {
-                    service.view.heard_of_closed(remote.node, groups);
+                    service.view.set_peer_closed(remote.node, groups);
                     continue;
                 }
-                Inbound::Alive { boot, sign } => {
+                Inbound::Heartbeat { boot, sign } => {
                     let at = service.clock.now();
                     service.shared.local.identity.heard(remote.node, remote.incarnation, sign.recorded);
-                    service.pulse.tell(PulseEvent::Sign { from: remote.node, boot, sign, at });
+                    service.heartbeat.send(HeartbeatEvent::Sign { from: remote.node, boot, sign, at });
                     continue;
                 }
                 Inbound::Side { group, message, payload } => {

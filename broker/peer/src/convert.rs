@@ -3,8 +3,10 @@
 mod side;
 
 use bytes::{Bytes, BytesMut};
-use raftline_executor::payload::{LeaderNews, PeerBody, PeerMessage};
-use raftline_proto::entry::{EntryError, EntryHeader, EntryInfo, HEADER_BYTES, begins_whole, decode_run};
+use raftline_executor::payload::{LeaderAnnouncement, PeerBody, PeerMessage};
+use raftline_proto::entry::{
+    EntryError, EntryHeader, EntryInfo, HEADER_BYTES, decode_run, starts_with_intact_entry,
+};
 use raftline_proto::ids::{BootId, EntryId, GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::limits::{TERM_MAX, VOTERS_MAX};
 use raftline_proto::payload::{PayloadError, decode_membership, encode_membership};
@@ -13,7 +15,7 @@ use raftline_proto::peer::append_reply::Result as ReplyResult;
 use raftline_proto::peer::group_message::Message as Body;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, Round};
-use raftline_shard::pulse::{Echo, Sign};
+use raftline_shard::heartbeat::{Echo, HeartbeatPayload};
 use raftline_shard::types::{Condition, SideMessage};
 use std::time::Duration;
 
@@ -21,9 +23,9 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) enum Inbound {
     /// A node's heartbeat.
-    Alive { boot: BootId, sign: Sign },
+    Heartbeat { boot: BootId, sign: HeartbeatPayload },
     /// The leader of a group, as far as the sender knows.
-    Leads { group: GroupId, news: LeaderNews },
+    Leads { group: GroupId, news: LeaderAnnouncement },
     /// All of the sender's closed replicas.
     Closed { groups: Vec<GroupId> },
     /// The sender's APIs see the metadata up to and including this entry.
@@ -57,21 +59,21 @@ pub(crate) enum Malformed {
 
 impl Malformed {
     /// Returns how much the error affects. A bad entry never affects other groups.
-    pub(crate) const fn cost(&self) -> Cost {
+    pub(crate) const fn impact(&self) -> Impact {
         match *self {
             Self::NoBody { .. }
             | Self::Missing { .. }
             | Self::OutOfRange { .. }
-            | Self::Membership { .. } => Cost::Connection,
-            Self::Entries { .. } | Self::Misdirected { .. } | Self::NotConsecutive { .. } => Cost::Message,
-            Self::NotUnderstood { group, .. } => Cost::Replica(group),
+            | Self::Membership { .. } => Impact::Connection,
+            Self::Entries { .. } | Self::Misdirected { .. } | Self::NotConsecutive { .. } => Impact::Message,
+            Self::NotUnderstood { group, .. } => Impact::Replica(group),
         }
     }
 }
 
 /// The part that is given up because of a malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cost {
+pub(crate) enum Impact {
     /// The message is dropped, as if the network had lost it. The sender verified the entries when it read them, and
     /// rereads them when no reply arrives.
     Message,
@@ -85,24 +87,26 @@ pub(crate) enum Cost {
 pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
     let group = message.group.0;
     let message = match message.body {
-        PeerBody::Alive(Sign { wall, recorded, deaf, condition, sent, echo }) => Body::Alive(pb::Alive {
-            sent_us: sent.0,
-            echoed_us: echo.map_or(0, |echo| echo.sent.0),
-            held_us: echo.map_or(0, |echo| u64::try_from(echo.held.as_micros()).unwrap_or(u64::MAX)),
-            deaf,
-            boot: boot.0,
-            wall_ms: wall.get(),
-            shards: condition.shards,
-            stuck: condition.stuck,
-            full: condition.full,
-            slow: condition.slow,
-            stopping: condition.stopping,
-            clock_off: condition.clock_off,
-            metadata_closed: condition.metadata_closed,
-            replicas_max: condition.replicas_max,
-            feature_level_max: condition.feature_level_max,
-            recorded,
-        }),
+        PeerBody::Alive(HeartbeatPayload { wall, recorded, deaf, condition, sent, echo }) => {
+            Body::Alive(pb::Alive {
+                sent_us: sent.0,
+                echoed_us: echo.map_or(0, |echo| echo.sent.0),
+                held_us: echo.map_or(0, |echo| u64::try_from(echo.held.as_micros()).unwrap_or(u64::MAX)),
+                deaf,
+                boot: boot.0,
+                wall_ms: wall.get(),
+                shards: condition.shards,
+                stuck: condition.stuck,
+                full: condition.full,
+                slow: condition.slow,
+                stopping: condition.stopping,
+                clock_off: condition.clock_off,
+                metadata_closed: condition.metadata_closed,
+                replicas_max: condition.replicas_max,
+                feature_level_max: condition.feature_level_max,
+                recorded,
+            })
+        }
         PeerBody::Leads(news) => Body::Leads(pb::Leads {
             term: news.term.0,
             leader: news.leader.map(|node| node.0),
@@ -213,9 +217,9 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
                 replicas_max,
                 feature_level_max,
             };
-            Inbound::Alive {
+            Inbound::Heartbeat {
                 boot: BootId(boot),
-                sign: Sign {
+                sign: HeartbeatPayload {
                     wall: Timestamp(wall_ms),
                     recorded,
                     deaf,
@@ -230,7 +234,7 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             let found = in_sync.len() as u64;
             fields.bounded("in_sync", found, VOTERS_MAX as u64)?;
             let (term, leader) = (fields.term(leads.term)?, leads.leader.map(NodeId));
-            Inbound::Leads { group, news: LeaderNews { term, leader, in_sync } }
+            Inbound::Leads { group, news: LeaderAnnouncement { term, leader, in_sync } }
         }
         Body::Applied(applied) => Inbound::Applied { index: fields.index("index", applied.index)? },
         Body::Closed(closed) => Inbound::Closed { groups: closed.groups.into_iter().map(GroupId).collect() },
@@ -280,7 +284,7 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             term: fields.term(body.term)?,
             start: LogStart {
                 previous: fields.entry_id("previous", body.previous)?,
-                offset: Offset(fields.bounded("start_offset", body.start_offset, COORDINATE_MAX)?),
+                offset: Offset(fields.bounded("start_offset", body.start_offset, INDEX_OR_OFFSET_MAX)?),
             },
             membership: match body.membership.is_empty() {
                 true => None,
@@ -313,7 +317,8 @@ impl Fields {
         if body.entries.is_empty() {
             return Ok(Inbound::Raft { group, message, entries: Vec::new(), payload: None });
         }
-        let entries = decode_run(&body.entries).map_err(|error| not_decoded(group, &body.entries, error))?;
+        let entries =
+            decode_run(&body.entries).map_err(|error| classify_entry_error(group, &body.entries, error))?;
         let mut before = previous;
         for entry in &entries {
             let found = entry.header.id;
@@ -333,7 +338,7 @@ impl Fields {
     }
 
     fn index(&self, field: &'static str, found: u64) -> Result<Index, Malformed> {
-        self.bounded(field, found, COORDINATE_MAX).map(Index)
+        self.bounded(field, found, INDEX_OR_OFFSET_MAX).map(Index)
     }
 
     fn entry_id(&self, field: &'static str, found: Option<pb::EntryId>) -> Result<EntryId, Malformed> {
@@ -350,7 +355,7 @@ impl Fields {
 }
 
 /// Classifies a decoding error: either the bytes were corrupted in transit, or another version wrote an intact entry.
-fn not_decoded(group: GroupId, entries: &[u8], error: EntryError) -> Malformed {
+fn classify_entry_error(group: GroupId, entries: &[u8], error: EntryError) -> Malformed {
     let mut rest = entries;
     while let Ok(header) = EntryHeader::decode(rest)
         && let Some((entry, after)) =
@@ -360,7 +365,7 @@ fn not_decoded(group: GroupId, entries: &[u8], error: EntryError) -> Malformed {
     {
         rest = after;
     }
-    if begins_whole(rest) {
+    if starts_with_intact_entry(rest) {
         Malformed::NotUnderstood { group, error }
     } else {
         Malformed::Entries { group, error }
@@ -372,7 +377,7 @@ const fn entry_id(id: EntryId) -> pb::EntryId {
 }
 
 /// The largest accepted index or offset. No real value comes near it, and incrementing a hostile value cannot overflow.
-const COORDINATE_MAX: u64 = i64::MAX.cast_unsigned() - 1;
+const INDEX_OR_OFFSET_MAX: u64 = i64::MAX.cast_unsigned() - 1;
 
 #[cfg(test)]
 mod tests {
@@ -459,11 +464,17 @@ mod tests {
             stopping: true,
         };
         let echo = Some(Echo { sent: Monotonic(70), held: Duration::from_micros(8) });
-        let sign =
-            Sign { wall: Timestamp(-5), recorded: 812, deaf: true, condition, sent: Monotonic(99), echo };
+        let sign = HeartbeatPayload {
+            wall: Timestamp(-5),
+            recorded: 812,
+            deaf: true,
+            condition,
+            sent: Monotonic(99),
+            echo,
+        };
         let body = PeerBody::Alive(sign.clone());
         let alive = encode(PeerMessage { group: GroupId::COORDINATOR, body }, BOOT);
-        let Inbound::Alive { boot: BOOT, sign: come } = decode(alive).unwrap() else {
+        let Inbound::Heartbeat { boot: BOOT, sign: come } = decode(alive).unwrap() else {
             panic!("not a heartbeat")
         };
         assert_eq!(come, sign);
@@ -494,7 +505,7 @@ mod tests {
         ];
         for (part, expected) in cases {
             let malformed = through_the_wire(append(id(4, 9)), vec![part]).unwrap_err();
-            assert_eq!(malformed.cost(), Cost::Message);
+            assert_eq!(malformed.impact(), Impact::Message);
             let found = malformed.to_string();
             assert!(found.contains(expected) && found.contains("group 7"), "{found}");
         }
@@ -513,10 +524,10 @@ mod tests {
             newer[at] = 99;
             let parts = vec![good.clone(), sealed(newer.clone())];
             let malformed = through_the_wire(append(id(4, 9)), parts).unwrap_err();
-            assert_eq!(malformed.cost(), Cost::Replica(GROUP), "{malformed}");
+            assert_eq!(malformed.impact(), Impact::Replica(GROUP), "{malformed}");
             let parts = vec![good.clone(), Bytes::from(newer)];
             let malformed = through_the_wire(append(id(4, 9)), parts).unwrap_err();
-            assert_eq!(malformed.cost(), Cost::Message, "{malformed}");
+            assert_eq!(malformed.impact(), Impact::Message, "{malformed}");
         }
     }
 

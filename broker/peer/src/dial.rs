@@ -1,19 +1,19 @@
 //! The outgoing connections to one peer: opens them, reconnects when they break, and reports their state to the
 //! heartbeat thread.
 
-mod line;
+mod connection;
 
-pub use line::chain;
+pub use connection::error_chain;
 
 use super::handshake::Remote;
 use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
-use super::{SharedPeers, Unwanted, convert};
+use super::{Rejection, SharedPeers, convert};
 use crate::limits;
-use line::Line;
+use connection::OutboundConnection;
 use raftline_common::clock::Clock;
-use raftline_common::log_limit::OnceEach;
-use raftline_engine::threads::pulse::{PulseEvent, PulseLine};
+use raftline_common::log_limit::KeyedLogLimit;
+use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
 use raftline_proto::ids::NodeId;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_verdict::Verdict;
@@ -34,12 +34,12 @@ pub(crate) struct Dialler {
     peer: NodeId,
     /// The address of the latest attempt.
     address: String,
-    pulse: PulseLine,
+    heartbeat: HeartbeatSender,
     clock: Clock,
     /// The state that was last reported to the heartbeat thread.
-    told: ReportedLink,
+    reported: ReportedLink,
     /// The errors logged since the last successful connection.
-    logged: OnceEach,
+    logged: KeyedLogLimit,
     reach: Reach,
     began: Monotonic,
 }
@@ -60,25 +60,25 @@ enum Reach {
     /// Never reached, and logged as unreachable.
     Missed,
     /// Reached at least once.
-    Was,
+    Reached,
 }
 
 /// The reason why a connection attempt failed or a connection ended.
 #[derive(Debug)]
-enum Ended {
+enum LinkFailure {
     /// No peer answered.
-    NotReached { error: String, found: Found },
+    NotReached { error: String, found: AddressState },
     /// The peer rejected this node.
     Refused(Refusal),
     /// This node rejected the peer.
-    Unfit(String),
+    PeerRejected(String),
     /// An established connection broke.
     Broke(String),
 }
 
 /// The finding at an address where no peer answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum AddressState {
     /// No host answers.
     Nothing,
     /// The host refused the connection.
@@ -89,27 +89,29 @@ enum Found {
     NoFrames,
 }
 
-impl Ended {
+impl LinkFailure {
     /// Returns whether the peer is not at this address, so that its other address should be tried.
-    fn is_vacant(&self) -> bool {
+    fn is_wrong_address(&self) -> bool {
         match self {
-            Self::NotReached { found, .. } => matches!(found, Found::Nothing | Found::ClosedPort),
+            Self::NotReached { found, .. } => {
+                matches!(found, AddressState::Nothing | AddressState::ClosedPort)
+            }
             Self::Refused(refusal) => refusal.reason() == RefusalReason::NotTheReceiver,
-            Self::Unfit(_) | Self::Broke(_) => false,
+            Self::PeerRejected(_) | Self::Broke(_) => false,
         }
     }
 }
 
 impl Dialler {
-    pub(crate) fn new(shared: Arc<SharedPeers>, peer: NodeId, pulse: PulseLine, clock: Clock) -> Self {
-        let (logged, began) = (OnceEach::new(limits::PEER_LINE_EVERY), clock.monotonic());
+    pub(crate) fn new(shared: Arc<SharedPeers>, peer: NodeId, pulse: HeartbeatSender, clock: Clock) -> Self {
+        let (logged, began) = (KeyedLogLimit::new(limits::PEER_LOG_INTERVAL), clock.monotonic());
         Self {
             shared,
             peer,
             address: String::new(),
-            pulse,
+            heartbeat: pulse,
             clock,
-            told: ReportedLink::Nothing,
+            reported: ReportedLink::Nothing,
             logged,
             reach: Reach::Never,
             began,
@@ -119,7 +121,7 @@ impl Dialler {
     /// Maintains the connections until the peer is removed.
     pub(crate) async fn run(mut self, known: Arc<KnownPeer>) {
         if known.gone.run_until_cancelled(Box::pin(self.keep_connected(&known))).await.is_none() {
-            self.tell(ReportedLink::ProcessGone);
+            self.notify_heartbeat(ReportedLink::ProcessGone);
         }
     }
 
@@ -128,89 +130,90 @@ impl Dialler {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(backoff) => {}
-                () = known.bell.notified() => {}
+                () = known.reconnect.notified() => {}
             }
             let began = self.clock.monotonic();
-            let ended = self.session_where_it_is(known).await;
+            let ended = self.session_with_fallback(known).await;
             let lived = self.clock.monotonic().since(began);
             self.report(&ended);
             // Retry immediately after a long-lived connection breaks. The result shows whether the peer's process has
             // exited.
             backoff = match ended {
-                Ended::Broke(_) if lived > limits::PEER_BACKOFF_MAX => Duration::ZERO,
+                LinkFailure::Broke(_) if lived > limits::PEER_BACKOFF_MAX => Duration::ZERO,
                 _ => (backoff * 2).clamp(limits::PEER_BACKOFF_MIN, limits::PEER_BACKOFF_MAX),
             };
         }
     }
 
     /// Runs a session at the address that last worked, and falls back to the peer's other address.
-    async fn session_where_it_is(&mut self, known: &KnownPeer) -> Ended {
+    async fn session_with_fallback(&mut self, known: &KnownPeer) -> LinkFailure {
         self.address = known.address();
         let first = self.session().await;
-        if !first.is_vacant() || !known.turn_to_other_address() {
+        if !first.is_wrong_address() || !known.switch_address() {
             return first;
         }
-        if self.reach == Reach::Was {
+        if self.reach == Reach::Reached {
             // Report the loss now. An attempt at the other address may take until its timeout.
             self.report(&first);
         }
         let before = std::mem::replace(&mut self.address, known.address());
         let second = self.session().await;
-        if !second.is_vacant() {
+        if !second.is_wrong_address() {
             return second;
         }
-        known.turn_to_other_address();
+        known.switch_address();
         self.address = before;
         first
     }
 
     /// Opens both connections, performs the handshakes, and returns when either connection ends.
-    async fn session(&mut self) -> Ended {
+    async fn session(&mut self) -> LinkFailure {
         let (mut control, mut bulk) = match self.links().await {
             Ok(links) => links,
-            Err(ended @ Ended::NotReached { found: Found::NoFrames, .. }) => {
-                let diagnosis = line::diagnose(&self.shared.connector, self.peer, &self.address);
+            Err(ended @ LinkFailure::NotReached { found: AddressState::NoFrames, .. }) => {
+                let diagnosis = connection::diagnose(&self.shared.connector, self.peer, &self.address);
                 return Box::pin(diagnosis).await.unwrap_or(ended);
             }
             Err(ended) => return ended,
         };
         if control.remote != bulk.remote {
-            return Ended::Broke("the peer restarted between two handshakes".to_owned());
+            return LinkFailure::Broke("the peer restarted between two handshakes".to_owned());
         }
         control.open(control.remote);
         bulk.open(bulk.remote);
-        self.shared.let_in.store(true, Ordering::Release);
+        self.shared.was_accepted.store(true, Ordering::Release);
         self.shared.update(self.peer, |state| {
             state.connected = true;
             state.process_gone = false;
         });
-        self.tell(ReportedLink::Connected);
-        self.logged = OnceEach::new(limits::PEER_LINE_EVERY);
-        self.reach = Reach::Was;
+        self.notify_heartbeat(ReportedLink::Connected);
+        self.logged = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
+        self.reach = Reach::Reached;
         tracing::info!(
             peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation,
             boot = %control.remote.boot, protocol = control.remote.protocol, "connected to peer"
         );
         tokio::select! {
-            ended = control.over() => ended,
-            ended = bulk.over() => ended,
+            ended = control.run_until_closed() => ended,
+            ended = bulk.run_until_closed() => ended,
         }
     }
 
     /// Opens the control and bulk connections and completes both handshakes.
-    async fn links(&self) -> Result<(Link, Link), Ended> {
-        let connect = || line::connect(&self.shared.connector, self.peer, &self.address);
+    async fn links(&self) -> Result<(Link, Link), LinkFailure> {
+        let connect = || connection::connect(&self.shared.connector, self.peer, &self.address);
         let (bulk, control) = tokio::try_join!(connect(), connect())?;
         tokio::try_join!(
-            self.introduce(ConnectionClass::Control, control),
-            self.introduce(ConnectionClass::Bulk, bulk)
+            self.handshake(ConnectionClass::Control, control),
+            self.handshake(ConnectionClass::Bulk, bulk)
         )
     }
 
     /// Sends the hello on a new connection, and checks the peer's verdict.
-    async fn introduce(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, Ended> {
-        let queue = self.shared.known.lend(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
-        let queue = queue.ok_or_else(|| Ended::Unfit("it is not a peer of this node".to_owned()))?;
+    async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
+        let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
+        let queue =
+            queue.ok_or_else(|| LinkFailure::PeerRejected("it is not a peer of this node".to_owned()))?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
         let remote = Arc::new(std::sync::OnceLock::new());
         let frames = Frames {
@@ -220,39 +223,41 @@ impl Dialler {
             connection: guard.connection,
             remote: Arc::clone(&remote),
         };
-        let Ok(called) = timeout(limits::PEER_HANDSHAKE_TIMEOUT, Line::call(socket, class, frames)).await
+        let Ok(called) =
+            timeout(limits::PEER_HANDSHAKE_TIMEOUT, OutboundConnection::handshake(socket, class, frames))
+                .await
         else {
             let error = "the handshake timed out".to_owned();
-            return Err(Ended::NotReached { error, found: Found::Listener });
+            return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
         };
         let (line, verdict) = called?;
         let welcome = match verdict.verdict {
             Some(Verdict::Welcome(welcome)) => welcome,
-            Some(Verdict::Refusal(refusal)) => return Err(Ended::Refused(refusal)),
+            Some(Verdict::Refusal(refusal)) => return Err(LinkFailure::Refused(refusal)),
             None => {
                 let error = "the handshake ended without a verdict".to_owned();
-                return Err(Ended::NotReached { error, found: Found::Listener });
+                return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
             }
         };
         let shared = Arc::clone(&self.shared);
         let peer = self.peer;
         // The first handshake with a disk writes the identity file.
-        let judged = tokio::task::spawn_blocking(move || shared.local.judge_welcome(peer, &welcome)).await;
+        let judged = tokio::task::spawn_blocking(move || shared.local.check_welcome(peer, &welcome)).await;
         let judged = judged.unwrap_or_else(|error| Err(error.to_string()));
-        let met = judged.map_err(Ended::Unfit)?;
+        let met = judged.map_err(LinkFailure::PeerRejected)?;
         Ok(Link { guard, line, remote: met, frames_remote: remote })
     }
 
     /// Reports a failure to the heartbeat thread, the log and the peer's status. Also handles a rejection of this node.
-    fn report(&mut self, ended: &Ended) {
+    fn report(&mut self, ended: &LinkFailure) {
         let (text, told) = match ended {
-            Ended::NotReached { error, found: Found::ClosedPort } => {
+            LinkFailure::NotReached { error, found: AddressState::ClosedPort } => {
                 (error.clone(), ReportedLink::ProcessGone)
             }
-            Ended::NotReached { error, .. } => (error.clone(), ReportedLink::Broken),
-            Ended::Refused(refusal) => (refusal.message.clone(), ReportedLink::Broken),
-            Ended::Unfit(message) => (message.clone(), ReportedLink::Broken),
-            Ended::Broke(error) => (error.clone(), ReportedLink::Broken),
+            LinkFailure::NotReached { error, .. } => (error.clone(), ReportedLink::Broken),
+            LinkFailure::Refused(refusal) => (refusal.message.clone(), ReportedLink::Broken),
+            LinkFailure::PeerRejected(message) => (message.clone(), ReportedLink::Broken),
+            LinkFailure::Broke(error) => (error.clone(), ReportedLink::Broken),
         };
         self.shared.update(self.peer, |state| {
             state.connected = false;
@@ -260,9 +265,9 @@ impl Dialler {
             // A timeout says nothing about the process, so it does not clear the flag.
             state.process_gone |= told == ReportedLink::ProcessGone;
         });
-        self.tell(told);
+        self.notify_heartbeat(told);
         self.log(ended, text);
-        if let Ended::Refused(refusal) = ended {
+        if let LinkFailure::Refused(refusal) = ended {
             let identity = &self.shared.local.identity;
             let own_fault = match refusal.reason() {
                 RefusalReason::OtherCluster | RefusalReason::SenderIncarnation => true,
@@ -272,19 +277,19 @@ impl Dialler {
             };
             if refusal.reason() == RefusalReason::OldCopy {
                 self.shared.refuse_directory(refusal.message.clone());
-            } else if own_fault && !self.shared.let_in.load(Ordering::Acquire) {
+            } else if own_fault && !self.shared.was_accepted.load(Ordering::Acquire) {
                 let message = refusal.message.clone();
-                self.shared.refused.send_replace(Some(Unwanted { message, is_old_copy: false }));
+                self.shared.refused.send_replace(Some(Rejection { message, is_old_copy: false }));
             }
         }
     }
 
     /// Logs a failure, with a rate limit for identical messages.
-    fn log(&mut self, ended: &Ended, text: String) {
+    fn log(&mut self, ended: &LinkFailure, text: String) {
         let (peer, address) = (self.peer, &self.address);
         let now = self.clock.monotonic();
         let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
-        if matches!(ended, Ended::NotReached { .. }) && self.reach == Reach::Never && is_starting {
+        if matches!(ended, LinkFailure::NotReached { .. }) && self.reach == Reach::Never && is_starting {
             tracing::debug!(%peer, %address, error = %text, "peer is not reachable yet");
             return;
         }
@@ -293,40 +298,42 @@ impl Dialler {
         }
         match ended {
             // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
-            Ended::NotReached { .. } if self.reach == Reach::Never => {
+            LinkFailure::NotReached { .. } if self.reach == Reach::Never => {
                 tracing::warn!(%peer, %address, error = %text, "peer cannot be reached: retrying");
                 self.reach = Reach::Missed;
             }
-            Ended::NotReached { .. } => {
+            LinkFailure::NotReached { .. } => {
                 tracing::debug!(%peer, %address, error = %text, "peer cannot be reached");
             }
             // If the rejection persists, this broker stops and logs the reason.
-            Ended::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
+            LinkFailure::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
                 tracing::warn!(%peer, %address, reason = %text, "refused by peer")
             }
-            Ended::Refused(_) => tracing::error!(%peer, %address, reason = %text, "refused by peer"),
-            Ended::Unfit(_) => tracing::error!(%peer, %address, reason = %text, "peer refused"),
-            Ended::Broke(_) => tracing::info!(%peer, %address, error = %text, "connection to peer lost"),
+            LinkFailure::Refused(_) => tracing::error!(%peer, %address, reason = %text, "refused by peer"),
+            LinkFailure::PeerRejected(_) => tracing::error!(%peer, %address, reason = %text, "peer refused"),
+            LinkFailure::Broke(_) => {
+                tracing::info!(%peer, %address, error = %text, "connection to peer lost")
+            }
         }
     }
 
-    fn tell(&mut self, told: ReportedLink) {
+    fn notify_heartbeat(&mut self, told: ReportedLink) {
         // A peer whose process has exited keeps that state until it reconnects. Later timeouts are not reported.
-        let news = match (self.told, told) {
+        let news = match (self.reported, told) {
             (_, ReportedLink::Connected) => true,
-            (ReportedLink::Connected, _) | (_, ReportedLink::ProcessGone) => self.told != told,
+            (ReportedLink::Connected, _) | (_, ReportedLink::ProcessGone) => self.reported != told,
             (_, ReportedLink::Nothing | ReportedLink::Broken) => false,
         };
         if !news {
             return;
         }
-        self.told = told;
+        self.reported = told;
         let peer = self.peer;
         let at = self.clock.monotonic();
-        self.pulse.tell(match told {
-            ReportedLink::Connected => PulseEvent::Connected { peer, at },
-            ReportedLink::Nothing | ReportedLink::Broken => PulseEvent::Disconnected { peer, at },
-            ReportedLink::ProcessGone => PulseEvent::Refused { peer },
+        self.heartbeat.send(match told {
+            ReportedLink::Connected => HeartbeatEvent::Connected { peer, at },
+            ReportedLink::Nothing | ReportedLink::Broken => HeartbeatEvent::Disconnected { peer, at },
+            ReportedLink::ProcessGone => HeartbeatEvent::Refused { peer },
         });
     }
 }
@@ -334,7 +341,7 @@ impl Dialler {
 /// A connection whose handshake succeeded.
 struct Link {
     guard: QueueGuard,
-    line: Line,
+    line: OutboundConnection,
     remote: Remote,
     frames_remote: Arc<std::sync::OnceLock<Remote>>,
 }
@@ -347,11 +354,11 @@ impl Link {
     }
 
     /// Drives the connection until it ends.
-    async fn over(&mut self) -> Ended {
+    async fn run_until_closed(&mut self) -> LinkFailure {
         match self.line.verdict().await {
-            Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => Ended::Refused(refusal),
-            Ok(_) => Ended::Broke("a second verdict on one connection".to_owned()),
-            Err(why) => Ended::Broke(why),
+            Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => LinkFailure::Refused(refusal),
+            Ok(_) => LinkFailure::Broke("a second verdict on one connection".to_owned()),
+            Err(why) => LinkFailure::Broke(why),
         }
     }
 }

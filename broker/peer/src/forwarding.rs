@@ -1,10 +1,10 @@
 //! The gRPC client with which a broker sends requests to another broker: the `Forwarding` service and
 //! `Peer.Coordinate`.
 
-use super::{coordinate, group_requests};
+use super::{controller_requests, group_requests};
 use crate::limits;
 use raftline_config::security::PeerConnector;
-use raftline_engine::threads::coordinator::Refused;
+use raftline_engine::threads::controller::Refused;
 use raftline_executor::readmission::ReplicaTerms;
 use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, GroupType, ListGroups,
@@ -20,7 +20,7 @@ use raftline_proto::peer::peer_client::PeerClient;
 use raftline_proto::peer::transfer_leadership_reply::Outcome;
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_shard::config::Joined;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
+use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
@@ -42,7 +42,7 @@ pub enum NoAnswer {
     /// The broker rejected the request, with this reason, and did nothing.
     Refused(String),
     /// The call failed. The request may have been executed.
-    Silent(Status),
+    OutcomeUnknown(Status),
 }
 
 impl From<Status> for NoAnswer {
@@ -50,7 +50,7 @@ impl From<Status> for NoAnswer {
         match status.code() {
             Code::Unimplemented | Code::InvalidArgument => Self::Unsupported,
             Code::FailedPrecondition | Code::PermissionDenied => Self::Refused(status.message().to_owned()),
-            _ => Self::Silent(status),
+            _ => Self::OutcomeUnknown(status),
         }
     }
 }
@@ -78,10 +78,10 @@ pub struct Members {
 
 /// The outcome of a request to start a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandOver {
+pub enum TransferOutcome {
     Begun,
     /// No other eligible replica is up.
-    Nobody,
+    NoCandidate,
     /// This broker does not lead the partition.
     NotLeader,
     /// The broker is overloaded, and did nothing.
@@ -90,13 +90,13 @@ pub enum HandOver {
 
 /// A gRPC connection to another broker.
 #[derive(Clone)]
-pub struct OtherBroker {
+pub struct RemoteBroker {
     channel: Channel,
     /// This broker's cluster name. A broker of another cluster rejects every request.
     cluster_name: String,
 }
 
-impl OtherBroker {
+impl RemoteBroker {
     /// Connects eagerly. A failure here means that no request was sent, whereas a call that fails later may have been
     /// executed.
     ///
@@ -116,14 +116,14 @@ impl OtherBroker {
     ///
     /// # Errors
     /// Fails if there is no response. The outcome is then unknown.
-    pub async fn coordinate(
+    pub async fn send_command(
         self,
-        command: CoordinatorCommand,
-    ) -> Result<Result<CoordinatorReply, Refused>, Status> {
-        let request = coordinate::request(self.cluster_name, command);
+        command: ControllerCommand,
+    ) -> Result<Result<ControllerReply, Refused>, Status> {
+        let request = controller_requests::encode_command(self.cluster_name, command);
         let mut client = PeerClient::new(self.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let reply = client.coordinate(timed(request)).await?.into_inner();
-        coordinate::decided(reply).ok_or_else(unknown)
+        controller_requests::decode_reply(reply).ok_or_else(unknown)
     }
 
     /// Sends a consumer group request to the group's presumed coordinator.
@@ -131,12 +131,12 @@ impl OtherBroker {
     /// # Errors
     /// [`NoAnswer`] says whether the request may have been executed.
     pub async fn ask_group(self, request: GroupRequest) -> Result<GroupAnswer, NoAnswer> {
-        let Some(request) = group_requests::request(self.cluster_name, request) else {
+        let Some(request) = group_requests::encode_request(self.cluster_name, request) else {
             return Ok(GroupAnswer { answer: Err(GroupError::NotCoordinator), coordinator: None });
         };
         let reply = client(self.channel).ask_consumer_group(timed(request)).await?.into_inner();
         let coordinator = reply.coordinator.map(NodeId);
-        let answer = group_requests::answer(reply).ok_or_else(unknown)?;
+        let answer = group_requests::decode_reply(reply).ok_or_else(unknown)?;
         Ok(GroupAnswer { answer, coordinator })
     }
 
@@ -168,7 +168,7 @@ impl OtherBroker {
             }
             reply => reply?.into_inner(),
         };
-        let groups = reply.groups.into_iter().map(group_requests::listed).collect();
+        let groups = reply.groups.into_iter().map(group_requests::decode_listing).collect();
         Ok(CoordinatedGroups { groups, partitions: reply.partitions })
     }
 
@@ -176,15 +176,19 @@ impl OtherBroker {
     ///
     /// # Errors
     /// Fails if there is no response. The transfer may have started.
-    pub async fn transfer_leadership(self, group: GroupId, to: Option<NodeId>) -> Result<HandOver, Status> {
+    pub async fn transfer_leadership(
+        self,
+        group: GroupId,
+        to: Option<NodeId>,
+    ) -> Result<TransferOutcome, Status> {
         let (cluster_name, to) = (self.cluster_name, to.map(|node| node.0));
         let request = pb::TransferLeadershipRequest { cluster_name, group: group.0, to };
         let reply = client(self.channel).transfer_leadership(timed(request)).await?.into_inner();
         Ok(match reply.outcome.ok_or_else(unknown)? {
-            Outcome::Begun(_) => HandOver::Begun,
-            Outcome::Nobody(_) => HandOver::Nobody,
-            Outcome::NotLeader(_) => HandOver::NotLeader,
-            Outcome::Busy(_) => HandOver::Busy,
+            Outcome::Begun(_) => TransferOutcome::Begun,
+            Outcome::Nobody(_) => TransferOutcome::NoCandidate,
+            Outcome::NotLeader(_) => TransferOutcome::NotLeader,
+            Outcome::Busy(_) => TransferOutcome::Busy,
         })
     }
 
@@ -235,9 +239,9 @@ impl OtherBroker {
         let reply = client(self.channel).describe_members(timed(request)).await?.into_inner();
         Ok(Members {
             founders: reply.founders.into_iter().map(NodeId).collect(),
-            brokers: reply.brokers.into_iter().map(coordinate::registered).collect(),
+            brokers: reply.brokers.into_iter().map(controller_requests::decode_broker).collect(),
             feature_level: reply.feature_level,
-            joined: reply.joined.map(coordinate::get_joined),
+            joined: reply.joined.map(controller_requests::get_joined),
         })
     }
 
@@ -263,7 +267,7 @@ impl OtherBroker {
 /// Returns true if a broker of the first release answers at `address`. That release has neither TLS nor the `Forwarding` service.
 pub async fn runs_first_release(address: &str, cluster_name: String) -> bool {
     let ask = async {
-        let broker = OtherBroker::connect(&PeerConnector::default(), address, cluster_name).await.ok()?;
+        let broker = RemoteBroker::connect(&PeerConnector::default(), address, cluster_name).await.ok()?;
         broker.read_ends(&[]).await.err()
     };
     let refusal = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
@@ -277,7 +281,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<CoordinatedGroups, Status> {
     let ListGroups { states, types } = list;
     let mut request = timed(ListConsumerGroupsRequest { states, types });
-    request.metadata_mut().insert(PASSED_ON, MetadataValue::from_static("1"));
+    request.metadata_mut().insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
     let mut client = BrokerClient::new(broker).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let reply = client.list_consumer_groups(request).await?.into_inner();
     let groups = reply.groups.into_iter().map(|group| GroupListing {
@@ -295,18 +299,18 @@ async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<Coord
 }
 
 /// The header of a public API request that another broker forwarded. The receiver answers it from its own state.
-pub const PASSED_ON: &str = "raftline-passed-on";
+pub const FORWARDED_HEADER: &str = "raftline-passed-on";
 
-/// The header that accompanies [`PASSED_ON`] with the original client's host.
+/// The header that accompanies [`FORWARDED_HEADER`] with the original client's host.
 pub const CLIENT_HOST: &str = "raftline-client-host";
 
 /// Converts the outcome of a leadership transfer request to its reply.
-pub fn hand_over(done: HandOver) -> pb::TransferLeadershipReply {
+pub fn encode_transfer_outcome(done: TransferOutcome) -> pb::TransferLeadershipReply {
     let outcome = match done {
-        HandOver::Begun => Outcome::Begun(pb::Done {}),
-        HandOver::Nobody => Outcome::Nobody(pb::Done {}),
-        HandOver::NotLeader => Outcome::NotLeader(pb::Done {}),
-        HandOver::Busy => Outcome::Busy(pb::Done {}),
+        TransferOutcome::Begun => Outcome::Begun(pb::Done {}),
+        TransferOutcome::NoCandidate => Outcome::Nobody(pb::Done {}),
+        TransferOutcome::NotLeader => Outcome::NotLeader(pb::Done {}),
+        TransferOutcome::Busy => Outcome::Busy(pb::Done {}),
     };
     pb::TransferLeadershipReply { outcome: Some(outcome) }
 }

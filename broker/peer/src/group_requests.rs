@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Encodes a request. Returns `None` for requests that are never forwarded: classic members find their coordinator
 /// themselves, and listing has its own call.
-pub(crate) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::ConsumerGroupRequest> {
+pub(crate) fn encode_request(cluster_name: String, asked: GroupRequest) -> Option<pb::ConsumerGroupRequest> {
     let request = match asked {
         GroupRequest::ConsumerHeartbeat(beat) => Request::ConsumerHeartbeat(pb::ConsumerHeartbeat {
             group: beat.group,
@@ -72,7 +72,7 @@ pub(crate) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::C
 /// Decodes a request. Returns `None` if it is invalid or unknown to this version.
 ///
 /// `topic_filter` builds the filter of the client whose heartbeat was forwarded.
-pub fn asked(
+pub fn decode_request(
     request: pb::ConsumerGroupRequest,
     topic_filter: impl FnOnce(&Arc<str>, Option<IpAddr>) -> Option<TopicFilter>,
 ) -> Option<GroupRequest> {
@@ -123,7 +123,7 @@ pub fn asked(
 
 /// Encodes a response, with the group's coordinator if that is another broker. Returns `None` for responses to requests
 /// that are never forwarded.
-pub fn reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::ConsumerGroupReply> {
+pub fn encode_reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::ConsumerGroupReply> {
     let reply = match answer {
         Err(error) => Reply::Refused(refusal(error)),
         Ok(GroupResponse::Done) => Reply::Done(pb::Done {}),
@@ -176,7 +176,7 @@ pub fn reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::Consumer
 }
 
 /// Decodes a response. Returns `None` if it is invalid or unknown to this version.
-pub(crate) fn answer(reply: pb::ConsumerGroupReply) -> Option<Answer> {
+pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
     let response = match reply.reply? {
         Reply::Refused(refused) => return Some(Err(error(refused)?)),
         Reply::Done(_) => GroupResponse::Done,
@@ -240,7 +240,7 @@ pub(crate) fn answer(reply: pb::ConsumerGroupReply) -> Option<Answer> {
     Some(Ok(response))
 }
 
-pub fn listing(group: GroupListing) -> pb::ConsumerGroupListing {
+pub fn encode_listing(group: GroupListing) -> pb::ConsumerGroupListing {
     pb::ConsumerGroupListing {
         group: group.group,
         protocol_type: group.protocol_type,
@@ -250,7 +250,7 @@ pub fn listing(group: GroupListing) -> pb::ConsumerGroupListing {
     }
 }
 
-pub(crate) fn listed(group: pb::ConsumerGroupListing) -> GroupListing {
+pub(crate) fn decode_listing(group: pb::ConsumerGroupListing) -> GroupListing {
     GroupListing {
         group: group.group,
         protocol_type: group.protocol_type,
@@ -427,13 +427,13 @@ mod tests {
             GroupRequest::ConsumerDescribe { group: name("g") },
         ];
         for sent in requests {
-            let passed = request(name("test"), sent.clone()).expect("the request can be forwarded");
+            let passed = encode_request(name("test"), sent.clone()).expect("the request can be forwarded");
             assert_eq!(
-                (passed.cluster_name.as_str(), asked(passed.clone(), filter_of)),
+                (passed.cluster_name.as_str(), decode_request(passed.clone(), filter_of)),
                 ("test", Some(sent))
             );
         }
-        assert_eq!(asked(pb::ConsumerGroupRequest::default(), filter_of), None);
+        assert_eq!(decode_request(pb::ConsumerGroupRequest::default(), filter_of), None);
     }
 
     #[test]
@@ -493,15 +493,15 @@ mod tests {
             }),
         ];
         for given in responses.into_iter().map(Ok).chain(refusals.map(Err)) {
-            let told = reply(given.clone(), Some(NodeId(2))).expect("the response can be encoded");
-            assert_eq!((told.coordinator, answer(told.clone())), (Some(2), Some(given)));
+            let told = encode_reply(given.clone(), Some(NodeId(2))).expect("the response can be encoded");
+            assert_eq!((told.coordinator, decode_reply(told.clone())), (Some(2), Some(given)));
         }
-        assert_eq!(answer(pb::ConsumerGroupReply::default()), None);
+        assert_eq!(decode_reply(pb::ConsumerGroupReply::default()), None);
         for group_type in [GroupType::Classic, GroupType::Consumer] {
             let group = name("g");
             let found =
                 GroupListing { group, protocol_type: name("p"), state: name("Dead"), group_type, members: 3 };
-            assert_eq!(listed(listing(found.clone())), found);
+            assert_eq!(decode_listing(encode_listing(found.clone())), found);
         }
     }
 }

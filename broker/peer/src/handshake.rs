@@ -5,7 +5,7 @@
 //! and must be the same in every later handshake.
 
 use super::known::KnownPeers;
-use raftline_identity::{Identity, Meeting, Outdated, Start};
+use raftline_identity::{Identity, PeerDiskStatus, Rollback, StartStamp};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, NodeId};
 use raftline_proto::peer::{Hello, Refusal, RefusalReason, Welcome};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
@@ -70,27 +70,27 @@ impl Local {
     }
 
     /// Checks a caller's hello. Blocks on the disk to record a new disk or start of the caller durably.
-    pub(crate) fn judge(&self, hello: &Hello) -> Result<Remote, Refusal> {
+    pub(crate) fn check_hello(&self, hello: &Hello) -> Result<Remote, Refusal> {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
-        let Some(protocol) = spoken_by_both(&theirs) else {
+        let Some(protocol) = negotiate_version(&theirs) else {
             let text = format!(
                 "it speaks protocol version {}, this node speaks {}: the versions are incompatible; run the \
                  same version of Raftline on both",
-                shown(&theirs),
-                shown(&PROTOCOL_VERSIONS)
+                format_versions(&theirs),
+                format_versions(&PROTOCOL_VERSIONS)
             );
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
         };
-        self.judge_cluster(hello)?;
-        if let Some(text) = self.outdated(NodeId(hello.from_node), hello.feature_level_max) {
+        self.check_cluster(hello)?;
+        if let Some(text) = self.feature_level_error(NodeId(hello.from_node), hello.feature_level_max) {
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
         }
-        self.judge_receiver(hello)?;
-        self.judge_sender(hello, protocol)
+        self.check_receiver(hello)?;
+        self.check_sender(hello, protocol)
     }
 
     /// Returns an error message if the node does not support the cluster's feature level.
-    fn outdated(&self, node: NodeId, feature_level_max: u32) -> Option<String> {
+    fn feature_level_error(&self, node: NodeId, feature_level_max: u32) -> Option<String> {
         // Versions that report no level support level 1.
         let (known, level) = (feature_level_max.max(1), self.identity.feature_level());
         (known < level).then(|| {
@@ -101,7 +101,7 @@ impl Local {
         })
     }
 
-    fn judge_cluster(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn check_cluster(&self, hello: &Hello) -> Result<(), Refusal> {
         let ours = self.identity.cluster_name();
         if hello.cluster_name != ours {
             let text = format!(
@@ -131,7 +131,7 @@ impl Local {
         }
     }
 
-    fn judge_receiver(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn check_receiver(&self, hello: &Hello) -> Result<(), Refusal> {
         let node = self.identity.node();
         if hello.to_node != node.0 {
             let text = format!(
@@ -152,7 +152,7 @@ impl Local {
         Ok(())
     }
 
-    fn judge_sender(&self, hello: &Hello, protocol: u32) -> Result<Remote, Refusal> {
+    fn check_sender(&self, hello: &Hello, protocol: u32) -> Result<Remote, Refusal> {
         let from = NodeId(hello.from_node);
         let found = Incarnation(hello.from_incarnation);
         if from == self.identity.node() {
@@ -176,17 +176,17 @@ impl Local {
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
         let boot = BootId(hello.from_boot);
-        let start = Start { number: hello.from_starts, boot, recorded: hello.from_recorded };
-        match self.identity.meet(from, found, start) {
-            Ok(Meeting::Known) => {}
-            Ok(Meeting::First) => {
+        let start = StartStamp { number: hello.from_starts, boot, recorded: hello.from_recorded };
+        match self.identity.check_peer(from, found, start) {
+            Ok(PeerDiskStatus::Known) => {}
+            Ok(PeerDiskStatus::First) => {
                 tracing::info!(peer = %from, incarnation = %found, "recorded a new peer's disk id")
             }
-            Ok(Meeting::Other { known }) => {
+            Ok(PeerDiskStatus::Other { known }) => {
                 let text = other_disk(from, known, found);
                 return Err(self.refusal(RefusalReason::SenderIncarnation, hello, text));
             }
-            Ok(Meeting::Older(outdated)) => {
+            Ok(PeerDiskStatus::RolledBack(outdated)) => {
                 let text = old_copy(from, outdated);
                 return Err(self.refusal(RefusalReason::OldCopy, hello, text));
             }
@@ -209,7 +209,7 @@ impl Local {
     }
 
     /// Checks the welcome of the node that was dialled, and records its disk like a caller's.
-    pub(crate) fn judge_welcome(&self, dialled: NodeId, welcome: &Welcome) -> Result<Remote, String> {
+    pub(crate) fn check_welcome(&self, dialled: NodeId, welcome: &Welcome) -> Result<Remote, String> {
         let node = NodeId(welcome.node);
         let found = Incarnation(welcome.incarnation);
         if node != dialled {
@@ -225,7 +225,7 @@ impl Local {
             }
             _ => {}
         }
-        if let Some(text) = self.outdated(node, welcome.feature_level_max) {
+        if let Some(text) = self.feature_level_error(node, welcome.feature_level_max) {
             return Err(text);
         }
         let protocol = match welcome.protocol_version {
@@ -234,36 +234,36 @@ impl Local {
             told => told,
         };
         if !PROTOCOL_VERSIONS.contains(&protocol) {
-            let ours = shown(&PROTOCOL_VERSIONS);
+            let ours = format_versions(&PROTOCOL_VERSIONS);
             return Err(format!(
                 "node {node} chose protocol version {protocol}, but this node supports {ours}"
             ));
         }
         let boot = BootId(welcome.boot);
-        let start = Start { number: welcome.starts, boot, recorded: welcome.recorded };
-        match self.identity.meet(node, found, start) {
-            Ok(Meeting::Known) => {}
-            Ok(Meeting::First) => {
+        let start = StartStamp { number: welcome.starts, boot, recorded: welcome.recorded };
+        match self.identity.check_peer(node, found, start) {
+            Ok(PeerDiskStatus::Known) => {}
+            Ok(PeerDiskStatus::First) => {
                 tracing::info!(peer = %node, incarnation = %found, "recorded a new peer's disk id")
             }
-            Ok(Meeting::Other { known }) => return Err(other_disk(node, known, found)),
-            Ok(Meeting::Older(outdated)) => return Err(old_copy(node, outdated)),
+            Ok(PeerDiskStatus::Other { known }) => return Err(other_disk(node, known, found)),
+            Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
             Err(error) => return Err(format!("could not record the disk id of node {node}: {error}")),
         }
         self.identity
-            .let_in()
+            .mark_accepted()
             .map_err(|error| format!("could not record that node {node} accepted this node: {error}"))?;
         Ok(Remote { node, incarnation: found, boot, protocol })
     }
 }
 
 /// Returns the newest protocol version that both brokers support.
-fn spoken_by_both(theirs: &RangeInclusive<u32>) -> Option<u32> {
+fn negotiate_version(theirs: &RangeInclusive<u32>) -> Option<u32> {
     let newest = *theirs.end().min(PROTOCOL_VERSIONS.end());
     (theirs.contains(&newest) && PROTOCOL_VERSIONS.contains(&newest)).then_some(newest)
 }
 
-fn shown(versions: &RangeInclusive<u32>) -> String {
+fn format_versions(versions: &RangeInclusive<u32>) -> String {
     let (oldest, newest) = (versions.start(), versions.end());
     if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
 }
@@ -286,14 +286,14 @@ fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     )
 }
 
-fn old_copy(node: NodeId, outdated: Outdated) -> String {
+fn old_copy(node: NodeId, outdated: Rollback) -> String {
     match outdated {
-        Outdated::Started { known, found } => format!(
+        Rollback::Started { known, found } => format!(
             "node {node} previously reported start count {known} for its data directory, but now reports {found}: \
              that directory is an old copy, or a second process runs on a copy of it. A copy lacks the writes that \
              the node has acknowledged since: restore the original directory"
         ),
-        Outdated::Recorded { known, found } => format!(
+        Rollback::Recorded { known, found } => format!(
             "node {node} previously reported {known} changes of its state in its data directory, but reconnected \
              with {found} now: that directory is an old copy, or its disk was rolled back to a snapshot. It lacks \
              the writes that the node has acknowledged since: restore the original directory"
@@ -339,7 +339,7 @@ mod tests {
         let (_two, two) = local(2, "c", 0xa2);
         let mut hello = two.hello(NodeId(1));
         change(&mut hello);
-        let refusal = one.judge(&hello).unwrap_err();
+        let refusal = one.check_hello(&hello).unwrap_err();
         (refusal.reason(), refusal.message)
     }
 
@@ -349,13 +349,13 @@ mod tests {
         let (_two, two) = local(2, "c", 0xa2);
         let hello = two.hello(NodeId(1));
         assert_eq!(hello.to_incarnation, 0);
-        let met = one.judge(&hello).unwrap();
+        let met = one.check_hello(&hello).unwrap();
         let protocol = *PROTOCOL_VERSIONS.end();
         assert_eq!(
             met,
             Remote { node: NodeId(2), incarnation: Incarnation(0xa2), boot: BootId(2), protocol }
         );
-        let met = two.judge_welcome(NodeId(1), &one.welcome(met.protocol)).unwrap();
+        let met = two.check_welcome(NodeId(1), &one.welcome(met.protocol)).unwrap();
         assert_eq!(met.incarnation, Incarnation(0xa1));
         assert_eq!(two.hello(NodeId(1)).to_incarnation, 0xa1);
         assert_eq!(one.identity.peer(NodeId(2)), Some(Incarnation(0xa2)));
@@ -396,20 +396,20 @@ mod tests {
     #[test]
     fn brokers_negotiate_the_newest_common_version() {
         let (oldest, newest) = (*PROTOCOL_VERSIONS.start(), *PROTOCOL_VERSIONS.end());
-        assert_eq!(spoken_by_both(&(oldest..=newest + 3)), Some(newest));
-        assert_eq!(spoken_by_both(&(oldest - 1..=oldest)), Some(oldest));
-        assert_eq!(spoken_by_both(&(oldest - 2..=oldest - 1)), None);
-        assert_eq!(spoken_by_both(&(newest + 1..=newest + 2)), None);
+        assert_eq!(negotiate_version(&(oldest..=newest + 3)), Some(newest));
+        assert_eq!(negotiate_version(&(oldest - 1..=oldest)), Some(oldest));
+        assert_eq!(negotiate_version(&(oldest - 2..=oldest - 1)), None);
+        assert_eq!(negotiate_version(&(newest + 1..=newest + 2)), None);
 
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         // Simulate a version that predates these fields.
         let hello = Hello { protocol_version_max: 0, feature_level_max: 0, ..two.hello(NodeId(1)) };
-        assert_eq!(one.judge(&hello).unwrap().protocol, oldest);
+        assert_eq!(one.check_hello(&hello).unwrap().protocol, oldest);
         let welcome = Welcome { protocol_version: 0, feature_level_max: 0, ..one.welcome(newest) };
-        assert_eq!(two.judge_welcome(NodeId(1), &welcome).unwrap().protocol, oldest);
+        assert_eq!(two.check_welcome(NodeId(1), &welcome).unwrap().protocol, oldest);
         let welcome = one.welcome(newest + 1);
-        assert!(two.judge_welcome(NodeId(1), &welcome).unwrap_err().contains("chose protocol version"));
+        assert!(two.check_welcome(NodeId(1), &welcome).unwrap_err().contains("chose protocol version"));
     }
 
     #[test]
@@ -417,28 +417,28 @@ mod tests {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         let hello = Hello { feature_level_max: 0, ..two.hello(NodeId(1)) };
-        one.judge(&hello).unwrap();
-        one.identity.learn_feature_level(2).unwrap();
-        let refusal = one.judge(&hello).unwrap_err();
+        one.check_hello(&hello).unwrap();
+        one.identity.save_feature_level(2).unwrap();
+        let refusal = one.check_hello(&hello).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::ProtocolVersion);
         let told = "node 2 supports feature levels up to 1, but this cluster is at 2";
         assert!(refusal.message.contains(told), "{}", refusal.message);
         let welcome = Welcome { feature_level_max: 1, ..two.welcome(6) };
-        assert!(one.judge_welcome(NodeId(2), &welcome).unwrap_err().contains(told));
-        one.judge(&two.hello(NodeId(1))).unwrap();
+        assert!(one.check_welcome(NodeId(2), &welcome).unwrap_err().contains(told));
+        one.check_hello(&two.hello(NodeId(1))).unwrap();
     }
 
     #[test]
     fn an_emptied_disk_cannot_reuse_its_node_id() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
-        one.judge(&two.hello(NodeId(1))).unwrap();
+        one.check_hello(&two.hello(NodeId(1))).unwrap();
         let (_empty, emptied) = local(2, "c", 0xff);
-        let refusal = one.judge(&emptied.hello(NodeId(1))).unwrap_err();
+        let refusal = one.check_hello(&emptied.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::SenderIncarnation);
         let text = refusal.message;
         assert!(text.contains("00000000000000a2") && text.contains("00000000000000ff"), "{text}");
-        let text = one.judge_welcome(NodeId(2), &emptied.welcome(6)).unwrap_err();
+        let text = one.check_welcome(NodeId(2), &emptied.welcome(6)).unwrap_err();
         assert!(text.contains("emptied or swapped"), "{text}");
     }
 
@@ -446,24 +446,24 @@ mod tests {
     fn an_old_copy_of_a_directory_is_rejected() {
         let (_one, one) = local(1, "c", 0xa1);
         let (directory, two) = local(2, "c", 0xa2);
-        one.judge(&two.hello(NodeId(1))).unwrap();
+        one.check_hello(&two.hello(NodeId(1))).unwrap();
         let old = two.hello(NodeId(1));
         drop(two);
         let next = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
         let next = Local { identity: Arc::new(next), boot: BootId(0x22), members: Arc::clone(&one.members) };
-        one.judge(&next.hello(NodeId(1))).unwrap();
+        one.check_hello(&next.hello(NodeId(1))).unwrap();
         // The directory's state before that start is rejected, whichever process runs on it.
         for boot in [2, 0x33] {
-            let refusal = one.judge(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
+            let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
             assert!(text.contains("start count 2 for its") && text.contains("now reports 1"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
-        assert_eq!(one.judge(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
+        assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
         let welcome = Welcome { starts: 1, ..next.welcome(6) };
-        assert!(one.judge_welcome(NodeId(2), &welcome).unwrap_err().contains("an old copy"));
-        one.judge(&next.hello(NodeId(1))).unwrap();
+        assert!(one.check_welcome(NodeId(2), &welcome).unwrap_err().contains("an old copy"));
+        one.check_hello(&next.hello(NodeId(1))).unwrap();
     }
 
     #[test]
@@ -471,42 +471,42 @@ mod tests {
         let (_one, one) = local(1, "c", 0xa1);
         let (directory, two) = local(2, "c", 0xa2);
         two.identity.recorded().raise(377);
-        one.judge(&two.hello(NodeId(1))).unwrap();
+        one.check_hello(&two.hello(NodeId(1))).unwrap();
         // Start 1 reports a higher count. Its disk is then rolled back to the time of the handshake, and restarted.
         one.identity.heard(NodeId(2), Incarnation(0xa2), 812);
         drop(two);
         let claim = || Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
         // No peer is reachable at first, and the node writes more records.
-        claim().note_shards(vec![2], 377).unwrap();
+        claim().save_shard_generations(vec![2], 377).unwrap();
         let back = claim();
         back.recorded().raise(900);
-        back.note_shards(vec![3], 900).unwrap();
+        back.save_shard_generations(vec![3], 900).unwrap();
         let back = Local { identity: Arc::new(back), boot: BootId(0x22), members: Arc::clone(&one.members) };
-        let refusal = one.judge(&back.hello(NodeId(1))).unwrap_err();
+        let refusal = one.check_hello(&back.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::OldCopy);
         let text = refusal.message;
         assert!(
             text.contains("812 changes") && text.contains("377 now") && text.contains("restore the original"),
             "{text}"
         );
-        assert!(one.judge_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 changes"));
-        back.identity.let_in().unwrap();
-        one.judge(&back.hello(NodeId(1))).unwrap();
+        assert!(one.check_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 changes"));
+        back.identity.mark_accepted().unwrap();
+        one.check_hello(&back.hello(NodeId(1))).unwrap();
     }
 
     #[test]
     fn clusters_with_the_same_name_are_distinguished_by_id() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
-        one.identity.learn_cluster(ClusterId(0x11)).unwrap();
-        one.judge(&two.hello(NodeId(1))).unwrap();
-        two.identity.learn_cluster(ClusterId(0x22)).unwrap();
-        let refusal = one.judge(&two.hello(NodeId(1))).unwrap_err();
+        one.identity.save_cluster_id(ClusterId(0x11)).unwrap();
+        one.check_hello(&two.hello(NodeId(1))).unwrap();
+        two.identity.save_cluster_id(ClusterId(0x22)).unwrap();
+        let refusal = one.check_hello(&two.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::OtherCluster);
         assert!(refusal.message.contains("00000022") && refusal.message.contains("00000011"));
-        let text = two.judge_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
+        let text = two.check_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
         assert!(text.contains("00000022") && text.contains("00000011"), "{text}");
-        let text = two.judge_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
+        let text = two.check_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
         assert!(text.contains("node 1 answers where node 3"), "{text}");
     }
 }

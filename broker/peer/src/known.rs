@@ -24,11 +24,11 @@ pub(crate) struct KnownPeers {
 /// One peer, with its addresses and send queues.
 #[derive(Debug)]
 pub(crate) struct KnownPeer {
-    places: Mutex<Places>,
+    addresses: Mutex<PeerAddresses>,
     pub(crate) queues: PeerQueues,
     pub(crate) state: Mutex<PeerState>,
     /// Notified when the peer connects or changes its address, which ends the reconnection backoff.
-    pub(crate) bell: Notify,
+    pub(crate) reconnect: Notify,
     /// Cancelled when the peer is removed, which closes its connections.
     pub(crate) gone: CancellationToken,
 }
@@ -36,35 +36,39 @@ pub(crate) struct KnownPeer {
 /// A peer's two possible addresses. The configured one is stale if the peer has moved, and the registered one if all
 /// brokers have.
 #[derive(Debug)]
-struct Places {
+struct PeerAddresses {
     configured: Option<String>,
     registered: String,
     /// Whether the last attempt at the configured address did not find the peer.
-    is_elsewhere: bool,
+    uses_registered: bool,
 }
 
 impl KnownPeer {
     fn new(address: &str, configured: Option<String>) -> Arc<Self> {
         Arc::new(Self {
-            places: Mutex::new(Places { configured, registered: address.to_owned(), is_elsewhere: false }),
+            addresses: Mutex::new(PeerAddresses {
+                configured,
+                registered: address.to_owned(),
+                uses_registered: false,
+            }),
             queues: PeerQueues::new(),
             state: Mutex::default(),
-            bell: Notify::new(),
+            reconnect: Notify::new(),
             gone: CancellationToken::new(),
         })
     }
 
     /// Returns the address to dial next.
     pub(crate) fn address(&self) -> String {
-        let places = self.places.lock();
-        places.configured.as_ref().filter(|_| !places.is_elsewhere).unwrap_or(&places.registered).clone()
+        let places = self.addresses.lock();
+        places.configured.as_ref().filter(|_| !places.uses_registered).unwrap_or(&places.registered).clone()
     }
 
     /// Switches to the peer's other address. Returns whether it has one.
-    pub(crate) fn turn_to_other_address(&self) -> bool {
-        let mut places = self.places.lock();
+    pub(crate) fn switch_address(&self) -> bool {
+        let mut places = self.addresses.lock();
         let has_other = places.configured.as_ref().is_some_and(|configured| *configured != places.registered);
-        places.is_elsewhere = has_other && !places.is_elsewhere;
+        places.uses_registered = has_other && !places.uses_registered;
         has_other
     }
 }
@@ -80,7 +84,8 @@ impl KnownPeers {
 
     /// Returns whether the configuration lists the node at this address.
     pub(crate) fn is_configured_at(&self, node: NodeId, address: &str) -> bool {
-        self.lend(node, |peer| peer.places.lock().configured.as_deref() == Some(address)).unwrap_or(false)
+        self.with_peer(node, |peer| peer.addresses.lock().configured.as_deref() == Some(address))
+            .unwrap_or(false)
     }
 
     /// Records a broker's registered address. Returns whether the broker was unknown.
@@ -89,8 +94,8 @@ impl KnownPeers {
             return false;
         }
         if let Some(known) = self.get(node) {
-            if std::mem::replace(&mut known.places.lock().registered, address.to_owned()) != address {
-                known.bell.notify_one();
+            if std::mem::replace(&mut known.addresses.lock().registered, address.to_owned()) != address {
+                known.reconnect.notify_one();
             }
             return false;
         }
@@ -129,7 +134,7 @@ impl KnownPeers {
     }
 
     /// Calls `with` on a peer without cloning its `Arc`.
-    pub(crate) fn lend<T>(&self, node: NodeId, with: impl FnOnce(&KnownPeer) -> T) -> Option<T> {
+    pub(crate) fn with_peer<T>(&self, node: NodeId, with: impl FnOnce(&KnownPeer) -> T) -> Option<T> {
         self.peers.load().get(&node).map(|peer| with(peer))
     }
 
@@ -159,9 +164,9 @@ mod tests {
         let at = |node| known.get(NodeId(node)).map(|peer| peer.address());
         assert_eq!((at(2).as_deref(), at(4).as_deref()), (Some("b:1"), Some("d:2")));
         let before = known.get(NodeId(2)).expect("known");
-        assert!(before.turn_to_other_address() && before.address() == "x:1");
-        assert!(before.turn_to_other_address() && before.address() == "b:1");
-        assert!(!known.get(NodeId(4)).expect("known").turn_to_other_address());
+        assert!(before.switch_address() && before.address() == "x:1");
+        assert!(before.switch_address() && before.address() == "b:1");
+        assert!(!known.get(NodeId(4)).expect("known").switch_address());
         known.remove(NodeId(2));
         assert!(before.gone.is_cancelled() && known.get(NodeId(2)).is_none());
         assert!(known.add(NodeId(2), "c:1"), "it may come back elsewhere");

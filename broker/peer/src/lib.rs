@@ -5,39 +5,39 @@
 //! other's cluster, node id and disk before the first message, and every batch names both disks again.
 //!
 //! In reading order: this file, `known` (the set of peers), `handshake` (identity checks), `outbox` (send queues),
-//! `wire` (framing), `outflow` (writing frames), `dial` (outgoing connections), `accept` (incoming connections),
-//! `convert` and `coordinate` (protobuf conversion of messages and controller commands), `forwarding` and
+//! `wire` (framing), `frame_writer` (writing frames), `dial` (outgoing connections), `accept` (incoming connections),
+//! `convert` and `controller_requests` (protobuf conversion of messages and controller commands), `forwarding` and
 //! `group_requests` (other requests between brokers).
 
 mod accept;
+pub mod controller_requests;
 mod convert;
-pub mod coordinate;
 mod dial;
 pub mod forwarding;
+mod frame_writer;
 pub mod group_requests;
 mod handshake;
-mod inflow_queue;
+mod inbound_queue;
 mod known;
 pub mod limits;
 mod outbox;
-mod outflow;
 mod second_cluster;
 #[cfg(test)]
 mod tests;
 mod wire;
 
 use dial::Dialler;
-use forwarding::OtherBroker;
+use forwarding::RemoteBroker;
 use handshake::{Local, removed_disk};
 use known::KnownPeers;
 use raftline_common::clock::Clock;
 use raftline_config::security::PeerConnector;
 use raftline_engine::threads::handle::Shards;
-use raftline_engine::threads::pulse::{PulseEvent, PulseLine};
+use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
 use raftline_engine::view::NodeView;
 use raftline_identity::{Identity, IdentityError};
 use raftline_proto::ids::{BootId, NodeId};
-use raftline_shard::coordinator::snapshots;
+use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use accept::PeerProof;
 pub use accept::PeerService;
-pub use dial::chain;
+pub use dial::error_chain;
 pub use outbox::Outbox;
 pub use wire::FIRST_BYTE;
 
@@ -64,18 +64,18 @@ struct SharedPeers {
     connector: PeerConnector,
     known: Arc<KnownPeers>,
     /// Whether any peer has accepted this node since it started.
-    let_in: AtomicBool,
+    was_accepted: AtomicBool,
     /// The latest rejection of this node's identity by a peer.
-    refused: watch::Sender<Option<Unwanted>>,
+    refused: watch::Sender<Option<Rejection>>,
     /// Notified when an unknown node connects. It may have joined after this node last read the metadata.
-    stranger: Notify,
+    unknown_caller: Notify,
     /// Notified when a peer is added from another source than the metadata.
-    met: Notify,
+    peer_added: Notify,
 }
 
 /// A peer's rejection of this node's identity.
 #[derive(Clone, Debug)]
-struct Unwanted {
+struct Rejection {
     message: String,
     /// Whether the directory is an old copy. The rejection is then final, even if a peer with older knowledge accepts
     /// it.
@@ -113,7 +113,7 @@ impl Peers {
         for (node, address) in identity.addresses() {
             known.add(node, &address);
         }
-        for node in known.all().keys().filter(|node| identity.is_gone(**node)) {
+        for node in known.all().keys().filter(|node| identity.is_removed(**node)) {
             known.remove(*node);
         }
         let local = Local { identity, boot, members: Arc::clone(&known) };
@@ -121,23 +121,23 @@ impl Peers {
             local,
             known,
             connector,
-            let_in: AtomicBool::new(false),
+            was_accepted: AtomicBool::new(false),
             refused: watch::Sender::new(None),
-            stranger: Notify::new(),
-            met: Notify::new(),
+            unknown_caller: Notify::new(),
+            peer_added: Notify::new(),
         };
         Self { shared: Arc::new(shared) }
     }
 
     /// Opens a gRPC connection for requests to the broker at `address`.
-    pub async fn connect(&self, address: &str) -> Result<OtherBroker, tonic::transport::Error> {
+    pub async fn connect(&self, address: &str) -> Result<RemoteBroker, tonic::transport::Error> {
         self.shared.connect(address).await
     }
 
     /// Adds a broker that is not in this node's configuration, unless it was removed from the cluster.
-    pub fn meet(&self, node: NodeId, address: &str) {
-        if !self.shared.local.identity.is_gone(node) && self.shared.known.add(node, address) {
-            self.shared.met.notify_one();
+    pub fn add_peer(&self, node: NodeId, address: &str) {
+        if !self.shared.local.identity.is_removed(node) && self.shared.known.add(node, address) {
+            self.shared.peer_added.notify_one();
         }
     }
 
@@ -151,22 +151,23 @@ impl Peers {
     /// `view`.
     pub fn dial(
         &self,
-        pulse: &PulseLine,
+        pulse: &HeartbeatSender,
         view: &Arc<NodeView>,
         clock: Clock,
         stop: &CancellationToken,
         tasks: &mut JoinSet<()>,
     ) {
-        let following = Box::pin(Arc::clone(&self.shared).follow(pulse.clone(), Arc::clone(view), clock));
+        let following =
+            Box::pin(Arc::clone(&self.shared).maintain_connections(pulse.clone(), Arc::clone(view), clock));
         let until = stop.clone();
         tasks.spawn(async move {
             until.run_until_cancelled_owned(following).await;
         });
         let (shared, stop) = (Arc::clone(&self.shared), stop.clone());
         tasks.spawn(async move {
-            let mut due = tokio::time::interval(limits::PEER_KEEP_HEARD);
+            let mut due = tokio::time::interval(limits::PEER_COUNTS_SAVE_INTERVAL);
             while stop.run_until_cancelled(due.tick()).await.is_some() {
-                shared.keep_heard().await;
+                shared.save_peer_counts().await;
             }
         });
     }
@@ -176,7 +177,7 @@ impl Peers {
     pub fn service(
         &self,
         shards: Shards,
-        pulse: PulseLine,
+        pulse: HeartbeatSender,
         view: Arc<NodeView>,
         clock: Clock,
         stop: CancellationToken,
@@ -211,7 +212,7 @@ impl Peers {
     /// Returns the peers whose hosts refuse connections. Unlike a merely unreachable peer, such a peer certainly leads
     /// nothing.
     #[must_use]
-    pub fn gone(&self) -> BTreeSet<NodeId> {
+    pub fn stopped_peers(&self) -> BTreeSet<NodeId> {
         let known = self.shared.known.all();
         known.iter().filter(|(_, peer)| peer.state.lock().process_gone).map(|(node, _)| *node).collect()
     }
@@ -220,9 +221,9 @@ impl Peers {
     ///
     /// That is the case if a peer identifies the directory as an old copy. It is also the case if a peer rejects the
     /// node's identity and no peer has accepted it by the end of a grace period.
-    pub async fn unwanted(&self) -> String {
+    pub async fn wait_for_rejection(&self) -> String {
         let mut refused = self.shared.refused.subscribe();
-        let is_old_copy = |refused: &Option<Unwanted>| refused.as_ref().is_some_and(|one| one.is_old_copy);
+        let is_old_copy = |refused: &Option<Rejection>| refused.as_ref().is_some_and(|one| one.is_old_copy);
         loop {
             let unwanted = refused.wait_for(Option::is_some).await.map(|unwanted| unwanted.clone());
             // The channel cannot close, because `self` owns the sender.
@@ -230,11 +231,11 @@ impl Peers {
             let knows_better =
                 tokio::time::timeout(limits::PEER_REFUSED_GRACE, refused.wait_for(is_old_copy));
             if let Ok(Ok(known)) = knows_better.await
-                && let Some(Unwanted { message, .. }) = &*known
+                && let Some(Rejection { message, .. }) = &*known
             {
                 return message.clone();
             }
-            if !self.shared.let_in.load(Ordering::Acquire) {
+            if !self.shared.was_accepted.load(Ordering::Acquire) {
                 return unwanted.message;
             }
             self.shared.refused.send_if_modified(|refused| {
@@ -249,19 +250,24 @@ impl Peers {
 }
 
 impl SharedPeers {
-    async fn connect(&self, address: &str) -> Result<OtherBroker, tonic::transport::Error> {
-        OtherBroker::connect(&self.connector, address, self.local.identity.cluster_name()).await
+    async fn connect(&self, address: &str) -> Result<RemoteBroker, tonic::transport::Error> {
+        RemoteBroker::connect(&self.connector, address, self.local.identity.cluster_name()).await
     }
 
     /// Keeps a connection to each peer, following changes of the metadata. Returns only when the engine has stopped.
-    async fn follow(self: Arc<Self>, pulse: PulseLine, view: Arc<NodeView>, clock: Clock) {
+    async fn maintain_connections(
+        self: Arc<Self>,
+        pulse: HeartbeatSender,
+        view: Arc<NodeView>,
+        clock: Clock,
+    ) {
         let mut dialling = JoinSet::new();
         let mut dialled = Arc::new(BTreeMap::new());
         let mut dial_new = |dialling: &mut JoinSet<()>| {
             let before = std::mem::replace(&mut dialled, self.known.all());
             for (&peer, known) in dialled.iter() {
                 if before.get(&peer).is_none_or(|before| !Arc::ptr_eq(before, known)) {
-                    pulse.tell(PulseEvent::Joined { peer });
+                    pulse.send(HeartbeatEvent::Joined { peer });
                     dialling.spawn(
                         Dialler::new(Arc::clone(&self), peer, pulse.clone(), clock).run(Arc::clone(known)),
                     );
@@ -279,9 +285,9 @@ impl SharedPeers {
                 !Arc::ptr_eq(&known.brokers, &image.brokers) || !Arc::ptr_eq(&known.removed, &image.removed)
             };
             let is_older = followed.as_ref().is_some_and(|known| image.applied < known.applied);
-            if !is_older && followed.as_ref().is_none_or(is_news) && self.follow_disks(&image).await {
+            if !is_older && followed.as_ref().is_none_or(is_news) && self.save_broker_disks(&image).await {
                 // Skip removed brokers: after a restart, the metadata may be older than the identity file.
-                for broker in image.brokers.values().filter(|it| !self.local.identity.is_gone(it.node)) {
+                for broker in image.brokers.values().filter(|it| !self.local.identity.is_removed(it.node)) {
                     if self.known.add(broker.node, &broker.grpc_address) {
                         tracing::info!(peer = %broker.node, address = broker.grpc_address, "discovered a broker of the cluster");
                     }
@@ -291,10 +297,10 @@ impl SharedPeers {
             dial_new(&mut dialling);
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = self.met.notified() => {}
+                () = self.peer_added.notified() => {}
                 Some(Err(ended)) = dialling.join_next() => std::panic::resume_unwind(ended.into_panic()),
-                () = self.stranger.notified() => if clock.monotonic() >= asked + limits::PEER_ASK_INTERVAL {
-                    told = self.ask_who_there_is(&view.image()).await;
+                () = self.unknown_caller.notified() => if clock.monotonic() >= asked + limits::PEER_METADATA_INTERVAL {
+                    told = self.fetch_newer_metadata(&view.image()).await;
                     asked = clock.monotonic();
                 },
             }
@@ -303,7 +309,7 @@ impl SharedPeers {
 
     /// Fetches the metadata from the first peer that has a newer version. If the controller is unknown here, its
     /// connection is rejected, so this node's own replica would never learn of it.
-    async fn ask_who_there_is(&self, known: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
+    async fn fetch_newer_metadata(&self, known: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
         for peer in self.known.all().values() {
             let asked = async {
                 let broker = self.connect(&peer.address()).await.ok()?;
@@ -311,7 +317,7 @@ impl SharedPeers {
                 let told = snapshots::restored(known, &parts).ok()?;
                 (applied > known.applied).then(|| Arc::new(MetadataImage { applied, ..told }))
             };
-            if let Ok(Some(told)) = tokio::time::timeout(limits::PEER_ASK_INTERVAL, asked).await {
+            if let Ok(Some(told)) = tokio::time::timeout(limits::PEER_METADATA_INTERVAL, asked).await {
                 return Some(told);
             }
         }
@@ -320,7 +326,7 @@ impl SharedPeers {
 
     /// Durably records each broker's current disk and address, before any message from that disk counts. Returns
     /// whether that succeeded.
-    async fn follow_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
+    async fn save_broker_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
         let own = (self.local.identity.node(), self.local.identity.incarnation());
         self.known.set_removed(&image.removed);
         if image.removed.contains(&own) {
@@ -350,7 +356,7 @@ impl SharedPeers {
             others.filter(|broker| !self.known.is_configured_at(broker.node, &broker.grpc_address));
         let addresses = addresses.map(|broker| (broker.node, broker.grpc_address.clone())).collect();
         let shared = Arc::clone(self);
-        let kept = tokio::task::spawn_blocking(move || shared.local.identity.keep_addresses(addresses)).await;
+        let kept = tokio::task::spawn_blocking(move || shared.local.identity.save_addresses(addresses)).await;
         matches!(kept, Ok(Ok(())))
     }
 
@@ -359,17 +365,17 @@ impl SharedPeers {
         let shared = Arc::clone(self);
         // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
-            if let Err(error) = shared.local.identity.note_refused(&message) {
+            if let Err(error) = shared.local.identity.mark_refused(&message) {
                 tracing::error!(%error, "failed to mark the data directory as rejected");
             }
-            shared.refused.send_replace(Some(Unwanted { message, is_old_copy: true }));
+            shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
         });
     }
 
     /// Saves the record counts that peers have reported.
-    async fn keep_heard(self: &Arc<Self>) {
+    async fn save_peer_counts(self: &Arc<Self>) {
         let shared = Arc::clone(self);
-        match tokio::task::spawn_blocking(move || shared.local.identity.keep_heard()).await {
+        match tokio::task::spawn_blocking(move || shared.local.identity.save_peer_counts()).await {
             // Shutdown saves the counts itself, as its last step.
             Ok(Ok(()) | Err(IdentityError::Released)) | Err(_) => {}
             Ok(Err(error)) => {
@@ -379,6 +385,6 @@ impl SharedPeers {
     }
 
     fn update(&self, peer: NodeId, change: impl FnOnce(&mut PeerState)) {
-        self.known.lend(peer, |peer| change(&mut peer.state.lock()));
+        self.known.with_peer(peer, |peer| change(&mut peer.state.lock()));
     }
 }

@@ -19,7 +19,7 @@ pub const PEER_CONTROL_WAITING_MAX: usize = 65_536;
 pub const PEER_MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
 /// A shard thread writes up to this many queued bytes to a peer itself. More is left to the connection's task.
-pub const PEER_AT_ONCE_BYTES_MAX: u64 = 64 << 10;
+pub const PEER_INLINE_BYTES_MAX: u64 = 64 << 10;
 
 /// The maximum size of a hello or a verdict, which has a few fields and one message.
 pub const PEER_HANDSHAKE_BYTES_MAX: usize = 64 << 10;
@@ -31,7 +31,7 @@ pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 pub const PEER_START_GRACE: Duration = Duration::from_secs(5);
 
 /// The minimum time between identical log lines about a peer's connection, whose error recurs at every attempt.
-pub const PEER_LINE_EVERY: Duration = Duration::from_secs(30);
+pub const PEER_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The first delay before reconnecting to a peer. It doubles up to `PEER_BACKOFF_MAX`.
 pub const PEER_BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -49,13 +49,13 @@ pub const PEER_BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
 pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The minimum time between metadata requests caused by an unknown node's connection. Also the timeout of each request.
-pub const PEER_ASK_INTERVAL: Duration = Duration::from_secs(1);
+pub const PEER_METADATA_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node stops if a peer rejects its identity and no other peer accepts it within this time.
 pub const PEER_REFUSED_GRACE: Duration = Duration::from_secs(2);
 
 /// How often the record counts that peers report are saved to disk, if they have changed.
-pub const PEER_KEEP_HEARD: Duration = Duration::from_secs(60);
+pub const PEER_COUNTS_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The total timeout of a forwarded request.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);

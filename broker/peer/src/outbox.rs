@@ -218,12 +218,12 @@ const QUEUE_KEPT: usize = 1024;
 pub struct Outbox {
     peers: Arc<KnownPeers>,
     /// The queues that received a message in this turn.
-    touched: Vec<Lane>,
+    touched: Vec<QueueKey>,
     /// The queues that hold only delayable messages, each with the deadline of its first message.
-    waiting: BTreeMap<Lane, Monotonic>,
+    waiting: BTreeMap<QueueKey, Monotonic>,
 }
 
-type Lane = (NodeId, ConnectionClass);
+type QueueKey = (NodeId, ConnectionClass);
 
 impl Outbox {
     pub(crate) const fn new(peers: Arc<KnownPeers>) -> Self {
@@ -231,9 +231,9 @@ impl Outbox {
     }
 
     /// Queues a message. Returns the queue's key if the message was accepted.
-    fn push(&self, to: NodeId, message: PeerMessage) -> Option<Lane> {
+    fn push(&self, to: NodeId, message: PeerMessage) -> Option<QueueKey> {
         let class = ConnectionClass::of(&message.body);
-        let outcome = self.peers.lend(to, |peer| peer.queues.queue(class).push(message));
+        let outcome = self.peers.with_peer(to, |peer| peer.queues.queue(class).push(message));
         (outcome == Some(SendOutcome::Sent)).then_some((to, class))
     }
 }
@@ -264,7 +264,7 @@ impl PeerSender for Outbox {
     fn flush(&mut self) {
         for (peer, class) in self.touched.drain(..) {
             self.waiting.remove(&(peer, class));
-            self.peers.lend(peer, |peer| peer.queues.queue(class).wake());
+            self.peers.with_peer(peer, |peer| peer.queues.queue(class).wake());
         }
     }
 }
@@ -276,7 +276,7 @@ mod tests {
     use bytes::Bytes;
     use raftline_proto::ids::{EntryId, GroupId, Index, Term};
     use raftline_raft::types::AckWanted;
-    use raftline_shard::pulse::Sign;
+    use raftline_shard::heartbeat::HeartbeatPayload;
 
     const PEER: NodeId = NodeId(2);
 
@@ -293,7 +293,7 @@ mod tests {
     }
 
     fn alive() -> PeerMessage {
-        PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(Sign::default()) }
+        PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(HeartbeatPayload::default()) }
     }
 
     fn outbox() -> (Outbox, Arc<KnownPeer>) {

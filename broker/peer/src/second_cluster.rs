@@ -4,7 +4,7 @@
 //! Such a broker dials no peer that could reject it. But the members of the old cluster dial it, and their hello names
 //! the lost disk.
 
-use super::{SharedPeers, Unwanted};
+use super::{Rejection, SharedPeers};
 use raftline_proto::ids::Incarnation;
 use raftline_proto::peer::Hello;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl SharedPeers {
             other = hello.from_node,
         );
         let message = identity.mark_as_second_cluster(reason).to_string();
-        self.refused.send_replace(Some(Unwanted { message, is_old_copy: true }));
+        self.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
     }
 }
 

@@ -3,8 +3,8 @@
 use super::*;
 use bytes::Bytes;
 use raftline_engine::threads::handle::Submission;
+use raftline_engine::threads::heartbeat::{self, HeartbeatEvent, HeartbeatSender};
 use raftline_engine::threads::inbox::{InboxBounds, inbox};
-use raftline_engine::threads::pulse::{self, PulseEvent, PulseLine};
 use raftline_engine::view::NodeView;
 use raftline_executor::payload::{Payload, PeerBody, PeerMessage, PeerSender, SendOutcome};
 use raftline_proto::entry::{EntryBody, EntryInfo};
@@ -14,7 +14,7 @@ use raftline_proto::peer::peer_server::PeerServer;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{self as pb, PeerFrame, RefusalReason};
 use raftline_raft::types::{AckWanted, Message, Round};
-use raftline_shard::pulse::Sign;
+use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::Event;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -24,13 +24,13 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::Server;
 
 /// The timeout after which a waiting test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// An event delivered to a node's shard or heartbeat thread.
 #[derive(Debug)]
-enum Heard {
+enum Delivery {
     Shard(Event<Payload>),
-    Pulse(PulseEvent),
+    Heartbeat(HeartbeatEvent),
 }
 
 /// One node's transport, with a channel in place of its shard and heartbeat thread.
@@ -38,7 +38,7 @@ struct Node {
     peers: Peers,
     /// While it is set, the shard takes nothing from its inbox.
     is_behind: Arc<AtomicBool>,
-    events: mpsc::UnboundedReceiver<Heard>,
+    events: mpsc::UnboundedReceiver<Delivery>,
     stop: CancellationToken,
     tasks: JoinSet<()>,
     view: Arc<NodeView>,
@@ -57,14 +57,14 @@ async fn listeners() -> (Addresses, TcpListener, TcpListener) {
 }
 
 /// Returns shard and heartbeat handles that forward all their events to a channel.
-fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedReceiver<Heard>) {
+fn shards(is_behind: Arc<AtomicBool>) -> (Shards, HeartbeatSender, mpsc::UnboundedReceiver<Delivery>) {
     let (sender, mut receiver) = inbox(InboxBounds::default());
     let (events, events_here) = mpsc::unbounded_channel();
-    let (pulse, news) = pulse::line();
+    let (pulse, news) = heartbeat::channel();
     let heard = events.clone();
     let hear = move || {
         while let Ok(news) = news.0.recv() {
-            drop(heard.send(Heard::Pulse(news)));
+            drop(heard.send(Delivery::Heartbeat(news)));
         }
     };
     std::thread::Builder::new().name("test-pulse".to_owned()).spawn(hear).unwrap();
@@ -78,11 +78,11 @@ fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedRece
             receiver.take(count, &mut submissions, &mut completions);
             for completion in completions.drain(..) {
                 if let raftline_engine::threads::completion::Completion::Event(event) = completion {
-                    drop(events.send(Heard::Shard(*event)));
+                    drop(events.send(Delivery::Shard(*event)));
                 }
             }
             for submission in submissions.drain(..) {
-                drop(events.send(Heard::Shard(submission.event)));
+                drop(events.send(Delivery::Shard(submission.event)));
             }
             receiver.park(Duration::from_millis(50));
         }
@@ -92,7 +92,7 @@ fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedRece
 }
 
 /// Routes each connection to the frame service or to gRPC by its first byte, as a broker's listener does.
-async fn sort(
+async fn route_connections(
     listener: TcpListener,
     service: PeerService,
     for_grpc: mpsc::Sender<std::io::Result<TcpStream>>,
@@ -142,13 +142,13 @@ impl Node {
             .add_service(PeerServer::new(service.clone()))
             .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.clone().cancelled_owned());
         tasks.spawn(async move { server.await.unwrap() });
-        tasks.spawn(sort(listener, service, for_grpc));
+        tasks.spawn(route_connections(listener, service, for_grpc));
         peers.dial(&pulse, &view, clock, &stop, &mut tasks);
         Self { peers, is_behind, events, stop, tasks, view, directory: Some(directory) }
     }
 
     /// Returns the next event that satisfies `wanted`.
-    async fn event(&mut self, wanted: impl Fn(&Heard) -> bool) -> Heard {
+    async fn event(&mut self, wanted: impl Fn(&Delivery) -> bool) -> Delivery {
         let next = async {
             loop {
                 let event = self.events.recv().await.expect("the test's shard lives");
@@ -157,11 +157,11 @@ impl Node {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, next).await.expect("the event comes")
+        tokio::time::timeout(WAIT_MAX, next).await.expect("the event comes")
     }
 
     async fn connected(&mut self) {
-        self.event(|told| matches!(told, Heard::Pulse(PulseEvent::Connected { .. }))).await;
+        self.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Connected { .. }))).await;
     }
 
     /// Stops the node like a crashed process: its sockets close, and its directory remains.
@@ -183,13 +183,13 @@ impl Node {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, seen).await.expect("the refusal comes")
+        tokio::time::timeout(WAIT_MAX, seen).await.expect("the refusal comes")
     }
 }
 
 /// Returns a heartbeat message.
 fn alive() -> PeerMessage {
-    PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(Sign::default()) }
+    PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(HeartbeatPayload::default()) }
 }
 
 fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
@@ -230,16 +230,22 @@ async fn nodes_connect_and_messages_arrive_intact() {
     let (mut seen_alive, mut seen_append, mut seen_vote) = (false, false, false);
     while !(seen_alive && seen_append && seen_vote) {
         match two.event(|_| true).await {
-            Heard::Pulse(PulseEvent::Sign { from, boot, .. }) => {
+            Delivery::Heartbeat(HeartbeatEvent::Sign { from, boot, .. }) => {
                 assert_eq!((from, boot), (NodeId(1), one.peers.shared.local.boot));
                 seen_alive = true;
             }
-            Heard::Shard(Event::Peer { from, group, message: Message::Append { .. }, entries, payload }) => {
+            Delivery::Shard(Event::Peer {
+                from,
+                group,
+                message: Message::Append { .. },
+                entries,
+                payload,
+            }) => {
                 assert_eq!((from, group, entries.len()), (NodeId(1), GroupId(7), 2));
                 assert_eq!(payload.unwrap().bytes(), &[entry(7, 5), entry(7, 6)].concat());
                 seen_append = true;
             }
-            Heard::Shard(Event::Peer { group, message, .. }) => {
+            Delivery::Shard(Event::Peer { group, message, .. }) => {
                 assert_eq!((group, &message), (GroupId(8), &vote));
                 seen_vote = true;
             }
@@ -263,12 +269,12 @@ async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
     }
     assert_eq!(outbox.send(NodeId(2), alive()), SendOutcome::Sent);
     outbox.flush();
-    two.event(|told| matches!(told, Heard::Pulse(PulseEvent::Sign { .. }))).await;
+    two.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. }))).await;
 
     two.is_behind.store(false, Ordering::SeqCst);
     for sent in groups {
-        let heard = two.event(|told| matches!(told, Heard::Shard(_))).await;
-        assert!(matches!(heard, Heard::Shard(Event::Peer { group, .. }) if group == sent), "{heard:?}");
+        let heard = two.event(|told| matches!(told, Delivery::Shard(_))).await;
+        assert!(matches!(heard, Delivery::Shard(Event::Peer { group, .. }) if group == sent), "{heard:?}");
     }
 }
 
@@ -287,8 +293,8 @@ async fn appends_of_all_sizes_arrive_in_order() {
         outbox.flush();
     }
     for sent in (1..).zip(counts) {
-        let heard = two.event(|told| matches!(told, Heard::Shard(Event::Peer { .. }))).await;
-        let Heard::Shard(Event::Peer { group, entries, .. }) = heard else { unreachable!("filtered") };
+        let heard = two.event(|told| matches!(told, Delivery::Shard(Event::Peer { .. }))).await;
+        let Delivery::Shard(Event::Peer { group, entries, .. }) = heard else { unreachable!("filtered") };
         assert_eq!((group.0, entries.len() as u64), sent);
     }
 }
@@ -308,7 +314,7 @@ async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reas
     };
     tokio::select! {
         ended = peer => panic!("the peer's server ended: {ended:?}"),
-        reported = tokio::time::timeout(PATIENCE, reported) => assert!(reported.is_ok(), "{:?}", one.peers.states()),
+        reported = tokio::time::timeout(WAIT_MAX, reported) => assert!(reported.is_ok(), "{:?}", one.peers.states()),
     }
 }
 
@@ -345,7 +351,7 @@ async fn a_stopped_process_is_detected_and_can_reconnect() {
     two.connected().await;
     let old_boot = two.peers.shared.local.boot;
     let directory = two.die().await;
-    one.event(|told| matches!(told, Heard::Pulse(PulseEvent::Refused { .. }))).await;
+    one.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Refused { .. }))).await;
 
     let listener = TcpListener::bind(&addresses[&NodeId(2)]).await.unwrap();
     let mut two = Node::start_in(directory, 2, "c", &addresses, listener);
@@ -354,8 +360,8 @@ async fn a_stopped_process_is_detected_and_can_reconnect() {
     let mut outbox = two.peers.outbox();
     outbox.send(NodeId(1), alive());
     outbox.flush();
-    let told = one.event(|told| matches!(told, Heard::Pulse(PulseEvent::Sign { .. }))).await;
-    let Heard::Pulse(PulseEvent::Sign { boot, .. }) = told else { unreachable!("filtered") };
+    let told = one.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. }))).await;
+    let Delivery::Heartbeat(HeartbeatEvent::Sign { boot, .. }) = told else { unreachable!("filtered") };
     assert_ne!(boot, old_boot, "the restart shows");
 }
 
@@ -364,7 +370,7 @@ async fn a_node_of_another_cluster_is_rejected_and_stops() {
     let (addresses, one, two) = listeners().await;
     let _one = Node::start(1, "payments", &addresses, one);
     let two = Node::start(2, "orders", &addresses, two);
-    let text = tokio::time::timeout(PATIENCE, two.peers.unwanted()).await.unwrap();
+    let text = tokio::time::timeout(WAIT_MAX, two.peers.wait_for_rejection()).await.unwrap();
     assert!(text.contains("`payments`") && text.contains("`orders`"), "{text}");
     assert!(two.refusal_text(NodeId(1)).await.contains("--cluster"));
     let mut outbox = two.peers.outbox();
@@ -381,7 +387,10 @@ async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
     let known = two.peers.shared.local.identity.incarnation();
     drop(two.die().await);
     one.event(|told| {
-        matches!(told, Heard::Pulse(PulseEvent::Disconnected { .. } | PulseEvent::Refused { .. }))
+        matches!(
+            told,
+            Delivery::Heartbeat(HeartbeatEvent::Disconnected { .. } | HeartbeatEvent::Refused { .. })
+        )
     })
     .await;
 
@@ -423,14 +432,14 @@ async fn a_rejected_entry_affects_only_its_group() {
     };
     stream.send(Frame::Batch(batch)).await;
     let failed =
-        one.event(|event| matches!(event, Heard::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
+        one.event(|event| matches!(event, Delivery::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
     assert!(
-        matches!(&failed, Heard::Shard(Event::Failed { group: GroupId(8), reason, .. }) if reason.contains("version 99")),
+        matches!(&failed, Delivery::Shard(Event::Failed { group: GroupId(8), reason, .. }) if reason.contains("version 99")),
         "{failed:?}"
     );
     let next =
-        one.event(|event| matches!(event, Heard::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
-    assert!(matches!(next, Heard::Shard(Event::Peer { group: GroupId(9), .. })), "{next:?}");
+        one.event(|event| matches!(event, Delivery::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
+    assert!(matches!(next, Delivery::Shard(Event::Peer { group: GroupId(9), .. })), "{next:?}");
     assert_eq!(one.view.drops.damaged(), 1);
 }
 
@@ -438,13 +447,13 @@ async fn a_rejected_entry_affects_only_its_group() {
 struct Caller {
     reader: wire::FrameReader,
     writer: tokio::net::tcp::OwnedWriteHalf,
-    outgoing: wire::Outgoing,
+    outgoing: wire::SendBuffer,
 }
 
 impl Caller {
     async fn call(addresses: &Addresses, first: Frame) -> Self {
         let (from, writer) = TcpStream::connect(&addresses[&NodeId(1)]).await.unwrap().into_split();
-        let outgoing = wire::Outgoing::beginning(outbox::ConnectionClass::Bulk);
+        let outgoing = wire::SendBuffer::with_preface(outbox::ConnectionClass::Bulk);
         let mut caller = Self { reader: wire::FrameReader::new(from), writer, outgoing };
         caller.send(first).await;
         caller.reader.preface().await.unwrap();
@@ -457,7 +466,7 @@ impl Caller {
     }
 
     async fn verdict(&mut self) -> Verdict {
-        tokio::time::timeout(PATIENCE, self.reader.verdict()).await.unwrap().unwrap().verdict.unwrap()
+        tokio::time::timeout(WAIT_MAX, self.reader.verdict()).await.unwrap().unwrap().verdict.unwrap()
     }
 
     async fn malformed(&mut self, batch: pb::Batch) -> String {
@@ -509,10 +518,10 @@ async fn protocol_violations_close_only_the_offending_connection() {
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
     let body = convert::encode(append(7, vec![entry(7, 5)]), BootId(5)).message;
     stream.send(Frame::Batch(batch(body))).await;
-    one.event(|told| matches!(told, Heard::Shard(Event::Peer { from: NodeId(2), .. }))).await;
+    one.event(|told| matches!(told, Delivery::Shard(Event::Peer { from: NodeId(2), .. }))).await;
 
     let again = Caller::call(&addresses, hello()).await;
-    let ended = tokio::time::timeout(PATIENCE, stream.reader.verdict()).await.unwrap();
+    let ended = tokio::time::timeout(WAIT_MAX, stream.reader.verdict()).await.unwrap();
     assert!(ended.is_err(), "a new stream of the same peer ends the old one");
     drop((again, two));
 }

@@ -31,13 +31,13 @@ const fn preface(class: ConnectionClass) -> &'static [u8; 8] {
 
 /// The encoded bytes that wait to be written.
 #[derive(Debug, Default)]
-pub(crate) struct Outgoing {
+pub(crate) struct SendBuffer {
     parts: VecDeque<Bytes>,
 }
 
-impl Outgoing {
+impl SendBuffer {
     /// Creates a buffer that holds the connection's preface.
-    pub(crate) fn beginning(class: ConnectionClass) -> Self {
+    pub(crate) fn with_preface(class: ConnectionClass) -> Self {
         Self { parts: [Bytes::from_static(preface(class))].into() }
     }
 
@@ -124,12 +124,12 @@ impl FrameReader {
     }
 
     /// Creates the keep-alive timer for this reader, with the timeout of `class`.
-    pub(crate) fn watch(&self, class: ConnectionClass) -> Watch {
+    pub(crate) fn keep_alive_timer(&self, class: ConnectionClass) -> KeepAliveTimer {
         let every = limits::PEER_PING_INTERVAL;
         let mut ticks = tokio::time::interval_at(Instant::now() + every, every);
         // A pause of this process counts as one tick, so that it is not mistaken for the peer's silence.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Watch { ticks, class, silence: Arc::clone(&self.silence) }
+        KeepAliveTimer { ticks, class, silence: Arc::clone(&self.silence) }
     }
 
     pub(crate) async fn preface(&mut self) -> io::Result<ConnectionClass> {
@@ -218,13 +218,13 @@ struct Silence(AtomicU32);
 
 /// A timer that signals when a keep-alive is due, and fails when the peer has been silent for too long. The network may
 /// have dropped such a connection.
-pub(crate) struct Watch {
+pub(crate) struct KeepAliveTimer {
     ticks: Interval,
     class: ConnectionClass,
     silence: Arc<Silence>,
 }
 
-impl Watch {
+impl KeepAliveTimer {
     /// Waits until the next keep-alive is due. Fails if the peer has timed out.
     pub(crate) async fn tick(&mut self) -> io::Result<()> {
         self.ticks.tick().await;

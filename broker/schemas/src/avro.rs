@@ -1,18 +1,18 @@
 //! Avro schemas, following specification 1.12. The existing Avro crate is not used, because it expands field defaults
 //! and record aliases, so that a schema of a few kilobytes can exhaust memory.
 //!
-//! Suggested reading order: [`graph`] (the resolved types), `reading` (the parser), `resolution` (compatibility),
-//! `normal_form` (the stored identity of a schema), `written_out` (equality with references inlined).
+//! Suggested reading order: [`graph`] (the resolved types), `parser` (the parser), `resolution` (compatibility),
+//! `normal_form` (the stored identity of a schema), `inline_references` (equality with references inlined).
 
 mod canonical;
 pub mod graph;
+mod inline_form;
 mod normal_form;
-mod reading;
+mod parser;
 mod resolution;
-mod written_out;
 
-pub(crate) use resolution::misfits;
-pub use written_out::written_out;
+pub use inline_form::inline_references;
+pub(crate) use resolution::incompatibilities;
 
 use crate::{Reference, SchemaError, Validation, json_text};
 use graph::AvroGraph;
@@ -31,7 +31,7 @@ pub(crate) fn parse(
     references: &[Reference<'_>],
     validation: Validation,
 ) -> Result<AvroSchema, SchemaError> {
-    let mut reader = reading::AvroReader::new();
+    let mut reader = parser::AvroReader::new();
     for reference in references {
         reader.read(&json_text::read(reference.text)?, Validation::Lenient)?;
     }

@@ -4,19 +4,19 @@
 //! recursive type is compatible if everything else is. If that assumption proves wrong, results that relied on it may
 //! be wrong too. The comparison then repeats with the known incompatibilities, until it finds no new ones.
 
-use crate::limits::{DEPTH_MAX, MISFITS_MAX, STACK_BYTES, WORK_MAX};
+use crate::limits::{DEPTH_MAX, INCOMPATIBILITIES_MAX, STACK_BYTES, WORK_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// One reason why a reader's schema cannot read data written with another schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Misfit {
+pub struct Incompatibility {
     /// The code that Confluent's registry uses, such as `MISSING_UNION_BRANCH`.
     pub code: &'static str,
     /// The location: a JSON pointer into the reader's schema for Avro and JSON Schema, or field numbers for Protobuf.
     pub path: String,
     /// The details, such as the name of the missing field.
-    pub about: String,
+    pub detail: String,
 }
 
 /// The error for a comparison that exceeds its work or depth limit.
@@ -24,7 +24,7 @@ pub struct Misfit {
 #[error("the schemas are too complex or too deep to be compared")]
 pub struct TooComplex;
 
-pub(crate) type Found = Result<Vec<Misfit>, TooComplex>;
+pub(crate) type ComparisonResult = Result<Vec<Incompatibility>, TooComplex>;
 
 /// The compatibility checks of one schema language.
 pub(crate) trait Rules {
@@ -32,7 +32,7 @@ pub(crate) trait Rules {
     type Pair: Copy + Ord;
 
     /// Compares two types, and calls [`Comparison::judge`] for their nested types.
-    fn compare(&self, pair: Self::Pair, comparison: &mut Comparison<'_, Self>) -> Found
+    fn compare(&self, pair: Self::Pair, comparison: &mut Comparison<'_, Self>) -> ComparisonResult
     where
         Self: Sized;
 }
@@ -40,31 +40,31 @@ pub(crate) trait Rules {
 /// The memoised results and the current path of one round.
 pub(crate) struct Comparison<'r, R: Rules> {
     rules: &'r R,
-    judged: BTreeMap<R::Pair, Rc<[Misfit]>>,
+    results: BTreeMap<R::Pair, Rc<[Incompatibility]>>,
     open: BTreeSet<R::Pair>,
     /// The pairs that the previous round found incompatible.
-    refuted: &'r BTreeMap<R::Pair, Rc<[Misfit]>>,
+    refuted: &'r BTreeMap<R::Pair, Rc<[Incompatibility]>>,
     /// Whether this round assumed that any pair is compatible.
     has_assumed: bool,
     work: &'r mut usize,
     path: Vec<String>,
 }
 
-/// Returns the incompatibilities of the `root` pair, at most [`MISFITS_MAX`].
-pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> Found {
+/// Returns the incompatibilities of the `root` pair, at most [`INCOMPATIBILITIES_MAX`].
+pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> ComparisonResult {
     let (mut refuted, mut work) = (BTreeMap::new(), 0);
     loop {
         let mut round = Comparison {
             rules,
-            judged: BTreeMap::new(),
+            results: BTreeMap::new(),
             open: BTreeSet::new(),
             refuted: &refuted,
             has_assumed: false,
             work: &mut work,
             path: Vec::new(),
         };
-        let found = stacker::grow(STACK_BYTES, || round.judge(root))?;
-        let Comparison { mut judged, has_assumed, .. } = round;
+        let found = stacker::grow(STACK_BYTES, || round.check(root))?;
+        let Comparison { results: mut judged, has_assumed, .. } = round;
         judged.retain(|_, found| !found.is_empty());
         // Assumptions are optimistic, so an incompatibility found despite them is real.
         if !found.is_empty() || !has_assumed || judged.len() == refuted.len() {
@@ -76,8 +76,8 @@ pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> Found {
 
 impl<R: Rules> Comparison<'_, R> {
     /// Returns the incompatibilities of a pair, comparing it only once per round.
-    pub(crate) fn judge(&mut self, pair: R::Pair) -> Found {
-        if let Some(judged) = self.judged.get(&pair) {
+    pub(crate) fn check(&mut self, pair: R::Pair) -> ComparisonResult {
+        if let Some(judged) = self.results.get(&pair) {
             return Ok(judged.to_vec());
         }
         if self.open.contains(&pair) {
@@ -91,15 +91,15 @@ impl<R: Rules> Comparison<'_, R> {
         self.open.insert(pair);
         let mut found = self.rules.compare(pair, self)?;
         self.open.remove(&pair);
-        found.truncate(MISFITS_MAX);
+        found.truncate(INCOMPATIBILITIES_MAX);
         self.work(found.len())?;
-        self.judged.insert(pair, found.as_slice().into());
+        self.results.insert(pair, found.as_slice().into());
         Ok(found)
     }
 
     /// Returns whether a pair has no incompatibilities.
-    pub(crate) fn fits(&mut self, pair: R::Pair) -> Result<bool, TooComplex> {
-        Ok(self.judge(pair)?.is_empty())
+    pub(crate) fn is_compatible(&mut self, pair: R::Pair) -> Result<bool, TooComplex> {
+        Ok(self.check(pair)?.is_empty())
     }
 
     /// Charges `count` steps against `WORK_MAX`.
@@ -117,12 +117,17 @@ impl<R: Rules> Comparison<'_, R> {
     }
 
     /// Builds an incompatibility at the current path.
-    pub(crate) fn misfit(&self, code: &'static str, about: impl Into<String>) -> Misfit {
-        Misfit { code, path: format!("/{}", self.path.join("/")), about: about.into() }
+    pub(crate) fn incompatibility(&self, code: &'static str, about: impl Into<String>) -> Incompatibility {
+        Incompatibility { code, path: format!("/{}", self.path.join("/")), detail: about.into() }
     }
 
     /// Builds an incompatibility at `part` below the current path.
-    pub(crate) fn misfit_at(&mut self, part: &str, code: &'static str, about: impl Into<String>) -> Misfit {
-        self.below(part, |comparison| comparison.misfit(code, about))
+    pub(crate) fn incompatibility_at(
+        &mut self,
+        part: &str,
+        code: &'static str,
+        about: impl Into<String>,
+    ) -> Incompatibility {
+        self.below(part, |comparison| comparison.incompatibility(code, about))
     }
 }

@@ -1,16 +1,16 @@
 //! JSON Schema, from draft 4 to 2020-12. A schema that names no draft uses draft 7, as in Confluent's registry.
 //!
-//! Suggested reading order: [`graph`] (the resolved schema), `reading` (the parser), `difference` (compatibility), and
+//! Suggested reading order: [`graph`] (the resolved schema), `parser` (the parser), `difference` (compatibility), and
 //! `objects` and `arrays` (compatibility of those types).
 
 mod arrays;
 mod difference;
 pub mod graph;
 mod objects;
-mod reading;
+mod parser;
 mod repair;
 
-pub(crate) use difference::misfits;
+pub(crate) use difference::incompatibilities;
 
 use crate::limits::BASE_URI_BYTES_MAX;
 use crate::{Language, ParsedSchema, Reference, SchemaError, Validation, json_text};
@@ -67,7 +67,7 @@ fn graph_of(schema: &Value, references: &[Reference<'_>], draft: Draft) -> Resul
             registry = registry.add(at.as_str(), draft_of(other).create_resource_ref(other))?;
         }
         let registry = registry.add(base.as_str(), draft.create_resource_ref(schema))?.prepare()?;
-        reading::read(schema, registry.resolver(base.clone()), draft)
+        parser::read(schema, registry.resolver(base.clone()), draft)
     };
     // A missing resource matters only if the schema refers to it.
     Ok(read(false).or_else(|error| read(true).map_err(|_| error))?)

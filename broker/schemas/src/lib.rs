@@ -14,7 +14,7 @@ pub mod limits;
 pub mod protobuf;
 mod record_name;
 
-pub use comparison::{Misfit, TooComplex};
+pub use comparison::{Incompatibility, TooComplex};
 pub use record_name::record_name;
 
 use avro::AvroSchema;
@@ -143,7 +143,7 @@ pub fn canonical_form(
     references: &[Reference<'_>],
 ) -> Result<String, SchemaError> {
     match language {
-        Language::Avro => avro::written_out(text, references),
+        Language::Avro => avro::inline_references(text, references),
         Language::Json => Ok(json_text::sorted(&json_text::read(text)?)),
         Language::Protobuf => protobuf::canonical_form(text, references),
     }
@@ -156,7 +156,7 @@ fn without_byte_order_mark(text: &str) -> &str {
 /// Returns the text of a valid schema as it is stored and served: the author's text, with JSON compacted and a Protobuf
 /// descriptor printed as source.
 #[must_use]
-pub fn kept_text(language: Language, text: &str) -> String {
+pub fn stored_text(language: Language, text: &str) -> String {
     match language {
         Language::Avro | Language::Json => json_text::compact(text),
         Language::Protobuf => protobuf::text(text),
@@ -198,14 +198,18 @@ impl ParsedSchema {
     ///
     /// # Errors
     /// [`TooComplex`] if the comparison exceeds its limits.
-    pub fn misfits(&self, writer: &Self) -> Result<Vec<Misfit>, TooComplex> {
+    pub fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, TooComplex> {
         match (self, writer) {
-            (Self::Avro(reader), Self::Avro(writer)) => avro::misfits(reader, writer),
-            (Self::Json(reader), Self::Json(writer)) => json::misfits(reader, writer),
-            (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::misfits(reader, writer),
+            (Self::Avro(reader), Self::Avro(writer)) => avro::incompatibilities(reader, writer),
+            (Self::Json(reader), Self::Json(writer)) => json::incompatibilities(reader, writer),
+            (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::incompatibilities(reader, writer),
             _ if self.language() == writer.language() => {
                 let about = "one of the schemas was stored without validation and cannot be compared; set the subject's compatibility to NONE to register this version";
-                Ok(vec![Misfit { code: "UNRESOLVED_SCHEMA", path: "/".to_owned(), about: about.to_owned() }])
+                Ok(vec![Incompatibility {
+                    code: "UNRESOLVED_SCHEMA",
+                    path: "/".to_owned(),
+                    detail: about.to_owned(),
+                }])
             }
             _ => {
                 let about = format!(
@@ -213,7 +217,7 @@ impl ParsedSchema {
                     writer.language().name(),
                     self.language().name()
                 );
-                Ok(vec![Misfit { code: "SCHEMA_TYPE_CHANGED", path: "/".to_owned(), about }])
+                Ok(vec![Incompatibility { code: "SCHEMA_TYPE_CHANGED", path: "/".to_owned(), detail: about }])
             }
         }
     }

@@ -26,7 +26,7 @@ pub const STACK_BYTES: usize = 32 << 20;
 
 /// The most incompatibilities reported for one type, including its nested types. Without a limit, a chain of types that
 /// each use the next one twice would double the count at every level.
-pub const MISFITS_MAX: usize = 100;
+pub const INCOMPATIBILITIES_MAX: usize = 100;
 
 /// The most type pairs, fields, symbols and incompatibilities that one comparison processes. Real schemas need a few
 /// thousand, while two large unions of records could need millions.

@@ -1,29 +1,29 @@
 //! Protobuf schemas: one `.proto` file each, with the files that it imports.
 //!
-//! A file is parsed (`source`, `dialects`, `bounds`), its names are resolved (`structure`, `reading`, `known`) and its options are
+//! A file is parsed (`source`, `dialects`, `bounds`), its names are resolved (`structure`, `linker`, `built_in`) and its options are
 //! interpreted (`description`, `options`). [`graph`] and `difference` check compatibility. `order` and `canonical` decide when two
-//! texts are one schema. `printing` writes the text of a file that was sent as a descriptor.
+//! texts are one schema. `printer` writes the text of a file that was sent as a descriptor.
 
 mod bounds;
+mod built_in;
 mod canonical;
 mod description;
 mod dialects;
 mod difference;
 mod elements;
 pub mod graph;
-mod known;
+mod linker;
 mod options;
 mod order;
 mod outline;
-mod printing;
-mod reading;
+mod printer;
 mod source;
 mod structure;
 mod tokens;
 
 pub use outline::outline;
 
-pub(crate) use difference::misfits;
+pub(crate) use difference::incompatibilities;
 
 use crate::limits::STACK_BYTES;
 use crate::{Language, ParsedSchema, Reference, SchemaError, Validation, framing, without_byte_order_mark};
@@ -34,7 +34,7 @@ use graph::ProtobufGraph;
 use prost_reflect::FileDescriptor;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
-use source::{SourceFile, described};
+use source::{SourceFile, decode_base64};
 
 /// A valid Protobuf schema.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub struct ProtobufSchema {
 impl ProtobufSchema {
     /// Returns the descriptor in base64, as some clients send and expect it.
     #[must_use]
-    pub fn described(&self) -> String {
+    pub fn descriptor_base64(&self) -> String {
         STANDARD.encode(&self.descriptor)
     }
 }
@@ -64,9 +64,9 @@ pub(crate) fn parse(
     validation: Validation,
 ) -> Result<ParsedSchema, SchemaError> {
     stacker::grow(STACK_BYTES, || {
-        let source = SourceFile::parse(&reading::own_name(references), text)?;
-        let is_descriptor = described(text).is_some();
-        let file = match reading::resolve(&source, references, validation) {
+        let source = SourceFile::parse(&linker::own_name(references), text)?;
+        let is_descriptor = decode_base64(text).is_some();
+        let file = match linker::resolve(&source, references, validation) {
             Ok(file) => file,
             // Other registries check only the syntax of a file, unless they normalise it.
             Err(_) if validation == Validation::Lenient && !is_descriptor => {
@@ -79,7 +79,7 @@ pub(crate) fn parse(
         // The blank line distinguishes this text from one printed without custom options; see
         // `is_printed_without_options`.
         let printed =
-            is_descriptor.then(|| printing::text(&printable, source.edition()).replacen('\n', "\n\n", 1));
+            is_descriptor.then(|| printer::text(&printable, source.edition()).replacen('\n', "\n\n", 1));
         let normal_form = order::ordered(printed.as_deref().unwrap_or(without_byte_order_mark(text)));
         let graph = ProtobufGraph::new(&file);
         Ok(ParsedSchema::Protobuf(ProtobufSchema { normal_form, graph, descriptor: encoded, printed }))
@@ -88,8 +88,8 @@ pub(crate) fn parse(
 
 pub(crate) fn canonical_form(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
     stacker::grow(STACK_BYTES, || {
-        let source = SourceFile::parse(&reading::own_name(references), text)?;
-        let file = reading::resolve(&source, references, Validation::Lenient)?;
+        let source = SourceFile::parse(&linker::own_name(references), text)?;
+        let file = linker::resolve(&source, references, Validation::Lenient)?;
         Ok(canonical::canonical_form(Description::new(&source, &file)?.printable, source.edition()))
     })
 }
@@ -100,10 +100,10 @@ pub(crate) fn canonical_form(text: &str, references: &[Reference<'_>]) -> Result
 /// The schema is invalid or an import is missing.
 pub fn file(text: &str, references: &[Reference<'_>]) -> Result<FileDescriptor, SchemaError> {
     stacker::grow(STACK_BYTES, || {
-        let source = SourceFile::parse(&reading::own_name(references), text)?;
+        let source = SourceFile::parse(&linker::own_name(references), text)?;
         // A lenient read drops default values, so it comes second.
-        reading::resolve(&source, references, Validation::Strict)
-            .or_else(|_| reading::resolve(&source, references, Validation::Lenient))
+        linker::resolve(&source, references, Validation::Strict)
+            .or_else(|_| linker::resolve(&source, references, Validation::Lenient))
     })
 }
 
@@ -133,6 +133,6 @@ pub fn is_printed_without_options(sent: &str) -> Option<impl Fn(&str) -> bool + 
 }
 
 fn printed_without_options(schema: &str) -> Option<String> {
-    let file = FileDescriptorProto::decode(described(schema)?.as_slice()).ok()?;
-    Some(printing::text(&file, None))
+    let file = FileDescriptorProto::decode(decode_base64(schema)?.as_slice()).ok()?;
+    Some(printer::text(&file, None))
 }

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use proptest::prelude::*;
-use raftline_schemas::limits::{DEPTH_MAX, MISFITS_MAX};
-use raftline_schemas::{Language, Misfit, ParsedSchema, Reference, SchemaError};
+use raftline_schemas::limits::{DEPTH_MAX, INCOMPATIBILITIES_MAX};
+use raftline_schemas::{Incompatibility, Language, ParsedSchema, Reference, SchemaError};
 
 fn parse(text: &str, others: &[&str]) -> Result<ParsedSchema, SchemaError> {
     let others: Vec<Reference<'_>> = others.iter().map(|text| Reference { name: "", text }).collect();
@@ -14,8 +14,8 @@ fn schema(text: &str) -> ParsedSchema {
     parse(text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn misfits(reader: &ParsedSchema, writer: &ParsedSchema) -> Vec<Misfit> {
-    reader.misfits(writer).unwrap()
+fn misfits(reader: &ParsedSchema, writer: &ParsedSchema) -> Vec<Incompatibility> {
+    reader.incompatibilities(writer).unwrap()
 }
 
 /// Builds a record `R`. Each field is given as its name, its type and any further attributes.
@@ -178,7 +178,7 @@ fn invalid_and_oversized_avro_schemas_are_rejected() {
     let longest = chain(DEPTH_MAX / 2 - 1);
     assert_eq!(misfits(&longest, &longest), []);
     let longer = chain(DEPTH_MAX * 2);
-    assert!(longer.misfits(&longer).is_err());
+    assert!(longer.incompatibilities(&longer).is_err());
 }
 
 /// These schemas exhaust the memory or time of other parsers.
@@ -257,7 +257,7 @@ fn comparison_of_recursive_types_is_bounded() {
     };
     let found = misfits(&ring(5), &ring(7));
     assert!(found.iter().all(|found| found.code == "NAME_MISMATCH") && !found.is_empty(), "{found:?}");
-    assert!(ring(37).misfits(&ring(41)).is_err());
+    assert!(ring(37).incompatibilities(&ring(41)).is_err());
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn reported_incompatibilities_are_limited() {
         schema(&inner)
     };
     let found = misfits(&doubling("int"), &doubling("long"));
-    assert_eq!(found.len(), MISFITS_MAX);
+    assert_eq!(found.len(), INCOMPATIBILITIES_MAX);
 }
 
 #[test]

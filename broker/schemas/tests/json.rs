@@ -3,15 +3,15 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use proptest::prelude::*;
-use raftline_schemas::{Language, Misfit, ParsedSchema, Reference, SchemaError, parse};
+use raftline_schemas::{Incompatibility, Language, ParsedSchema, Reference, SchemaError, parse};
 use serde_json::{Value, json};
 
 fn schema(text: &str) -> ParsedSchema {
     parse(Language::Json, text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn misfits(old: &str, new: &str) -> Vec<Misfit> {
-    schema(new).misfits(&schema(old)).unwrap()
+fn misfits(old: &str, new: &str) -> Vec<Incompatibility> {
+    schema(new).incompatibilities(&schema(old)).unwrap()
 }
 
 /// The old schema, the new schema, and the expected incompatibility codes.
@@ -257,7 +257,7 @@ fn references_are_supplied_and_never_fetched() {
         let order_of =
             |user: &str| parse(Language::Json, order, &[Reference { name: "user.json", text: user }]);
         let (old, new) = (order_of(&user("integer")).unwrap(), order_of(&user("string")).unwrap());
-        assert_eq!(new.misfits(&old).unwrap()[0].path, "/properties/by/properties/id", "{order}");
+        assert_eq!(new.incompatibilities(&old).unwrap()[0].path, "/properties/by/properties/id", "{order}");
         assert!(
             matches!(parse(Language::Json, order, &[]), Err(SchemaError::Unknown(name)) if name.ends_with("user.json"))
         );
@@ -282,20 +282,20 @@ fn invalid_and_oversized_json_schemas_are_rejected() {
         let parts: Vec<Value> = (from..from + 1000).map(|nth| json!({ "const": nth })).collect();
         schema(&json!({ "anyOf": parts }).to_string())
     };
-    assert!(each(0).misfits(&each(1000)).is_err());
+    assert!(each(0).incompatibilities(&each(1000)).is_err());
     // A chain of references that is too long for any stack.
     let names: serde_json::Map<String, Value> = (0..20_000)
         .map(|nth| (format!("d{nth}"), json!({ "items": { "$ref": format!("#/definitions/d{}", nth + 1) } })))
         .chain([("d20000".to_owned(), json!(true))])
         .collect();
     let chain = schema(&json!({ "definitions": names, "$ref": "#/definitions/d0" }).to_string());
-    assert!(chain.misfits(&chain).is_err());
+    assert!(chain.incompatibilities(&chain).is_err());
 }
 
 #[test]
 fn stored_text_keeps_the_member_order() {
     let text = r#" { "b" : "a  \" : {", "a" : [ 1.0 , true ] } "#;
-    assert_eq!(raftline_schemas::kept_text(Language::Json, text), r#"{"b":"a  \" : {","a":[1.0,true]}"#);
+    assert_eq!(raftline_schemas::stored_text(Language::Json, text), r#"{"b":"a  \" : {","a":[1.0,true]}"#);
 }
 
 #[test]
@@ -354,7 +354,7 @@ proptest! {
     #[test]
     fn random_schemas_are_compatible_with_themselves(value in schemas()) {
         let schema = schema(&value.to_string());
-        prop_assert_eq!(schema.misfits(&schema).unwrap(), []);
+        prop_assert_eq!(schema.incompatibilities(&schema).unwrap(), []);
     }
 
     /// If the schemas are compatible, no value may be valid only under the old one. `oneOf` is excluded, because a
@@ -366,7 +366,7 @@ proptest! {
         values in prop::collection::vec(values(), 20),
     ) {
         prop_assume!(!new.to_string().contains("oneOf") && !old.to_string().contains("not"));
-        if schema(&new.to_string()).misfits(&schema(&old.to_string())).unwrap().is_empty() {
+        if schema(&new.to_string()).incompatibilities(&schema(&old.to_string())).unwrap().is_empty() {
             let (old_check, new_check) = (jsonschema::validator_for(&old).unwrap(), jsonschema::validator_for(&new).unwrap());
             for value in values {
                 prop_assert!(!old_check.is_valid(&value) || new_check.is_valid(&value), "{} is compatible with {}, but rejects {}", new, old, value);

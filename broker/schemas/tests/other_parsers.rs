@@ -10,8 +10,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use raftline_schemas::{
-    Language, ParsedSchema, Reference, Validation, canonical_form, json, kept_text, parse, parse_with,
-    protobuf,
+    Language, ParsedSchema, Reference, Validation, canonical_form, json, parse, parse_with, protobuf,
+    stored_text,
 };
 
 fn check_case(language: Language, line: &str) -> Result<(), String> {
@@ -24,14 +24,14 @@ fn check_case(language: Language, line: &str) -> Result<(), String> {
     }
     let Ok(parsed) = strict else { return Ok(()) };
     let form = |text: &str| canonical_form(language, text, &[]).map_err(|error| format!("{text}: {error}"));
-    let mut spellings = vec![kept_text(language, text), parsed.normal_form().to_owned()];
+    let mut spellings = vec![stored_text(language, text), parsed.normal_form().to_owned()];
     if let Some(sent) = columns.get(2) {
         let sent_parsed = parse(language, sent, &[]).map_err(|error| format!("as sent: {error}"))?;
-        assert_eq!(sent_parsed.misfits(&parsed).unwrap(), [], "{text}");
+        assert_eq!(sent_parsed.incompatibilities(&parsed).unwrap(), [], "{text}");
         spellings.push((*sent).to_owned());
         spellings.extend(sent_parsed.printed().map(str::to_owned));
         if let ParsedSchema::Protobuf(parsed) = &parsed {
-            spellings.push(parsed.described());
+            spellings.push(parsed.descriptor_base64());
         }
     }
     let expected = form(text)?;
@@ -155,7 +155,7 @@ fn a_byte_order_mark_and_line_comments_are_ignored() {
             parse(language, saved, &[]).unwrap().normal_form(),
             parse(language, kept, &[]).unwrap().normal_form()
         );
-        assert_eq!(kept_text(language, saved), kept);
+        assert_eq!(stored_text(language, saved), kept);
     }
 }
 
@@ -172,7 +172,7 @@ fn repaired_json_schemas_still_validate_records() {
     let is_valid = |record: &str| validator.is_valid(&serde_json::from_str(record).unwrap());
     assert_eq!([r#"{"p":1}"#, r#"{"p":"1"}"#, "{}"].map(is_valid), [true, false, false]);
     let other = parse(Language::Json, &text.replace("integer", "string"), &[]).unwrap();
-    assert_ne!(other.misfits(&parse(Language::Json, text, &[]).unwrap()).unwrap(), []);
+    assert_ne!(other.incompatibilities(&parse(Language::Json, text, &[]).unwrap()).unwrap(), []);
 }
 
 #[test]

@@ -4,14 +4,14 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use raftline_schemas::{Language, Misfit, ParsedSchema, Reference, SchemaError, parse, protobuf};
+use raftline_schemas::{Incompatibility, Language, ParsedSchema, Reference, SchemaError, parse, protobuf};
 
 fn schema(text: &str) -> ParsedSchema {
     parse(Language::Protobuf, text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn misfits(old: &str, new: &str) -> Vec<Misfit> {
-    schema(new).misfits(&schema(old)).unwrap()
+fn misfits(old: &str, new: &str) -> Vec<Incompatibility> {
+    schema(new).incompatibilities(&schema(old)).unwrap()
 }
 
 /// The old and the new fields of a message `M`, and the expected incompatibility codes.
@@ -128,9 +128,9 @@ fn packages_and_imported_messages_are_compared() {
     let order_of =
         |user: &str| parse(Language::Protobuf, order, &[Reference { name: "user.proto", text: user }]);
     let (old, new) = (order_of(&user("int32")).unwrap(), order_of(&user("string")).unwrap());
-    let codes: Vec<&str> = new.misfits(&old).unwrap().iter().map(|found| found.code).collect();
+    let codes: Vec<&str> = new.incompatibilities(&old).unwrap().iter().map(|found| found.code).collect();
     assert_eq!(codes, ["FIELD_SCALAR_KIND_CHANGED", "FIELD_NAMED_TYPE_CHANGED"]);
-    assert_eq!(old.misfits(&old).unwrap(), []);
+    assert_eq!(old.incompatibilities(&old).unwrap(), []);
     assert!(
         matches!(parse(Language::Protobuf, order, &[]), Err(SchemaError::Unknown(name)) if name == "user.proto")
     );
@@ -189,7 +189,7 @@ message Own { string b = 1; }
     let form = schema(&one).normal_form().to_owned();
     assert_eq!(schema(other).normal_form(), form);
     assert_eq!(schema(&form).normal_form(), form);
-    assert_eq!(schema(&form).misfits(&schema(&one)).unwrap(), []);
+    assert_eq!(schema(&form).incompatibilities(&schema(&one)).unwrap(), []);
     // Records identify messages by index, and an enum's first value is its default.
     let swapped = [
         one.replace("message Own { string b = 1; }", "")
@@ -236,8 +236,8 @@ service Shop {
     let ParsedSchema::Protobuf(read) = schema(text) else { panic!("it is Protobuf") };
     let sent = STANDARD.encode(&read.descriptor);
     let described = schema(&sent);
-    assert_eq!(described.misfits(&schema(text)).unwrap(), []);
-    assert_eq!(schema(text).misfits(&described).unwrap(), []);
+    assert_eq!(described.incompatibilities(&schema(text)).unwrap(), []);
+    assert_eq!(schema(text).incompatibilities(&described).unwrap(), []);
     let written = protobuf::text(&sent);
     let ParsedSchema::Protobuf(again) = schema(&written) else { panic!("it is Protobuf") };
     assert_eq!(protobuf::text(&STANDARD.encode(&again.descriptor)), written);

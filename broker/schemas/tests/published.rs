@@ -29,7 +29,7 @@ fn check(language: Language, cases: &str, at_least: usize) {
         };
         match (read(&case[0], &case[3]), read(&case[1], &case[4])) {
             (Ok(reader), Ok(writer)) => {
-                let found = reader.misfits(&writer).unwrap();
+                let found = reader.incompatibilities(&writer).unwrap();
                 if found.is_empty() != case[2] {
                     wrong.push(format!("{nth}: {found:?}"));
                 }

@@ -2,12 +2,12 @@
 //!
 //! | step | methods of [`Admission`] | module |
 //! | --- | --- | --- |
-//! | Limit connections | `admit_connection`, `admit_unproven` | `connections` |
+//! | Limit connections | `admit_connection`, `admit_unauthenticated` | `connections` |
 //! | Authenticate | `sasl_step`, `log_in` | `logins`, `backoff` |
 //! | Reserve memory | `reserve_memory` | `receive_memory` |
-//! | Admit and time the request | `admit`, `admit_in_time` | this one, `gate`, `request_metrics` |
-//! | Check ACLs and audit denials | `demand`, `may` | `rights`, `subjects` |
-//! | Charge quotas | `charge`, `hold_up` | `quotas` |
+//! | Admit and time the request | `admit`, `admit_after_throttle` | this one, `gate`, `request_metrics` |
+//! | Check ACLs and audit denials | `demand`, `may` | `permissions`, `subjects` |
+//! | Charge quotas | `charge`, `throttle` | `quotas` |
 //! | Run the request and audit its changes | `serve` | this one |
 //!
 //! ACLs are a separate step because Kafka's protocol allows or denies each topic of a request separately.
@@ -16,10 +16,10 @@ mod backoff;
 pub mod connections;
 pub mod gate;
 pub mod logins;
+pub mod permissions;
 mod quotas;
 pub mod receive_memory;
 pub(crate) mod request_metrics;
-pub mod rights;
 pub mod subjects;
 
 pub use gate::Denied;
@@ -50,7 +50,7 @@ pub struct Admission {
     audit: Arc<AuditLog>,
     /// The hook of an embedding program, if there is one.
     gate: Option<Arc<dyn Gate>>,
-    decisions: rights::Decisions,
+    decisions: permissions::DecisionCache,
     pub(crate) logins: logins::Logins,
     pub(crate) quotas: quotas::Quotas,
     pub(crate) connections: Arc<connections::ConnectionCounts>,
@@ -91,7 +91,7 @@ impl Admission {
         request: &mut Arc<RequestContext>,
         now: Monotonic,
     ) -> Result<Admitted, Denied> {
-        self.judge(request)?;
+        self.check_gate_and_quota(request)?;
         Ok(self.admitted(request, now))
     }
 
@@ -99,12 +99,12 @@ impl Admission {
     ///
     /// # Errors
     /// Fails if the gate denies the request.
-    pub async fn admit_in_time(
+    pub async fn admit_after_throttle(
         self: &Arc<Self>,
         request: &mut Arc<RequestContext>,
     ) -> Result<Admitted, Denied> {
-        self.judge(request)?;
-        self.hold_up(request.throttled).await;
+        self.check_gate_and_quota(request)?;
+        self.throttle(request.throttled).await;
         Ok(self.admitted(request, self.clock.monotonic()))
     }
 
@@ -144,13 +144,13 @@ impl Admission {
 
     /// Counts a request that was rejected before admission, as an error that took no time.
     #[cold]
-    pub fn count_stranger(&self, request: &RequestContext) {
+    pub fn count_unadmitted(&self, request: &RequestContext) {
         self.metrics.measure(request, Duration::ZERO, None);
         self.metrics.count_error(request);
     }
 
     /// Asks the gate and stores the client's throttle time in `request`.
-    fn judge(&self, request: &mut Arc<RequestContext>) -> Result<(), Denied> {
+    fn check_gate_and_quota(&self, request: &mut Arc<RequestContext>) -> Result<(), Denied> {
         self.ask_gate(request)?;
         let by_gate = self.gate.as_ref().map_or(Duration::ZERO, |gate| gate.throttle(request));
         let throttled = by_gate.max(self.charge(request, QuotaKind::RequestTime, 0));

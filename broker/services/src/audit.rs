@@ -10,10 +10,10 @@ mod refusal_limit;
 
 use super::request::{BROKERS, RequestContext};
 use crate::limits::{
-    AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, FAILURES_OF_ONE_MAX, REFUSALS_OF_ONE_MAX,
+    AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, FAILURES_PER_CLIENT_MAX, REFUSALS_PER_CLIENT_MAX,
 };
 use raftline_common::clock::Clock;
-use raftline_engine::telemetry::counts::Count;
+use raftline_engine::telemetry::counters::Count;
 use raftline_proto::ids::NodeId;
 use refusal_limit::RefusalLimit;
 use serde::Serialize;
@@ -76,7 +76,7 @@ pub async fn recorded<T>(
     outcome: impl FnOnce(&T) -> Outcome,
 ) -> T {
     let client = CLIENT.try_with(Clone::clone).ok().filter(|(log, _)| log.queue.is_some());
-    let under_way = client.map(|(log, request)| ChangesUnderWay { log, request, changes: changes() });
+    let under_way = client.map(|(log, request)| PendingChanges { log, request, changes: changes() });
     let done = work.await;
     if let Some(mut under_way) = under_way
         && let Some(written) = under_way.write(outcome(&done))
@@ -89,13 +89,13 @@ pub async fn recorded<T>(
 }
 
 /// A guard that audits an unknown outcome when dropped. A disconnect cancels the request's task, but not the change.
-struct ChangesUnderWay {
+struct PendingChanges {
     log: Arc<AuditLog>,
     request: Arc<RequestContext>,
     changes: Vec<AuditedChange>,
 }
 
-impl ChangesUnderWay {
+impl PendingChanges {
     /// Logs and queues the events. Returns a receiver that completes when the last event is committed.
     fn write(&mut self, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
         let mut written = None;
@@ -111,7 +111,7 @@ impl ChangesUnderWay {
     }
 }
 
-impl Drop for ChangesUnderWay {
+impl Drop for PendingChanges {
     fn drop(&mut self) {
         self.write(Outcome::Unknown);
     }
@@ -126,7 +126,7 @@ impl AuditLog {
         let (queue, queued) = mpsc::channel(AUDIT_QUEUE_MAX);
         let (is_stalled, dropped) = Default::default();
         let [refusals, failures] =
-            [REFUSALS_OF_ONE_MAX, FAILURES_OF_ONE_MAX].map(|max| RefusalLimit::new(max).into());
+            [REFUSALS_PER_CLIENT_MAX, FAILURES_PER_CLIENT_MAX].map(|max| RefusalLimit::new(max).into());
         let queue = config.audits.then_some(queue);
         Arc::new(Self {
             queue,
@@ -151,7 +151,7 @@ impl AuditLog {
 
     /// Audits a rejected request. Anyone can cause these, so they are rate-limited, and each event counts those omitted
     /// before it.
-    pub(crate) fn refusal(
+    pub(crate) fn record_refusal(
         &self,
         request: &RequestContext,
         (action, resource): (&'static str, &str),

@@ -1,7 +1,7 @@
 //! Validation of produced batches: the step of every API between admission and the append to a partition.
 
-mod culprits;
-pub mod scanning;
+mod invalid_records;
+pub mod scan;
 mod schema_ids;
 
 use super::admission::Admission;
@@ -14,8 +14,10 @@ use raftline_engine::view::NodeView;
 use raftline_proto::batch::{self, BatchError, Record, RecordError, RecordPart};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::time::Timestamp;
-use raftline_shard::coordinator::configs::{Cleanup, schemas_wanted, timestamps_taken, validates_compressed};
-use scanning::{RecordVisitor, ScanBudget, ValidationPool};
+use raftline_shard::controller::configs::{
+    Cleanup, schema_validation, valid_timestamp_range, validates_compressed,
+};
+use scan::{RecordVisitor, ScanBudget, ValidationPool};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -79,7 +81,7 @@ impl BatchValidator {
             Box::pin(self.scan(budget, bytes, rules)).await?.1.map_err(BatchRefusal::Invalid)?;
         }
         for part in [RecordPart::Key, RecordPart::Value] {
-            if let Some(strategy) = schemas_wanted(&topic.configs, part) {
+            if let Some(strategy) = schema_validation(&topic.configs, part) {
                 Box::pin(self.check_schemas(topic, (part, strategy), bytes, budget)).await?;
             }
         }
@@ -97,7 +99,7 @@ struct RecordRules {
 
 impl RecordRules {
     fn of(configs: &BTreeMap<String, String>, now: Timestamp) -> Self {
-        Self { needs_keys: Cleanup::of(configs).compacts(), timestamps: timestamps_taken(configs, now) }
+        Self { needs_keys: Cleanup::of(configs).compacts(), timestamps: valid_timestamp_range(configs, now) }
     }
 
     /// Returns whether a well-formed record can break these rules.

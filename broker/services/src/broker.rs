@@ -5,27 +5,27 @@ use super::admission::gate::Gate;
 use super::audit::AuditLog;
 use super::audit_writer::AuditWriter;
 use super::batches::BatchValidator;
+use super::broker_liveness::BrokerLiveness;
 use super::budgets::Budgets;
 use super::clock_trust::ClockTrust;
-use super::cluster::{Cluster, NewTopics};
+use super::cluster::{Cluster, NewTopicDefaults};
 use super::connection_slots::ListenerSlots;
 use super::copy_checks::CopyChecks;
+use super::disk_loss_check::DiskLossCheck;
 use super::forward::Forwarder;
 use super::groups::GroupCoordinators;
-use super::groups::routing::GroupRouter;
+use super::groups::router::GroupRouter;
 use super::health::Health;
 use super::inspection::Inspection;
 use super::leadership::LeaderTransfers;
 use super::local_node::LocalNode;
-use super::losses::DiskLossCheck;
-use super::machines::Links;
+use super::machines::EngineHandles;
 use super::metrics::{MetricSources, Metrics};
-use super::outlook::BrokerLiveness;
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
 use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
-use super::{reporting, second_hand};
+use super::{partition_reports, remote_metadata};
 use crate::limits;
 use raftline_common::clock::Clock;
 use raftline_config::Values;
@@ -83,7 +83,7 @@ pub struct ServiceOptions {
     /// The hook of an embedding program, if there is one.
     pub gate: Option<Arc<dyn Gate>>,
     pub slots: ListenerSlots,
-    pub new_topics: NewTopics,
+    pub new_topics: NewTopicDefaults,
     pub groups: GroupsConfig,
     /// How long a broker that is down stays in the metadata that clients receive.
     pub broker_session: Duration,
@@ -106,7 +106,8 @@ impl Broker {
         let cluster = Arc::new(Cluster::new(&node, &forwarder, options.new_topics));
         let schemas = Arc::new(SchemaRegistry::new(Arc::clone(&cluster), Arc::clone(&node.view), node.clock));
         let partitions = Arc::new(Partitions::new(&node));
-        let groups = Arc::new(GroupCoordinators::new(Links::of(&node), options.groups, node.stop.clone()));
+        let groups =
+            Arc::new(GroupCoordinators::new(EngineHandles::of(&node), options.groups, node.stop.clone()));
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
         let health =
@@ -164,11 +165,11 @@ impl Broker {
     pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.groups.follow_leaderships());
         tasks.spawn(Arc::clone(&self.audit_writer).run());
-        tasks.spawn(second_hand::keep_metadata(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
+        tasks.spawn(remote_metadata::follow_controller(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
         tasks.spawn(Arc::clone(&self.health).catch_up());
         tasks.spawn(Arc::clone(&self.copy_checks).run());
         tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
-        tasks.spawn(reporting::deliver_all(Arc::clone(&self.cluster)));
+        tasks.spawn(partition_reports::deliver_all(Arc::clone(&self.cluster)));
         let (node, view, cluster) = (self.identity.node(), Arc::clone(&self.view), Arc::clone(&self.cluster));
         tasks.spawn(async move {
             view.catch_up(node, limits::CATCH_UP_WAIT).await;

@@ -3,7 +3,7 @@
 use super::audit::{self, Outcome, changes};
 use super::local_node::LocalNode;
 use raftline_common::clock::Clock;
-use raftline_engine::threads::pulse::PulseLine;
+use raftline_engine::threads::heartbeat::HeartbeatSender;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 
@@ -11,7 +11,7 @@ use raftline_proto::time::Timestamp;
 pub struct ClockTrust {
     node: NodeId,
     clock: Clock,
-    pulse: PulseLine,
+    pulse: HeartbeatSender,
 }
 
 impl ClockTrust {
@@ -24,7 +24,7 @@ impl ClockTrust {
         let change = || changes::one("trust-clock", format!("broker:{}", self.node), serde_json::json!({}));
         let trust = async {
             tracing::info!("this broker's wall clock is trusted again at an operator's request");
-            let now = self.clock.of_the_machine();
+            let now = self.clock.system_now();
             self.pulse.trust_clock(now);
             now.wall
         };

@@ -5,7 +5,7 @@ pub mod access;
 pub mod configs;
 mod producer_ids;
 
-pub use raftline_engine::threads::coordinator::{Reason, Refused};
+pub use raftline_engine::threads::controller::{Reason, Refused};
 
 use super::admission::{Admission, Denied};
 use super::audit::{self, changes};
@@ -16,19 +16,19 @@ use crate::limits;
 use producer_ids::ProducerIds;
 use raftline_common::clock::Clock;
 use raftline_common::log_limit::LogLimit;
-use raftline_engine::threads::coordinator::Coordinator;
+use raftline_engine::threads::controller::LocalController;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::config::TopicDefaults;
-use raftline_shard::coordinator::brokers::Quorum;
-use raftline_shard::coordinator::internal::InternalTopic;
-use raftline_shard::coordinator::placement::check_assignment;
-use raftline_shard::coordinator::plan::{Situation, plan};
+use raftline_shard::controller::brokers::Quorum;
+use raftline_shard::controller::internal_topics::InternalTopic;
+use raftline_shard::controller::placement::check_assignment;
+use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::PRODUCER_IDS_BLOCK;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
+use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The defaults for new topics.
 #[derive(Clone, Copy, Debug)]
-pub struct NewTopics {
+pub struct NewTopicDefaults {
     /// Whether a metadata request may create a missing topic.
     pub auto_create: bool,
     /// The replication factor. `None` means 3, or the number of brokers if that is lower.
@@ -51,11 +51,11 @@ pub struct NewTopics {
 
 /// The reason why a topic lookup or change failed.
 #[derive(Clone, Debug)]
-pub enum NoTopic {
+pub enum TopicError {
     /// No topic has this name.
     Unknown,
     /// The topic may exist, but this broker's metadata is not current.
-    PerhapsThere,
+    MetadataStale,
     /// The topic does not exist, and the client may not create it.
     Denied,
     /// The controller rejected the creation or change, or could not be reached.
@@ -67,9 +67,9 @@ pub struct Cluster {
     pub(crate) identity: Arc<Identity>,
     pub(crate) view: Arc<NodeView>,
     clock: Clock,
-    own: Coordinator,
+    local_controller: LocalController,
     forwarder: Arc<Forwarder>,
-    new_topics: NewTopics,
+    new_topics: NewTopicDefaults,
     producer_ids: ProducerIds,
     /// Limits the warnings about internal topics, because every request retries their creation.
     internal_topic_lines: LogLimit,
@@ -77,22 +77,27 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>, new_topics: NewTopics) -> Self {
+    pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>, new_topics: NewTopicDefaults) -> Self {
         let brokers = node.peers.states().len() + 1;
         Self {
             identity: Arc::clone(&node.identity),
             view: Arc::clone(&node.view),
             clock: node.clock,
-            own: Coordinator::new(node.shards.clone(), Arc::clone(&node.view), node.clock, brokers),
+            local_controller: LocalController::new(
+                node.shards.clone(),
+                Arc::clone(&node.view),
+                node.clock,
+                brokers,
+            ),
             forwarder: Arc::clone(forwarder),
             new_topics,
             producer_ids: ProducerIds::default(),
-            internal_topic_lines: LogLimit::once_in(limits::REPEATED_LINE_EVERY),
+            internal_topic_lines: LogLimit::once_in(limits::REPEATED_LOG_INTERVAL),
             stop: node.stop.clone(),
         }
     }
 
-    pub const fn new_topics(&self) -> NewTopics {
+    pub const fn new_topics(&self) -> NewTopicDefaults {
         self.new_topics
     }
 
@@ -110,25 +115,25 @@ impl Cluster {
     /// Fails if the controller rejects the command or cannot be reached in time.
     pub async fn execute(
         &self,
-        command: CoordinatorCommand,
+        command: ControllerCommand,
         deadline: Option<Monotonic>,
-    ) -> Result<CoordinatorReply, Refused> {
+    ) -> Result<ControllerReply, Refused> {
         audit::recorded(
             || changes::of_command(&command),
-            Box::pin(self.decide(command.clone(), deadline)),
-            changes::decided,
+            Box::pin(self.execute_with_retries(command.clone(), deadline)),
+            changes::command_outcome,
         )
         .await
     }
 
-    async fn decide(
+    async fn execute_with_retries(
         &self,
-        command: CoordinatorCommand,
+        command: ControllerCommand,
         deadline: Option<Monotonic>,
-    ) -> Result<CoordinatorReply, Refused> {
-        self.check_places(&command)?;
+    ) -> Result<ControllerReply, Refused> {
+        self.check_brokers_are_up(&command)?;
         let awaited = match &command {
-            CoordinatorCommand::CreateTopic { .. } | CoordinatorCommand::PlacePartition { .. } => {
+            ControllerCommand::CreateTopic { .. } | ControllerCommand::PlacePartition { .. } => {
                 Some(command.clone())
             }
             _ => None,
@@ -139,7 +144,7 @@ impl Cluster {
             // Retry only if the command was not executed, or changes nothing.
             let again = |refused: &Refused| match refused.reason {
                 Reason::NotLeader | Reason::Busy => true,
-                Reason::OutcomeUnknown => command == CoordinatorCommand::ConfirmMetadata,
+                Reason::OutcomeUnknown => command == ControllerCommand::ConfirmMetadata,
                 _ => false,
             };
             if !decided.as_ref().is_err_and(again)
@@ -148,10 +153,10 @@ impl Cluster {
             {
                 break decided;
             }
-            self.forwarder.news().await;
+            self.forwarder.wait_for_change().await;
         };
         if let (Ok(_), Some(command)) = (&decided, awaited) {
-            self.wait_until(|| self.sees(&command)).await;
+            self.wait_until(|| self.is_visible(&command)).await;
         }
         decided
     }
@@ -159,36 +164,36 @@ impl Cluster {
     /// Sends the command to the controller once. Waits up to `at_most` for a controller to be elected.
     pub(crate) async fn attempt(
         &self,
-        command: CoordinatorCommand,
+        command: ControllerCommand,
         at_most: Duration,
-    ) -> Result<CoordinatorReply, Refused> {
-        if matches!(command, CoordinatorCommand::RecoverCoordinator { .. }) {
-            return self.own.execute(command).await;
+    ) -> Result<ControllerReply, Refused> {
+        if matches!(command, ControllerCommand::RecoverMetadata { .. }) {
+            return self.local_controller.execute(command).await;
         }
         let (node, leader) = match self.forwarder.leader(GroupId::COORDINATOR, at_most).await? {
-            LeaderRoute::Here => return self.own.execute(command).await,
+            LeaderRoute::Here => return self.local_controller.execute(command).await,
             LeaderRoute::There(node, leader) => (node, leader),
         };
-        match self.forwarder.unless_down(node, leader.coordinate(command)).await {
+        match self.forwarder.unless_down(node, leader.send_command(command)).await {
             Some(Ok(decided)) => decided,
             failed => {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
                 tracing::debug!(%node, ?status, "the controller did not respond");
-                Err(CoordinatorError::OutcomeUnknown.into())
+                Err(ControllerError::OutcomeUnknown.into())
             }
         }
     }
 
     /// Rejects an assignment to a broker that is down, for which the controller would wait indefinitely. Unknown
     /// brokers are left for the controller to reject.
-    fn check_places(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
+    fn check_brokers_are_up(&self, command: &ControllerCommand) -> Result<(), Refused> {
         let (own, alive, image) = (self.identity.node(), self.view.alive(), self.view.image());
         let coming;
         let assignment = match command {
-            CoordinatorCommand::CreateTopic { assignment, .. }
-            | CoordinatorCommand::AddPartitions { assignment, .. } => assignment,
-            CoordinatorCommand::PlacePartition { name, index, replicas, .. } => {
+            ControllerCommand::CreateTopic { assignment, .. }
+            | ControllerCommand::AddPartitions { assignment, .. } => assignment,
+            ControllerCommand::PlacePartition { name, index, replicas, .. } => {
                 let partition =
                     image.topics.named(name).and_then(|topic| topic.partitions.get(index.0 as usize));
                 let is_there = |node: &NodeId| partition.is_some_and(|known| known.replicas.contains(node));
@@ -218,8 +223,8 @@ impl Cluster {
     ) -> Result<Option<Arc<MetadataImage>>, Refused> {
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
         let mut changes = self.view.changes();
-        let CoordinatorReply::Through(through) =
-            self.execute(CoordinatorCommand::ConfirmMetadata, Some(deadline)).await?
+        let ControllerReply::Through(through) =
+            self.execute(ControllerCommand::ConfirmMetadata, Some(deadline)).await?
         else {
             return Ok(None);
         };
@@ -233,8 +238,8 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns the error with which the controller would reject the command.
-    pub fn validate(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
-        self.check_places(command)?;
+    pub fn validate(&self, command: &ControllerCommand) -> Result<(), Refused> {
+        self.check_brokers_are_up(command)?;
         let mut alive = self.view.alive();
         alive.insert(self.identity.node());
         let (partitions, replication) = (self.new_topics.partitions, self.default_replication());
@@ -246,20 +251,20 @@ impl Cluster {
     }
 
     /// Builds the command that creates a topic. Zero partitions or replicas select the default.
-    pub fn creation(
+    pub fn create_topic_command(
         &self,
         name: String,
         (partitions, replication): (u32, u32),
         mut configs: BTreeMap<String, String>,
         assignment: Vec<Vec<NodeId>>,
-    ) -> CoordinatorCommand {
+    ) -> ControllerCommand {
         if let Some(bytes) = self.new_topics.segment_bytes {
             configs.entry(SEGMENT_BYTES.to_owned()).or_insert_with(|| bytes.to_string());
         }
-        if !raftline_shard::coordinator::internal::is_internal(&name) {
+        if !raftline_shard::controller::internal_topics::is_internal(&name) {
             configs = self.new_topics.configs.entries().chain(configs).collect();
         }
-        CoordinatorCommand::CreateTopic {
+        ControllerCommand::CreateTopic {
             id: TopicId(rand::random()),
             name,
             partitions: (partitions != 0).then_some(partitions),
@@ -279,49 +284,49 @@ impl Cluster {
     /// Looks up a topic by name.
     ///
     /// # Errors
-    /// [`NoTopic`] says whether the topic does not exist or this broker's metadata is not current.
-    pub fn find(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
+    /// [`TopicError`] says whether the topic does not exist or this broker's metadata is not current.
+    pub fn find(&self, name: &str) -> Result<Arc<TopicImage>, TopicError> {
         // Read this first: the missing metadata may arrive between the two reads.
         let may_be_there = self.view.may_lack_topics(self.identity.node());
-        self.topic(name).ok_or(if may_be_there { NoTopic::PerhapsThere } else { NoTopic::Unknown })
+        self.topic(name).ok_or(if may_be_there { TopicError::MetadataStale } else { TopicError::Unknown })
     }
 
     /// Looks up a topic. Creates a missing one with the defaults if the client asks for that and has permission, and
     /// `auto-create-topics` is on.
     ///
     /// # Errors
-    /// [`NoTopic`] says why the topic was neither found nor created.
+    /// [`TopicError`] says why the topic was neither found nor created.
     pub async fn find_or_create(
         &self,
         admission: &Admission,
         request: &RequestContext,
         name: &str,
         is_wanted: bool,
-    ) -> Result<Arc<TopicImage>, NoTopic> {
+    ) -> Result<Arc<TopicImage>, TopicError> {
         let found = self.find(name);
         if found.is_ok() || !(is_wanted && self.new_topics.auto_create) {
             return found;
         }
-        admission.demand_auto_creation(request, name).map_err(|Denied| NoTopic::Denied)?;
-        self.make_default_topic(name).await
+        admission.require_auto_create(request, name).map_err(|Denied| TopicError::Denied)?;
+        self.create_default_topic(name).await
     }
 
     /// Creates a topic with the defaults. A concurrent creation counts as success.
-    async fn make_default_topic(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
+    async fn create_default_topic(&self, name: &str) -> Result<Arc<TopicImage>, TopicError> {
         if let Some(topic) = InternalTopic::named(name) {
-            self.make_internal_topic(topic).await.map_err(NoTopic::Refused)?;
+            self.create_internal_topic(topic).await.map_err(TopicError::Refused)?;
         } else {
-            let creation = self.creation(name.to_owned(), (0, 0), BTreeMap::new(), Vec::new());
+            let creation = self.create_topic_command(name.to_owned(), (0, 0), BTreeMap::new(), Vec::new());
             match self.execute(creation, None).await {
                 Ok(_) => {}
                 // Another client has just created the topic.
                 Err(refused) if refused.reason == Reason::TopicExists => {
-                    self.wait_until(|| self.is_led(name)).await;
+                    self.wait_until(|| self.has_leaders(name)).await;
                 }
-                Err(refused) => return Err(NoTopic::Refused(refused)),
+                Err(refused) => return Err(TopicError::Refused(refused)),
             }
         }
-        self.topic(name).ok_or(NoTopic::PerhapsThere)
+        self.topic(name).ok_or(TopicError::MetadataStale)
     }
 
     /// Creates an internal topic. A concurrent creation or a temporary failure is not an error: the caller checks
@@ -329,11 +334,12 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the topic cannot be created until an operator changes the cluster.
-    pub async fn make_internal_topic(&self, topic: &InternalTopic) -> Result<(), Refused> {
+    pub async fn create_internal_topic(&self, topic: &InternalTopic) -> Result<(), Refused> {
         let numbers = (topic.partitions, 0);
-        let creation = self.creation(topic.name.to_owned(), numbers, topic.first_configs(), Vec::new());
+        let creation =
+            self.create_topic_command(topic.name.to_owned(), numbers, topic.initial_configs(), Vec::new());
         // Not audited: the broker makes this change, even if a client's request triggered it.
-        if let Err(refused) = self.decide(creation, None).await {
+        if let Err(refused) = self.execute_with_retries(creation, None).await {
             let is_final = matches!(refused.reason, Reason::LimitExceeded | Reason::InvalidRequest);
             if is_final && self.internal_topic_lines.admit(self.clock.monotonic()).is_some() {
                 tracing::warn!(
@@ -351,7 +357,7 @@ impl Cluster {
             if is_final {
                 return Err(refused);
             }
-            self.wait_until(|| self.is_led(topic.name)).await;
+            self.wait_until(|| self.has_leaders(topic.name)).await;
         }
         Ok(())
     }
@@ -365,12 +371,12 @@ impl Cluster {
     }
 
     /// Returns whether this broker's view shows the effect of the command.
-    fn sees(&self, command: &CoordinatorCommand) -> bool {
+    fn is_visible(&self, command: &ControllerCommand) -> bool {
         match command {
-            CoordinatorCommand::CreateTopic { name, .. } => self.is_led(name),
+            ControllerCommand::CreateTopic { name, .. } => self.has_leaders(name),
             // A cancelled move names no target replicas to wait for.
-            CoordinatorCommand::PlacePartition { replicas, .. } if replicas.is_empty() => true,
-            CoordinatorCommand::PlacePartition { name, index, replicas, .. } => {
+            ControllerCommand::PlacePartition { replicas, .. } if replicas.is_empty() => true,
+            ControllerCommand::PlacePartition { name, index, replicas, .. } => {
                 let topic = self.topic(name);
                 let partition = topic.as_ref().and_then(|topic| topic.partitions.get(index.0 as usize));
                 partition.is_some_and(|partition| partition.wanted().eq(replicas.iter().copied()))
@@ -381,7 +387,7 @@ impl Cluster {
 
     /// Returns whether this broker knows a leader for each partition of the topic, so that the first produce is not
     /// rejected.
-    fn is_led(&self, name: &str) -> bool {
+    fn has_leaders(&self, name: &str) -> bool {
         let has_leader = |group| self.view.leader(group).is_some_and(|known| known.leader.is_some());
         let led = |topic: &TopicImage| topic.partitions.iter().all(|partition| has_leader(partition.group));
         self.topic(name).is_some_and(|topic| led(&topic))
@@ -392,7 +398,7 @@ impl Cluster {
     /// # Errors
     /// Fails if this broker has no ids left and the controller allocates none.
     pub async fn producer_id(self: &Arc<Self>) -> Result<u64, Refused> {
-        let id = self.producer_ids.give(limits::FORWARD_TIMEOUT, || self.block_of_ids()).await?;
+        let id = self.producer_ids.next_id(limits::FORWARD_TIMEOUT, || self.block_of_ids()).await?;
         if self.producer_ids.is_low() {
             let cluster = Arc::clone(self);
             tokio::spawn(async move { cluster.stock_producer_ids().await });
@@ -407,14 +413,14 @@ impl Cluster {
 
     /// Has the controller allocate [`PRODUCER_IDS_BLOCK`] ids to this broker.
     async fn block_of_ids(&self) -> Result<Range<u64>, Refused> {
-        match self.execute(CoordinatorCommand::AllocateProducerIds, None).await? {
-            CoordinatorReply::ProducerId(first) => Ok(first.0..first.0 + PRODUCER_IDS_BLOCK),
-            CoordinatorReply::Done
-            | CoordinatorReply::Admitted(_)
-            | CoordinatorReply::TopicCreated { .. }
-            | CoordinatorReply::FeatureLevel(_)
-            | CoordinatorReply::SchemaRegistered(_)
-            | CoordinatorReply::Through(_) => Err(CoordinatorError::OutcomeUnknown.into()),
+        match self.execute(ControllerCommand::AllocateProducerIds, None).await? {
+            ControllerReply::ProducerId(first) => Ok(first.0..first.0 + PRODUCER_IDS_BLOCK),
+            ControllerReply::Done
+            | ControllerReply::Admitted(_)
+            | ControllerReply::TopicCreated { .. }
+            | ControllerReply::FeatureLevel(_)
+            | ControllerReply::SchemaRegistered(_)
+            | ControllerReply::Through(_) => Err(ControllerError::OutcomeUnknown.into()),
         }
     }
 }
@@ -443,7 +449,7 @@ pub(crate) mod tests {
         directory: &std::path::Path,
         leader: NodeId,
         peer: String,
-        answers: Vec<Result<CoordinatorReply, CoordinatorError>>,
+        answers: Vec<Result<ControllerReply, ControllerError>>,
     ) -> Cluster {
         let (sender, mut receiver) = inbox(InboxBounds::default());
         let shards = Shards::new(vec![sender]);
@@ -455,13 +461,13 @@ pub(crate) mod tests {
                     receiver.take(1, &mut submissions, &mut completions);
                     receiver.park(Duration::from_millis(50));
                 }
-                let Some(Event::Coordinate { request, .. }) =
+                let Some(Event::ControllerCommand { request, .. }) =
                     submissions.pop().map(|submission| submission.event)
                 else {
                     panic!("the controller received an unexpected event")
                 };
                 let sink = here.sinks().take(0, request).expect("the request has a sink");
-                sink.send(OutReply::Shard(Reply::Coordinated(answer)));
+                sink.send(OutReply::Shard(Reply::Controller(answer)));
             }
         };
         std::thread::Builder::new().name("test-coordinator".to_owned()).spawn(decide).unwrap();
@@ -472,28 +478,28 @@ pub(crate) mod tests {
         Cluster::new(&node, &Arc::new(Forwarder::new(&node)), testing::new_topics())
     }
 
-    fn change() -> CoordinatorCommand {
-        CoordinatorCommand::DeleteTopic { name: "t".to_owned(), id: None }
+    fn change() -> ControllerCommand {
+        ControllerCommand::DeleteTopic { name: "t".to_owned(), id: None }
     }
 
     #[tokio::test]
     async fn a_command_is_retried_after_not_leader() {
         let directory = tempfile::tempdir().unwrap();
-        let answers = vec![Err(CoordinatorError::NotLeader { leader: None }), Ok(CoordinatorReply::Done)];
+        let answers = vec![Err(ControllerError::NotLeader { leader: None }), Ok(ControllerReply::Done)];
         let cluster = cluster(directory.path(), NodeId(1), String::new(), answers);
-        assert!(matches!(cluster.execute(change(), None).await, Ok(CoordinatorReply::Done)));
+        assert!(matches!(cluster.execute(change(), None).await, Ok(ControllerReply::Done)));
     }
 
     #[tokio::test]
     async fn busy_and_unknown_outcomes_are_retried_when_that_is_safe() {
         let directory = tempfile::tempdir().unwrap();
-        let through = || Ok(CoordinatorReply::Through(Index(7)));
+        let through = || Ok(ControllerReply::Through(Index(7)));
         for (command, refused) in [
-            (change(), CoordinatorError::Busy),
-            (CoordinatorCommand::ConfirmMetadata, CoordinatorError::OutcomeUnknown),
+            (change(), ControllerError::Busy),
+            (ControllerCommand::ConfirmMetadata, ControllerError::OutcomeUnknown),
         ] {
             let cluster = cluster(directory.path(), NodeId(1), String::new(), vec![Err(refused), through()]);
-            assert_eq!(cluster.execute(command, None).await.unwrap(), CoordinatorReply::Through(Index(7)));
+            assert_eq!(cluster.execute(command, None).await.unwrap(), ControllerReply::Through(Index(7)));
         }
     }
 

@@ -6,7 +6,7 @@
 use crate::limits;
 use crate::limits::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
 use parking_lot::Mutex;
-use raftline_engine::telemetry::counts::Count;
+use raftline_engine::telemetry::counters::Count;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Waker};
@@ -45,14 +45,14 @@ pub struct ConnectionSlots {
     pending: SlotPool,
     refused: Count,
     /// When a connection was last refused.
-    short: Mutex<Option<Instant>>,
+    last_refusal: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
 struct SlotPool {
     free: Arc<Semaphore>,
     count: usize,
-    taken: Mutex<Vec<Weak<Holder>>>,
+    taken: Mutex<Vec<Weak<SlotState>>>,
     /// How long a connection must have been idle before it can be evicted.
     idle_min: Duration,
 }
@@ -60,18 +60,18 @@ struct SlotPool {
 /// One connection's slot, freed on drop.
 #[derive(Debug)]
 pub struct ConnectionSlot {
-    holder: Arc<Holder>,
+    holder: Arc<SlotState>,
     /// Present while the slot is in the pool of unauthenticated connections.
     pending_in: Option<Arc<ConnectionSlots>>,
 }
 
 #[derive(Debug)]
-struct Holder {
+struct SlotState {
     /// When the connection last read or wrote bytes.
-    busy: Mutex<Instant>,
+    last_active: Mutex<Instant>,
     /// The task that waits for bytes.
-    waits: Mutex<Option<Waker>>,
-    is_to_go: AtomicBool,
+    waker: Mutex<Option<Waker>>,
+    evicted: AtomicBool,
     /// `None` after an eviction.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
@@ -88,7 +88,7 @@ impl ConnectionSlots {
             established: SlotPool::new(count, idle_min),
             pending: SlotPool::new(pending, idle_min.min(PENDING_AGE_MIN)),
             refused: Count::default(),
-            short: Mutex::default(),
+            last_refusal: Mutex::default(),
         }
     }
 
@@ -102,10 +102,10 @@ impl ConnectionSlots {
         Some(ConnectionSlot { holder: self.take_from(&self.pending)?, pending_in: Some(Arc::clone(self)) })
     }
 
-    fn take_from(&self, pool: &SlotPool) -> Option<Arc<Holder>> {
+    fn take_from(&self, pool: &SlotPool) -> Option<Arc<SlotState>> {
         let holder = pool.take();
         if holder.is_none() {
-            self.note_short();
+            self.record_refusal();
         }
         holder
     }
@@ -126,14 +126,14 @@ impl ConnectionSlots {
     }
 
     /// Records that a connection found no free slot or file descriptor.
-    pub fn note_short(&self) {
-        *self.short.lock() = Some(Instant::now());
+    pub fn record_refusal(&self) {
+        *self.last_refusal.lock() = Some(Instant::now());
         self.refused.add(1);
     }
 
     /// Returns whether a connection was refused during the last `within`.
-    pub(crate) fn were_short(&self, within: Duration) -> bool {
-        self.short.lock().is_some_and(|at| at.elapsed() < within)
+    pub(crate) fn refused_within(&self, within: Duration) -> bool {
+        self.last_refusal.lock().is_some_and(|at| at.elapsed() < within)
     }
 }
 
@@ -142,14 +142,14 @@ impl SlotPool {
         Self { free: Arc::new(Semaphore::new(count)), count, taken: Mutex::default(), idle_min }
     }
 
-    fn take(&self) -> Option<Arc<Holder>> {
+    fn take(&self) -> Option<Arc<SlotState>> {
         let now = Instant::now();
         let free = Arc::clone(&self.free).try_acquire_owned().ok();
-        let permit = free.or_else(|| self.free_one(now))?;
-        let holder = Arc::new(Holder {
-            busy: Mutex::new(now),
-            waits: Mutex::default(),
-            is_to_go: AtomicBool::new(false),
+        let permit = free.or_else(|| self.evict_idlest(now))?;
+        let holder = Arc::new(SlotState {
+            last_active: Mutex::new(now),
+            waker: Mutex::default(),
+            evicted: AtomicBool::new(false),
             permit: Mutex::new(Some(permit)),
         });
         let mut taken = self.taken.lock();
@@ -161,33 +161,33 @@ impl SlotPool {
     }
 
     /// Evicts the connection that has been idle for longest, if that is long enough, and returns its permit.
-    fn free_one(&self, now: Instant) -> Option<OwnedSemaphorePermit> {
+    fn evict_idlest(&self, now: Instant) -> Option<OwnedSemaphorePermit> {
         let mut taken = self.taken.lock();
         taken.retain(|holder| holder.strong_count() > 0);
-        let staying = taken.iter().filter_map(Weak::upgrade).filter(|holder| !holder.goes());
-        let holder = staying.min_by_key(|holder| *holder.busy.lock())?;
-        if now.duration_since(*holder.busy.lock()) < self.idle_min {
+        let staying = taken.iter().filter_map(Weak::upgrade).filter(|holder| !holder.is_evicted());
+        let holder = staying.min_by_key(|holder| *holder.last_active.lock())?;
+        if now.duration_since(*holder.last_active.lock()) < self.idle_min {
             return None;
         }
-        holder.is_to_go.store(true, Ordering::Release);
-        if let Some(waker) = holder.waits.lock().take() {
+        holder.evicted.store(true, Ordering::Release);
+        if let Some(waker) = holder.waker.lock().take() {
             waker.wake();
         }
         holder.permit.lock().take()
     }
 }
 
-impl Holder {
-    fn goes(&self) -> bool {
-        self.is_to_go.load(Ordering::Acquire)
+impl SlotState {
+    fn is_evicted(&self) -> bool {
+        self.evicted.load(Ordering::Acquire)
     }
 }
 
 impl ConnectionSlot {
     /// Records that bytes have moved. An unauthenticated connection ages regardless, so trickling bytes does not protect it.
-    pub fn is_busy(&self) {
+    pub fn mark_active(&self) {
         if self.pending_in.is_none() {
-            *self.holder.busy.lock() = Instant::now();
+            *self.holder.last_active.lock() = Instant::now();
         }
     }
 
@@ -198,9 +198,9 @@ impl ConnectionSlot {
     }
 
     /// Returns whether the connection has been evicted. Otherwise `context` is woken by a later eviction.
-    pub fn is_given_up(&self, context: &Context<'_>) -> bool {
-        *self.holder.waits.lock() = Some(context.waker().clone());
-        self.holder.goes()
+    pub fn check_evicted(&self, context: &Context<'_>) -> bool {
+        *self.holder.waker.lock() = Some(context.waker().clone());
+        self.holder.is_evicted()
     }
 }
 
@@ -208,8 +208,8 @@ impl ConnectionSlot {
 mod tests {
     use super::*;
 
-    fn goes(place: &ConnectionSlot) -> bool {
-        place.is_given_up(&Context::from_waker(Waker::noop()))
+    fn is_evicted(place: &ConnectionSlot) -> bool {
+        place.check_evicted(&Context::from_waker(Waker::noop()))
     }
 
     #[test]
@@ -217,10 +217,10 @@ mod tests {
         let slots = Arc::new(ConnectionSlots::with_idle_min(1, Duration::ZERO));
         let idle = slots.take().unwrap();
         let mut pending: Vec<_> = (0..100).map(|_| slots.take_pending().unwrap()).collect();
-        assert!(!goes(&idle));
-        assert_eq!(pending.iter().filter(|slot| !goes(slot)).count(), slots.pending.count);
+        assert!(!is_evicted(&idle));
+        assert_eq!(pending.iter().filter(|slot| !is_evicted(slot)).count(), slots.pending.count);
         assert!(pending[99].promote());
-        assert!(goes(&idle), "an authenticated connection may replace an idle one");
+        assert!(is_evicted(&idle), "an authenticated connection may replace an idle one");
         assert_eq!(slots.taken(), slots.pending.count);
     }
 
@@ -228,9 +228,9 @@ mod tests {
     fn the_longest_idle_connection_is_evicted_and_an_active_one_is_not() {
         let places = ConnectionSlots::with_idle_min(2, Duration::ZERO);
         let (one, two) = (places.take().unwrap(), places.take().unwrap());
-        one.is_busy();
+        one.mark_active();
         let three = places.take().unwrap();
-        assert!(!goes(&one) && goes(&two) && !goes(&three));
+        assert!(!is_evicted(&one) && is_evicted(&two) && !is_evicted(&three));
         drop(two);
         assert_eq!(places.taken(), 2, "the evicted connection's slot was already reused");
         drop((one, three));
@@ -238,9 +238,9 @@ mod tests {
 
         let places = ConnectionSlots::new(1);
         let one = places.take().unwrap();
-        assert!(!places.were_short(Duration::MAX));
+        assert!(!places.refused_within(Duration::MAX));
         assert!(places.take().is_none());
-        assert!(!goes(&one), "a recently active connection is not evicted");
-        assert!(places.were_short(Duration::MAX) && !places.were_short(Duration::ZERO));
+        assert!(!is_evicted(&one), "a recently active connection is not evicted");
+        assert!(places.refused_within(Duration::MAX) && !places.refused_within(Duration::ZERO));
     }
 }

@@ -81,7 +81,7 @@ impl CopyChecks {
                     Ok(ScrubState::Intact) => {}
                     // Moves have to keep working during a rolling upgrade.
                     Err(why) if why == OTHER_VERSION => {
-                        tracing::warn!(%node, partition = self.view.place_of(group), "the broker is too old to verify its copy");
+                        tracing::warn!(%node, partition = self.view.name_of(group), "the broker is too old to verify its copy");
                     }
                     Ok(_) | Err(_) => unverified.push(node),
                 }
@@ -148,7 +148,7 @@ impl CopyChecks {
                     sleep(RESULT_KEPT).await;
                 }
                 Ok(false) => {}
-                Err(error) => tracing::warn!(partition = checks.view.place_of(group), %error, "failed to scrub the replica"),
+                Err(error) => tracing::warn!(partition = checks.view.name_of(group), %error, "failed to scrub the replica"),
             }
             checks.states.lock().remove(&key);
         }));

@@ -5,13 +5,13 @@ use super::local_node::LocalNode;
 use crate::limits;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_peer::Peers;
-use raftline_peer::forwarding::OtherBroker;
+use raftline_peer::forwarding::RemoteBroker;
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_shard::types::CoordinatorError;
+use raftline_shard::types::ControllerError;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct Forwarder {
     view: Arc<NodeView>,
     peers: Peers,
     /// The open connection to each broker, with the address that was dialled.
-    connected: Mutex<BTreeMap<NodeId, (String, OtherBroker)>>,
+    connected: Mutex<BTreeMap<NodeId, (String, RemoteBroker)>>,
 }
 
 /// The location of a Raft group's leader.
@@ -31,7 +31,7 @@ pub(crate) enum LeaderRoute {
     /// This broker is the leader.
     Here,
     /// Another broker is the leader, and is reached through this connection.
-    There(NodeId, OtherBroker),
+    There(NodeId, RemoteBroker),
 }
 
 impl Forwarder {
@@ -62,16 +62,16 @@ impl Forwarder {
         match leader.ok().flatten() {
             Some(leader) if leader == self.identity.node() => Ok(LeaderRoute::Here),
             Some(leader) => Ok(LeaderRoute::There(leader, self.connection(leader).await?)),
-            None => Err(CoordinatorError::NotLeader { leader: None }.into()),
+            None => Err(ControllerError::NotLeader { leader: None }.into()),
         }
     }
 
     /// Returns a connection to the broker's registered address, or to its configured address if it is not registered.
-    pub(crate) async fn connection(&self, node: NodeId) -> Result<OtherBroker, Refused> {
+    pub(crate) async fn connection(&self, node: NodeId) -> Result<RemoteBroker, Refused> {
         let address = self.view.image().brokers.get(&node).map(|record| record.grpc_address.clone());
         let address = address.or_else(|| self.peers.states().get(&node).map(|(address, _)| address.clone()));
         let Some(address) = address else {
-            return Err(CoordinatorError::NotLeader { leader: Some(node) }.into());
+            return Err(ControllerError::NotLeader { leader: Some(node) }.into());
         };
         if let Some((known, broker)) = self.connected.lock().get(&node)
             && *known == address
@@ -133,11 +133,11 @@ impl Forwarder {
     }
 
     /// Waits for the next change of the view, such as a new leader, or for a short pause.
-    pub(crate) async fn news(&self) {
+    pub(crate) async fn wait_for_change(&self) {
         let mut changes = self.view.changes();
-        drop(tokio::time::timeout(NEWS_WAIT, changes.changed()).await);
+        drop(tokio::time::timeout(CHANGE_WAIT, changes.changed()).await);
     }
 }
 
 /// The pause before a retry: long enough for a broker to learn that it has won or lost a leadership.
-const NEWS_WAIT: Duration = Duration::from_millis(100);
+const CHANGE_WAIT: Duration = Duration::from_millis(100);

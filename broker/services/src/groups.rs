@@ -1,14 +1,14 @@
 //! The group coordinators on this broker: one [`Groups`] state machine for each partition of `__consumer_offsets` that
 //! it leads.
 //!
-//! `routing` reaches the coordinators on other brokers.
+//! `router` reaches the coordinators on other brokers.
 
 mod commit_counts;
-pub mod routing;
+pub mod router;
 #[cfg(test)]
 mod tests;
 
-use super::machines::{Links, MachineKind, Machines, Unanswered};
+use super::machines::{EngineHandles, MachineKind, MachineUnavailable, Machines};
 use commit_counts::Commits;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::types::{
@@ -19,11 +19,11 @@ use raftline_machines::machine::Freshness;
 use raftline_peer::forwarding::CoordinatedGroups;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_shard::coordinator::internal::GROUPS;
+use raftline_shard::controller::internal_topics::GROUPS;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-pub use routing::{Coordinated, no_group_coordinator};
+pub use router::{CoordinatorAnswer, no_group_coordinator};
 
 /// The service that runs this broker's group coordinators.
 pub struct GroupCoordinators {
@@ -38,14 +38,14 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
     MachineKind {
         name: "group coordinator",
         topic: GROUPS.name,
-        pace: config.pace(),
+        pace: config.runtime_config(),
         make: Box::new(move || Groups::new(of_each.clone())),
     }
 }
 
 impl GroupCoordinators {
     /// Creates the service without coordinators. [`GroupCoordinators::follow_leaderships`] starts them.
-    pub(crate) fn new(links: Links, config: GroupsConfig, stop: CancellationToken) -> Self {
+    pub(crate) fn new(links: EngineHandles, config: GroupsConfig, stop: CancellationToken) -> Self {
         let machines = Arc::new(Machines::new(links, kind(&config), stop));
         Self { config, machines, commits: Commits::default() }
     }
@@ -85,10 +85,10 @@ impl GroupCoordinators {
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
         let (mut found, mut refused) = (CoordinatedGroups::default(), None);
         for (partition, number) in partitions.zip(0..) {
-            if self.machines.at_work(partition.group).is_none() {
+            if self.machines.running(partition.group).is_none() {
                 continue;
             }
-            match self.ask_one(partition.group, GroupRequest::List(list.clone()), Freshness::AsKnown).await {
+            match self.ask_one(partition.group, GroupRequest::List(list.clone()), Freshness::Local).await {
                 Ok(GroupResponse::Listed(groups)) => {
                     found.groups.extend(groups);
                     found.partitions.push(number);
@@ -105,8 +105,8 @@ impl GroupCoordinators {
     async fn ask_one(&self, partition: GroupId, request: GroupRequest, freshness: Freshness) -> Answer {
         self.machines.ask(partition, request, freshness).await.unwrap_or_else(|unanswered| {
             Err(match unanswered {
-                Unanswered::Elsewhere => GroupError::NotCoordinator,
-                Unanswered::Busy => GroupError::CoordinatorLoadInProgress,
+                MachineUnavailable::Elsewhere => GroupError::NotCoordinator,
+                MachineUnavailable::Busy => GroupError::CoordinatorLoadInProgress,
             })
         })
     }

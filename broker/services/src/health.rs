@@ -4,9 +4,9 @@
 pub use raftline_engine::view::TROUBLE_KEPT;
 
 use super::audit::AuditLog;
+use super::broker_liveness::BrokerLiveness;
 use super::connection_slots::ListenerSlots;
 use super::local_node::LocalNode;
-use super::outlook::BrokerLiveness;
 use super::replicas::{ReplicaQueries, ReplicaReport};
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
@@ -15,7 +15,7 @@ use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_shard::coordinator::internal::AUDIT;
+use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 /// The maximum number of partitions that one reason names.
-const PLACES_NAMED: usize = 3;
+const PARTITIONS_NAMED_MAX: usize = 3;
 
 /// How often lagging replicas are checked after the start.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The service that reports whether this broker is live, ready and safe to stop.
 pub struct Health {
@@ -94,7 +94,7 @@ impl Health {
             );
         }
         let leader = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
-        if image.cluster.is_some() && !leader.is_some_and(|leader| self.liveness.outlook().hears(leader)) {
+        if image.cluster.is_some() && !leader.is_some_and(|leader| self.liveness.snapshot().is_up(leader)) {
             reasons.push(
                 "this broker has no contact with a controller: a majority of the brokers must be up".into(),
             );
@@ -123,7 +123,7 @@ impl Health {
         warnings.extend(self.view.alarms().repaired_tail.map(|group| {
             format!(
                 "a damaged log tail of {} was replicated again from the leader: check the disk, and that it honours fsync",
-                self.view.place_of(group)
+                self.view.name_of(group)
             )
         }));
         warnings
@@ -131,14 +131,14 @@ impl Health {
 
     /// Returns whether a listener has recently lacked a slot or a file descriptor for a connection.
     pub fn has_refused_connections(&self) -> bool {
-        self.slots.by_api().iter().any(|(_, slots)| slots.were_short(TROUBLE_KEPT))
+        self.slots.by_api().iter().any(|(_, slots)| slots.refused_within(TROUBLE_KEPT))
     }
 
     /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas.
     pub async fn not_safe_to_stop(&self) -> Vec<String> {
         let (votes, coordinator) =
             (self.votes_elsewhere().await, self.replicas.report(GroupId::COORDINATOR).await);
-        let (own, outlook, image) = (self.identity.node(), self.liveness.outlook(), self.view.image());
+        let (own, outlook, image) = (self.identity.node(), self.liveness.snapshot(), self.view.image());
         let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
             // A replica that is closed here is already unavailable.
@@ -149,7 +149,7 @@ impl Health {
                 return unknown.push(name());
             }
             let leader = self.view.leader(record.group).and_then(|known| known.leader);
-            let leader = leader.filter(|leader| outlook.hears(*leader));
+            let leader = leader.filter(|leader| outlook.is_up(*leader));
             let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
             let can_vote = |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
             let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
@@ -161,7 +161,7 @@ impl Health {
             }
         };
         // The metadata names the intended voters, which can differ from the actual voters for a long time.
-        let wanted = image.coordinators.as_ref().map(|now| now.voters.clone());
+        let wanted = image.metadata_voters.as_ref().map(|now| now.voters.clone());
         let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
         if let ReplicaReport::Open(replica) = coordinator {
             quorums.extend([replica.membership.voters, replica.voters_before]);
@@ -239,7 +239,7 @@ impl Health {
             if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {
                 return;
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -249,10 +249,10 @@ impl Health {
             return Progress::CaughtUp;
         }
         let ReplicaReport::Open(replica) = self.replicas.report(group).await else { return Progress::Behind };
-        let outlook = self.liveness.outlook();
+        let outlook = self.liveness.snapshot();
         let leader = self.view.leader(group).and_then(|known| known.leader);
-        let is_open = |node: &NodeId| outlook.hears(*node) && !self.view.is_closed_on(*node, group);
-        match leader.filter(|leader| outlook.hears(*leader)) {
+        let is_open = |node: &NodeId| outlook.is_up(*node) && !self.view.is_closed_on(*node, group);
+        match leader.filter(|leader| outlook.is_up(*leader)) {
             Some(leader) if leader == own => Progress::CaughtUp,
             Some(_)
                 if !replica.is_joining
@@ -298,8 +298,8 @@ fn is_majority(voters: &[NodeId], counts: impl Fn(&NodeId) -> bool) -> bool {
 }
 
 fn named(places: &[impl AsRef<str>]) -> String {
-    let first = places.iter().take(PLACES_NAMED).map(AsRef::as_ref).collect::<Vec<_>>().join(", ");
-    match places.len().saturating_sub(PLACES_NAMED) {
+    let first = places.iter().take(PARTITIONS_NAMED_MAX).map(AsRef::as_ref).collect::<Vec<_>>().join(", ");
+    match places.len().saturating_sub(PARTITIONS_NAMED_MAX) {
         0 => first,
         more => format!("{first} and {more} more"),
     }

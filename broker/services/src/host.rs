@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// The size and free space of a file system. All values are zero if they are unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskRoom {
+pub struct DiskUsage {
     pub(crate) size_bytes: u64,
     pub free_bytes: u64,
     /// The number of free inodes.
@@ -15,9 +15,9 @@ pub struct DiskRoom {
 }
 
 /// Returns the space on the file system that holds `directory`.
-pub fn disk(directory: &Path) -> DiskRoom {
-    let Ok(facts) = rustix::fs::statvfs(directory) else { return DiskRoom::default() };
-    DiskRoom {
+pub fn disk(directory: &Path) -> DiskUsage {
+    let Ok(facts) = rustix::fs::statvfs(directory) else { return DiskUsage::default() };
+    DiskUsage {
         size_bytes: facts.f_blocks.saturating_mul(facts.f_frsize),
         free_bytes: facts.f_bavail.saturating_mul(facts.f_frsize),
         files_free: facts.f_favail,
@@ -48,7 +48,7 @@ fn open_descriptors(listed: io::Result<u64>, max: u64) -> u64 {
 
 /// The resource usage of this process. All values are zero if they are unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct ProcessUse {
+pub(crate) struct ProcessUsage {
     /// The CPU time of all threads since the start.
     pub(crate) cpu_seconds: f64,
     pub(crate) threads: u64,
@@ -61,19 +61,19 @@ pub fn cpu_time() -> std::time::Duration {
     rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
-pub(crate) fn process() -> ProcessUse {
+pub(crate) fn process() -> ProcessUsage {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     read_stat(&text, rustix::param::clock_ticks_per_second(), rustix::param::page_size() as u64)
 }
 
 /// Parses `/proc/PID/stat` (proc_pid_stat(5)).
 #[allow(clippy::cast_precision_loss, reason = "for people")]
-fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUse {
+fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUsage {
     // Field 2 is the program's name and can contain anything. Field 3 follows the last closing parenthesis.
     let fields: Vec<&str> =
         text.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();
     let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-    ProcessUse {
+    ProcessUsage {
         cpu_seconds: (field(14) + field(15)) as f64 / ticks_per_second.max(1) as f64,
         threads: field(20),
         virtual_bytes: field(23),
@@ -121,10 +121,14 @@ mod tests {
     #[test]
     fn a_name_with_brackets_does_not_shift_the_fields() {
         let text = "7 (a ) b (c) S 1 7 7 0 -1 4194560 9 0 0 0 250 50 0 0 20 0 12 0 100 4096000 300 18446744073709551615";
-        let found =
-            ProcessUse { cpu_seconds: 3.0, threads: 12, virtual_bytes: 4_096_000, resident_bytes: 1_228_800 };
+        let found = ProcessUsage {
+            cpu_seconds: 3.0,
+            threads: 12,
+            virtual_bytes: 4_096_000,
+            resident_bytes: 1_228_800,
+        };
         assert_eq!(read_stat(text, 100, 4096), found);
-        assert_eq!(read_stat("", 100, 4096), ProcessUse::default());
+        assert_eq!(read_stat("", 100, 4096), ProcessUsage::default());
         assert!(process().resident_bytes > 0);
     }
 }

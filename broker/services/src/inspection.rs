@@ -1,19 +1,19 @@
 //! Answers and sends inquiries about brokers, replicas and records, for the console and for the checks before data is
 //! deleted.
 //!
-//! [`survey`] summarises all brokers, [`excerpts`] reads records, and [`recent`] caches answers for the console's
+//! [`survey`] summarises all brokers, [`excerpts`] reads records, and [`answer_cache`] caches answers for the console's
 //! pages.
 
+pub mod answer_cache;
 pub mod excerpts;
-pub mod recent;
-pub(crate) mod survey;
+pub(crate) mod overview;
 
+use super::broker_liveness::BrokerLiveness;
 use super::copy_checks::CopyChecks;
 use super::forward::Forwarder;
 use super::health::Health;
 use super::inquiry::{Inquiry, decoded, json_text};
 use super::local_node::LocalNode;
-use super::outlook::BrokerLiveness;
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
 use crate::limits::ROWS_MAX;
@@ -34,7 +34,7 @@ use tokio::task::JoinSet;
 /// The state of a replica's log. `last`, `commit` and `durable` are entry indexes; `start` and `end` are offsets.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum ToldLog {
+pub enum ReplicaLogState {
     Open { term: u64, last: u64, commit: u64, durable: u64, start: u64, end: u64, bytes: u64 },
     Closed { closed: String },
 }
@@ -52,7 +52,7 @@ pub struct Inspection {
     health: Arc<Health>,
     copy_checks: Arc<CopyChecks>,
     recovery: Arc<RecoveryCheck>,
-    survey: survey::SurveyCache,
+    survey: overview::OverviewCache,
 }
 
 impl Inspection {
@@ -138,22 +138,24 @@ impl Inspection {
         }
     }
 
-    async fn own_replicas(&self, groups: Vec<u64>) -> Vec<Option<ToldLog>> {
+    async fn own_replicas(&self, groups: Vec<u64>) -> Vec<Option<ReplicaLogState>> {
         let groups: Vec<GroupId> = groups.into_iter().take(ROWS_MAX).map(GroupId).collect();
         let replies =
             self.shards.ask_each(&groups, |request, group| Event::Describe { request, group }).await;
         let told =
             groups.iter().zip(replies).map(|(group, reply)| match (self.view.failure(*group), reply) {
-                (Some(closed), _) => Some(ToldLog::Closed { closed }),
-                (None, Ok(OutReply::Described { description: it, log_bytes })) => Some(ToldLog::Open {
-                    term: it.term.0,
-                    last: it.last.index.0,
-                    commit: it.commit.0,
-                    durable: it.durable.0,
-                    start: it.start_offset.0,
-                    end: it.high_watermark.0,
-                    bytes: log_bytes,
-                }),
+                (Some(closed), _) => Some(ReplicaLogState::Closed { closed }),
+                (None, Ok(OutReply::Described { description: it, log_bytes })) => {
+                    Some(ReplicaLogState::Open {
+                        term: it.term.0,
+                        last: it.last.index.0,
+                        commit: it.commit.0,
+                        durable: it.durable.0,
+                        start: it.start_offset.0,
+                        end: it.high_watermark.0,
+                        bytes: log_bytes,
+                    })
+                }
                 (None, _) => None,
             });
         told.collect()

@@ -8,7 +8,7 @@ use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_executor::payload::OutReply;
 use raftline_identity::Identity;
-use raftline_peer::forwarding::HandOver;
+use raftline_peer::forwarding::TransferOutcome;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_shard::types::{Event, Reply};
 use serde_json::json;
@@ -17,15 +17,15 @@ use tokio::time::timeout;
 
 /// The reason why a leadership transfer did not start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotHandedOver {
+pub enum TransferFailure {
     /// The target has no replica. These brokers have one.
     NoReplica(Vec<NodeId>),
     /// The target's replica is closed. The cause is known only if the target is this broker.
     Closed(Option<String>),
     /// The target is already the leader.
-    Leads(NodeId),
+    AlreadyLeader(NodeId),
     /// No other replica that could lead is up.
-    Nobody,
+    NoCandidate,
     /// No leader is known, or the named one is unreachable or no longer leads.
     NotLeader(Option<NodeId>),
     /// The leader's shard is overloaded, and did nothing.
@@ -59,36 +59,32 @@ impl LeaderTransfers {
         &self,
         group: GroupId,
         to: Option<NodeId>,
-    ) -> Result<NodeId, NotHandedOver> {
+    ) -> Result<NodeId, TransferFailure> {
         let change = || {
             changes::one(
                 "transfer-leadership",
-                format!("partition:{}", self.view.place_of(group)),
+                format!("partition:{}", self.view.name_of(group)),
                 json!({ "to": to.map(|node| node.0) }),
             )
         };
-        audit::recorded(change, Box::pin(self.ask_leader_to_hand_over(group, to)), changes::outcome).await
+        audit::recorded(change, Box::pin(self.request_transfer(group, to)), changes::outcome).await
     }
 
-    async fn ask_leader_to_hand_over(
-        &self,
-        group: GroupId,
-        to: Option<NodeId>,
-    ) -> Result<NodeId, NotHandedOver> {
+    async fn request_transfer(&self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, TransferFailure> {
         if let Some(to) = to {
             self.check_replica(group, to)?;
         }
         let route = self.forwarder.leader(group, limits::FORWARD_LEADER_WAIT).await;
-        let route = route.map_err(|_| NotHandedOver::NotLeader(None))?;
+        let route = route.map_err(|_| TransferFailure::NotLeader(None))?;
         let leader = match &route {
             LeaderRoute::Here => self.identity.node(),
             LeaderRoute::There(node, _) => *node,
         };
         if to == Some(leader) {
-            return Err(NotHandedOver::Leads(leader));
+            return Err(TransferFailure::AlreadyLeader(leader));
         }
         let done = match route {
-            LeaderRoute::Here => Some(self.hand_over(group, to).await),
+            LeaderRoute::Here => Some(self.transfer_local(group, to).await),
             LeaderRoute::There(node, other) => {
                 let asked = other.transfer_leadership(group, to);
                 let answer = self.forwarder.unless_down(node, asked).await.and_then(Result::ok);
@@ -99,10 +95,10 @@ impl LeaderTransfers {
             }
         };
         match done {
-            Some(HandOver::Begun) => Ok(leader),
-            Some(HandOver::Nobody) => Err(NotHandedOver::Nobody),
-            Some(HandOver::NotLeader) | None => Err(NotHandedOver::NotLeader(Some(leader))),
-            Some(HandOver::Busy) => Err(NotHandedOver::Busy),
+            Some(TransferOutcome::Begun) => Ok(leader),
+            Some(TransferOutcome::NoCandidate) => Err(TransferFailure::NoCandidate),
+            Some(TransferOutcome::NotLeader) | None => Err(TransferFailure::NotLeader(Some(leader))),
+            Some(TransferOutcome::Busy) => Err(TransferFailure::Busy),
         }
     }
 
@@ -111,48 +107,48 @@ impl LeaderTransfers {
     ///
     /// # Errors
     /// Fails if the transfer is not known to have started.
-    pub async fn have_lead(
+    pub async fn transfer_and_wait(
         &self,
         group: GroupId,
         to: Option<NodeId>,
-    ) -> Result<Option<NodeId>, NotHandedOver> {
+    ) -> Result<Option<NodeId>, TransferFailure> {
         let mut changes = self.view.changes();
         let from = self.transfer_leadership(group, to).await?;
         let is_wanted = |node: &NodeId| to.map_or(*node != from, |to| *node == to);
         let successor = || self.view.leader(group)?.leader.filter(is_wanted);
         let arrived = async { while successor().is_none() && changes.changed().await.is_ok() {} };
-        drop(timeout(limits::HAND_OVER_WAIT, arrived).await);
+        drop(timeout(limits::LEADERSHIP_TRANSFER_WAIT, arrived).await);
         Ok(successor())
     }
 
     /// Checks that `node` has an open replica, as far as this broker knows.
-    fn check_replica(&self, group: GroupId, node: NodeId) -> Result<(), NotHandedOver> {
+    fn check_replica(&self, group: GroupId, node: NodeId) -> Result<(), TransferFailure> {
         let image = self.view.image();
         let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
         if let Some(partition) = partitions.find(|partition| partition.group == group)
             && !partition.replicas.contains(&node)
         {
-            return Err(NotHandedOver::NoReplica(partition.replicas.clone()));
+            return Err(TransferFailure::NoReplica(partition.replicas.clone()));
         }
         if node == self.identity.node() {
-            return self.view.failure(group).map_or(Ok(()), |why| Err(NotHandedOver::Closed(Some(why))));
+            return self.view.failure(group).map_or(Ok(()), |why| Err(TransferFailure::Closed(Some(why))));
         }
-        if self.view.is_closed_on(node, group) { Err(NotHandedOver::Closed(None)) } else { Ok(()) }
+        if self.view.is_closed_on(node, group) { Err(TransferFailure::Closed(None)) } else { Ok(()) }
     }
 
     /// Starts a transfer of a leadership that this broker holds.
-    pub async fn hand_over(&self, group: GroupId, to: Option<NodeId>) -> HandOver {
+    pub async fn transfer_local(&self, group: GroupId, to: Option<NodeId>) -> TransferOutcome {
         let leader = self.view.leader(group).and_then(|known| known.leader);
         if leader != Some(self.identity.node()) {
-            return HandOver::NotLeader;
+            return TransferOutcome::NotLeader;
         }
         match self.shards.ask(|request| Event::Transfer { request, group: Some(group), to }).await {
-            Ok(OutReply::Shard(Reply::Transferring(0))) => HandOver::Nobody,
+            Ok(OutReply::Shard(Reply::Transferring(0))) => TransferOutcome::NoCandidate,
             Ok(OutReply::Shard(Reply::Transferring(_))) => {
                 self.view.counts.transfers.add(1);
-                HandOver::Begun
+                TransferOutcome::Begun
             }
-            Ok(_) | Err(_) => HandOver::Busy,
+            Ok(_) | Err(_) => TransferOutcome::Busy,
         }
     }
 }

@@ -7,11 +7,11 @@
 //! | --- | --- |
 //! | Building blocks | [`local_node`], [`request`], [`inquiry`], [`forward`], [`host`], [`fair_budget`], [`budgets`], [`connection_slots`] |
 //! | Access control | [`audit`], [`admission`] |
-//! | Cluster metadata | [`cluster`], [`registration`], [`reporting`], [`second_hand`], [`schemas`] |
+//! | Cluster metadata | [`cluster`], [`registration`], [`partition_reports`], [`remote_metadata`], [`schemas`] |
 //! | Records | [`partitions`], [`batches`], [`audit_writer`] |
-//! | Replicas and leaders | [`replicas`], [`outlook`], [`leadership`] |
+//! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
 //! | Consumer groups | [`machines`], [`groups`] |
-//! | Checks before data is deleted | [`copy_checks`], [`losses`], [`recovery_checks`], [`clock_trust`] |
+//! | Checks before data is deleted | [`copy_checks`], [`disk_loss_check`], [`recovery_checks`], [`clock_trust`] |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
 //!
 //! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.
@@ -21,11 +21,13 @@ pub mod audit;
 pub(crate) mod audit_writer;
 pub mod batches;
 pub mod broker;
+pub mod broker_liveness;
 pub(crate) mod budgets;
 pub(crate) mod clock_trust;
 pub mod cluster;
 pub mod connection_slots;
 mod copy_checks;
+pub(crate) mod disk_loss_check;
 pub(crate) mod fair_budget;
 pub(crate) mod forward;
 pub mod groups;
@@ -36,19 +38,17 @@ pub mod inspection;
 pub mod leadership;
 pub mod limits;
 pub mod local_node;
-pub(crate) mod losses;
 mod machines;
 pub mod metrics;
-pub mod outlook;
+mod partition_reports;
 pub mod partitions;
 pub(crate) mod recovery_checks;
 pub mod registration;
+mod remote_metadata;
 pub mod replicas;
-mod reporting;
 pub mod request;
 pub mod schemas;
-mod second_hand;
 #[doc(hidden)]
 pub mod testing;
 
-pub use raftline_engine::eager;
+pub use raftline_engine::inline_waker;

@@ -8,10 +8,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// How often a broker whose metadata replica is closed fetches the metadata from another broker.
-pub const SECOND_HAND_INTERVAL: Duration = Duration::from_secs(1);
+pub const REMOTE_METADATA_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum time between two such fetches.
-pub const SECOND_HAND_PAUSE: Duration = Duration::from_millis(50);
+pub const REMOTE_METADATA_PAUSE: Duration = Duration::from_millis(50);
 
 /// The total size of one reply for every subscription of the process. A stream that is not read holds two replies.
 pub const SUBSCRIBED_BYTES: u64 = 32 << 20;
@@ -30,7 +30,7 @@ pub const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
 pub const FORWARD_LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a leadership transfer waits for the new leader. A transfer takes at most one election.
-pub const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
+pub const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);
 
 /// How long metrics wait for another broker's high watermarks before omitting them.
 pub const ENDS_WAIT: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub const KAFKA_FRAME_KIBIBYTES_MAX: usize = 256 << 10;
 
 /// The minimum time between log lines about the same unsupported or unavailable request, which clients retry
 /// constantly.
-pub const REPEATED_LINE_EVERY: Duration = Duration::from_secs(60);
+pub const REPEATED_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A Kafka connection is closed if a partly received request makes no progress for this long.
 pub const KAFKA_FRAME_TIMEOUT: Duration = Duration::from_secs(60);
@@ -120,7 +120,7 @@ pub const UNPROVEN_CONNECTIONS_MAX: u32 = 128;
 pub const UNPROVEN_CONNECTIONS_MIN: u32 = 16;
 
 /// The number of threads that run PBKDF2 concurrently.
-pub const PASSWORD_LANES: usize = 1;
+pub const PASSWORD_THREADS: usize = 1;
 
 /// The maximum verified passwords that are cached to avoid PBKDF2.
 pub const PASSWORDS_CACHED_MAX: usize = 10_000;
@@ -139,7 +139,7 @@ pub const LOGIN_DELAY_MAX: Duration = Duration::from_secs(1);
 pub const LOGIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long after its last failure an address's failure count is reset.
-pub const LOGIN_FAILURES_FORGOTTEN: Duration = Duration::from_secs(60);
+pub const LOGIN_FAILURES_EXPIRY: Duration = Duration::from_secs(60);
 
 /// A login that has waited this long to be checked gets a retriable error.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -179,10 +179,10 @@ pub const AUDIT_WAIT: Duration = Duration::from_secs(1);
 pub const SAME_REFUSAL_EVERY: Duration = Duration::from_secs(600);
 
 /// The maximum denials audited per minute for one principal at one address.
-pub const REFUSALS_OF_ONE_MAX: usize = 10;
+pub const REFUSALS_PER_CLIENT_MAX: usize = 10;
 
 /// The same limit for changes that were allowed but failed.
-pub const FAILURES_OF_ONE_MAX: usize = 50;
+pub const FAILURES_PER_CLIENT_MAX: usize = 50;
 
 /// The limit for all clients together, as a multiple of the limit for one.
 pub const REFUSAL_SHARES: usize = 10;

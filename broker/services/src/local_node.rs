@@ -2,7 +2,7 @@
 
 use raftline_common::clock::Clock;
 use raftline_engine::threads::handle::Shards;
-use raftline_engine::threads::pulse::PulseLine;
+use raftline_engine::threads::heartbeat::HeartbeatSender;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_peer::Peers;
@@ -16,7 +16,7 @@ pub struct LocalNode {
     pub view: Arc<NodeView>,
     pub shards: Shards,
     pub peers: Peers,
-    pub pulse: PulseLine,
+    pub pulse: HeartbeatSender,
     pub clock: Clock,
     /// The disk space that is kept free.
     pub reserve_bytes: u64,

@@ -3,16 +3,16 @@
 //!
 //! This module starts the tasks and routes requests to them. `pump` is the task.
 
-pub(crate) mod pump;
+pub(crate) mod driver;
 
 use super::local_node::LocalNode;
 use crate::limits;
+use driver::{MachineDriver, QueuedRequest};
 use parking_lot::Mutex;
-use pump::{Asked, Pump};
 use raftline_common::clock::Clock;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
-use raftline_machines::machine::{Freshness, Machine, Pace};
+use raftline_machines::machine::{Freshness, Machine, RuntimeConfig};
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_raft::types::Role;
@@ -29,22 +29,22 @@ pub(crate) struct MachineKind<M> {
     /// The internal topic whose partitions store the machines' state.
     pub(crate) topic: &'static str,
     /// The timeouts and snapshot interval of each runtime.
-    pub(crate) pace: Pace,
+    pub(crate) pace: RuntimeConfig,
     /// Creates a machine with empty state.
     pub(crate) make: Box<dyn Fn() -> M + Send + Sync>,
 }
 
 /// The running state machines of one type on this broker.
 pub(crate) struct Machines<M: Machine> {
-    links: Links,
+    links: EngineHandles,
     kind: MachineKind<M>,
     stop: CancellationToken,
-    at_work: Mutex<HashMap<GroupId, AtWork<M>>>,
+    running: Mutex<HashMap<GroupId, RunningMachine<M>>>,
 }
 
 /// The engine handles that a machine's task uses.
 #[derive(Clone)]
-pub(crate) struct Links {
+pub(crate) struct EngineHandles {
     pub(crate) shards: Shards,
     pub(crate) view: Arc<NodeView>,
     pub(crate) clock: Clock,
@@ -52,7 +52,7 @@ pub(crate) struct Links {
     pub(crate) own: NodeId,
 }
 
-impl Links {
+impl EngineHandles {
     pub(crate) fn of(node: &LocalNode) -> Self {
         Self {
             shards: node.shards.clone(),
@@ -64,16 +64,16 @@ impl Links {
 }
 
 /// The handle of one partition's running machine.
-struct AtWork<M: Machine> {
+struct RunningMachine<M: Machine> {
     term: Term,
-    requests: mpsc::Sender<Asked<M>>,
+    requests: mpsc::Sender<QueuedRequest<M>>,
     /// Cancelled to stop the task.
     ended: CancellationToken,
 }
 
 /// The reason why a state machine did not answer a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unanswered {
+pub(crate) enum MachineUnavailable {
     /// This broker does not lead the partition.
     Elsewhere,
     /// The machine's request queue is full.
@@ -89,8 +89,8 @@ where
     M::Cursor: Send,
 {
     /// Creates the set without machines. [`Machines::follow_leaderships`] starts them.
-    pub(crate) fn new(links: Links, kind: MachineKind<M>, stop: CancellationToken) -> Self {
-        Self { links, kind, stop, at_work: Mutex::default() }
+    pub(crate) fn new(links: EngineHandles, kind: MachineKind<M>, stop: CancellationToken) -> Self {
+        Self { links, kind, stop, running: Mutex::default() }
     }
 
     /// Starts and stops machines as this broker gains and loses partitions, until the process stops.
@@ -98,7 +98,7 @@ where
         let mut changes = self.links.view.changes();
         loop {
             changes.borrow_and_update();
-            self.arrange();
+            self.reconcile();
             let changed = tokio::select! {
                 changed = changes.changed() => changed,
                 () = self.stop.cancelled() => break,
@@ -107,13 +107,13 @@ where
                 break;
             }
         }
-        for (_, machine) in self.at_work.lock().drain() {
+        for (_, machine) in self.running.lock().drain() {
             machine.ended.cancel();
         }
     }
 
     /// Makes the running machines match the current leaderships and terms.
-    pub(crate) fn arrange(self: &Arc<Self>) {
+    pub(crate) fn reconcile(self: &Arc<Self>) {
         let topic = self.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
         let led: HashMap<GroupId, Term> = partitions
@@ -122,7 +122,7 @@ where
                 (known.role == Role::Leader).then_some((partition.group, known.term))
             })
             .collect();
-        let mut at_work = self.at_work.lock();
+        let mut at_work = self.running.lock();
         at_work.retain(|group, machine| {
             let stays = led.get(group) == Some(&machine.term) && !machine.requests.is_closed();
             if !stays {
@@ -135,20 +135,20 @@ where
         }
     }
 
-    fn start(self: &Arc<Self>, group: GroupId, term: Term) -> AtWork<M> {
+    fn start(self: &Arc<Self>, group: GroupId, term: Term) -> RunningMachine<M> {
         let (requests, inbox) = mpsc::channel(limits::GROUP_REQUESTS_MAX);
         let ended = self.stop.child_token();
-        let pump = Pump::new((group, term), self.links.clone(), &self.kind, inbox);
+        let pump = MachineDriver::new((group, term), self.links.clone(), &self.kind, inbox);
         let (told, again) = (ended.clone(), Arc::clone(self));
         tokio::spawn(async move {
             pump.run(told.clone()).await;
             if !told.is_cancelled() {
                 // The machine failed while this broker still seems to lead. Start a new one, which reloads the log.
                 tokio::time::sleep(limits::GROUP_RESTART_PAUSE).await;
-                again.arrange();
+                again.reconcile();
             }
         });
-        AtWork { term, requests, ended }
+        RunningMachine { term, requests, ended }
     }
 
     /// Returns the internal topic, if it exists.
@@ -157,8 +157,8 @@ where
     }
 
     /// Returns the term and the stop token of a partition's machine, if it runs on this broker.
-    pub(crate) fn at_work(&self, group: GroupId) -> Option<(Term, CancellationToken)> {
-        self.at_work.lock().get(&group).map(|machine| (machine.term, machine.ended.clone()))
+    pub(crate) fn running(&self, group: GroupId) -> Option<(Term, CancellationToken)> {
+        self.running.lock().get(&group).map(|machine| (machine.term, machine.ended.clone()))
     }
 
     /// Sends a request to a partition's machine, which must run on this broker.
@@ -170,13 +170,17 @@ where
         group: GroupId,
         request: M::Request,
         freshness: Freshness,
-    ) -> Result<M::Answer, Unanswered> {
-        let requests = self.at_work.lock().get(&group).map(|machine| machine.requests.clone());
+    ) -> Result<M::Answer, MachineUnavailable> {
+        let requests = self.running.lock().get(&group).map(|machine| machine.requests.clone());
         let (answer, answered) = oneshot::channel();
-        match requests.ok_or(Unanswered::Elsewhere)?.try_send(Asked { request, freshness, answer }) {
-            Ok(()) => answered.await.map_err(|_| Unanswered::Elsewhere),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(Unanswered::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(Unanswered::Elsewhere),
+        match requests.ok_or(MachineUnavailable::Elsewhere)?.try_send(QueuedRequest {
+            request,
+            freshness,
+            answer,
+        }) {
+            Ok(()) => answered.await.map_err(|_| MachineUnavailable::Elsewhere),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(MachineUnavailable::Busy),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(MachineUnavailable::Elsewhere),
         }
     }
 

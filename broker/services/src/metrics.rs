@@ -1,10 +1,10 @@
 //! Collects the broker's metrics for a scrape. A test checks that `docs/metrics.md` lists the same metrics.
 //!
-//! `table` declares every metric. `gathering`, `topics`, `groups` and `traffic_shares` read the values, and
+//! `table` declares every metric. `collector`, `topics`, `groups` and `traffic_shares` read the values, and
 //! `exposition` formats them.
 
+mod collector;
 pub mod exposition;
-mod gathering;
 mod groups;
 pub(crate) mod table;
 mod topics;
@@ -12,18 +12,18 @@ mod traffic_shares;
 
 use super::admission::Admission;
 use super::audit::AuditLog;
+use super::broker_liveness::BrokerLiveness;
 use super::budgets::Budgets;
 use super::connection_slots::ListenerSlots;
 use super::groups::GroupCoordinators;
 use super::health::Health;
 use super::local_node::LocalNode;
-use super::outlook::BrokerLiveness;
 use super::partitions::Partitions;
 use super::replicas::ReplicaQueries;
 use super::request::Work;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
-use raftline_engine::telemetry::counts::Measured;
+use raftline_engine::telemetry::counters::DistributionSnapshot;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
@@ -98,5 +98,5 @@ pub(crate) struct Sample {
 pub(crate) enum SampleValue {
     Whole(u64),
     Fraction(f64),
-    Times(Measured),
+    Times(DistributionSnapshot),
 }

@@ -4,7 +4,7 @@ pub mod fetches;
 pub(crate) mod traffic;
 
 pub use raftline_engine::threads::handle::{Busy, Permits, ReplySink};
-pub use raftline_engine::threads::seat::calling_once;
+pub use raftline_engine::threads::inbox_lock::with_batched_wakes;
 pub use raftline_engine::view::window::ProduceFlow;
 pub use raftline_executor::payload::{FetchedBatches, OutReply};
 
@@ -25,8 +25,8 @@ use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::{Monotonic, Timestamp};
-use raftline_shard::coordinator::configs::{TimestampType, timestamp_type};
-use raftline_shard::coordinator::internal::is_internal;
+use raftline_shard::controller::configs::{TimestampType, timestamp_type};
+use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{
     Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
@@ -69,7 +69,7 @@ impl<'a> Writable<'a> {
 
 /// The reason why this broker cannot serve a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotHere<'a> {
+pub enum NotHosted<'a> {
     /// The topic has no such partition.
     Unknown,
     /// The partition's replicas are on other brokers.
@@ -159,9 +159,10 @@ impl Partitions {
         &self,
         topic: &'a TopicImage,
         index: impl TryInto<usize>,
-    ) -> Result<&'a PartitionRecord, NotHere<'a>> {
-        let found = index.try_into().ok().and_then(|at| topic.partitions.get(at)).ok_or(NotHere::Unknown)?;
-        if found.replicas.contains(&self.node) { Ok(found) } else { Err(NotHere::Elsewhere(found)) }
+    ) -> Result<&'a PartitionRecord, NotHosted<'a>> {
+        let found =
+            index.try_into().ok().and_then(|at| topic.partitions.get(at)).ok_or(NotHosted::Unknown)?;
+        if found.replicas.contains(&self.node) { Ok(found) } else { Err(NotHosted::Elsewhere(found)) }
     }
 
     /// Submits a batch to its partition. The reply goes to `sink`, and [`produced`] interprets it.
@@ -183,7 +184,8 @@ impl Partitions {
             self.clock,
         );
         // Only the first batch of a request is traced.
-        let trace = arrival.trace.filter(|it| it.advance(trace::DOOR, tracer::QUEUE, self.clock.monotonic()));
+        let trace =
+            arrival.trace.filter(|it| it.advance(trace::API_STAGE, tracer::QUEUE, self.clock.monotonic()));
         let timer =
             BatchTimer { partition, arrived: arrival.at, trace_id: trace.as_ref().map(|trace| trace.id) };
         self.shards.request_traced(ReplySink::Timed(Box::new((sink, timer))), trace, event).await
@@ -205,7 +207,7 @@ impl Partitions {
 
     /// Ends a parked fetch like `end_wait`, but waits for space in the inbox, which a fetch of thousands of partitions
     /// can fill by itself.
-    pub(crate) async fn end_wait_when_room(&self, group: GroupId, request: RequestId) {
+    pub(crate) async fn end_wait_with_backpressure(&self, group: GroupId, request: RequestId) {
         // This fails only when the process is stopping.
         let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
     }
@@ -220,7 +222,7 @@ impl Partitions {
 
     /// Fetches records without counting them as consumer traffic.
     pub(crate) async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
-        self.until_known(|| async {
+        self.retry_for_new_leader(|| async {
             let reply = self.shards.ask(|request| fetch_event(request, fetch)).await;
             fetched(reply.map_err(|Busy| FetchError::Busy)?)
         })
@@ -236,12 +238,15 @@ impl Partitions {
         group: GroupId,
         query: OffsetQuery,
     ) -> Result<FoundOffset, FetchError> {
-        self.until_known(|| async { self.offset(group, query).await.unwrap_or(Err(FetchError::Busy)) }).await
+        self.retry_for_new_leader(|| async {
+            self.offset(group, query).await.unwrap_or(Err(FetchError::Busy))
+        })
+        .await
     }
 
     /// Retries `ask` while the leader does not know its commit index. The shard parks each attempt, so this does not
     /// spin.
-    async fn until_known<T, F>(&self, ask: impl Fn() -> F) -> Result<T, FetchError>
+    async fn retry_for_new_leader<T, F>(&self, ask: impl Fn() -> F) -> Result<T, FetchError>
     where
         F: Future<Output = Result<T, FetchError>>,
     {
@@ -288,7 +293,7 @@ impl Partitions {
     pub async fn barrier(&self, group: GroupId, assurance: Assurance) -> Result<Assurance, FetchError> {
         match self.shards.ask(|request| Event::Barrier { request, group, assurance }).await {
             Ok(OutReply::Shard(Reply::Assured(assured))) => assured,
-            Ok(other) => Err(not_found(other)),
+            Ok(other) => Err(fetch_error(other)),
             Err(Busy) => Err(FetchError::Busy),
         }
     }
@@ -301,7 +306,7 @@ impl Partitions {
         Ok(match self.ask(group, OffsetQuery::EndOfTerm(term)).await? {
             OutReply::EndOfTerm { found: Some((term, end)), .. } => Ok(TermEnd::At(term, end)),
             OutReply::EndOfTerm { found: None, start } => Ok(TermEnd::Before(start)),
-            other => Err(not_found(other)),
+            other => Err(fetch_error(other)),
         })
     }
 
@@ -374,7 +379,7 @@ fn found_offset(reply: OutReply) -> Result<FoundOffset, FetchError> {
         OutReply::FoundOffset { found: None, high_watermark } => {
             Ok(FoundOffset::None { next: high_watermark })
         }
-        other => Err(not_found(other)),
+        other => Err(fetch_error(other)),
     }
 }
 
@@ -410,12 +415,12 @@ pub(crate) fn fetched(reply: OutReply) -> Result<FetchedBatches, FetchError> {
             start_offset: empty.start_offset,
             high_watermark: empty.high_watermark,
         }),
-        other => Err(not_found(other)),
+        other => Err(fetch_error(other)),
     }
 }
 
 /// Extracts the error from a failed fetch or offset query.
-fn not_found(reply: OutReply) -> FetchError {
+fn fetch_error(reply: OutReply) -> FetchError {
     match reply {
         OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error))) => error,
         other => {

@@ -9,12 +9,12 @@ use super::forward::Forwarder;
 use super::inquiry::{Inquiry, OTHER_VERSION};
 use super::local_node::LocalNode;
 use super::replicas::{ReplicaQueries, ReplicaReport};
-use raftline_engine::threads::coordinator::Refused;
+use raftline_engine::threads::controller::Refused;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_raft::types::Role;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
+use raftline_shard::types::{ControllerCommand, ControllerError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,12 +64,13 @@ impl RecoveryCheck {
     ///
     /// # Errors
     /// Fails if the controller objects or cannot be reached.
-    pub async fn check_recovery(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
-        let CoordinatorCommand::RecoverPartition { name, index, survivor, .. } = command else {
+    pub async fn check_recovery(&self, command: &ControllerCommand) -> Result<(), Refused> {
+        let ControllerCommand::RecoverPartition { name, index, survivor, .. } = command else {
             return Ok(());
         };
         let Err(refused) = self.ask_controller(name, *index, *survivor).await else { return Ok(()) };
-        audit::recorded(|| changes::of_command(command), async { Err(refused) }, changes::decided).await
+        audit::recorded(|| changes::of_command(command), async { Err(refused) }, changes::command_outcome)
+            .await
     }
 
     async fn ask_controller(
@@ -79,21 +80,21 @@ impl RecoveryCheck {
         survivor: NodeId,
     ) -> Result<(), Refused> {
         // A broker that has just started may still name an earlier controller.
-        self.cluster.confirmed_image(None).await?.ok_or(CoordinatorError::Busy)?;
+        self.cluster.confirmed_image(None).await?.ok_or(ControllerError::Busy)?;
         let controller = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
-        let controller = controller.ok_or(CoordinatorError::NotLeader { leader: None })?;
+        let controller = controller.ok_or(ControllerError::NotLeader { leader: None })?;
         let inquiry = Inquiry::Recovery { topic: topic.to_owned(), partition: index.0, survivor: survivor.0 };
         let check_here = || Box::pin(self.objection_to_recovery(topic, index, survivor));
         let objection = if controller == self.identity.node() {
-            tokio::time::timeout(inquiry.timeout(), check_here()).await.map_err(|_| CoordinatorError::Busy)?
+            tokio::time::timeout(inquiry.timeout(), check_here()).await.map_err(|_| ControllerError::Busy)?
         } else {
             match self.forwarder.inquire::<Option<String>>(controller, &inquiry).await {
                 Ok((objection, _)) => objection,
                 Err(why) if why == OTHER_VERSION => check_here().await,
-                Err(_) => return Err(CoordinatorError::Busy.into()),
+                Err(_) => return Err(ControllerError::Busy.into()),
             }
         };
-        objection.map_or(Ok(()), |why| Err(CoordinatorError::InvalidRecovery { why }.into()))
+        objection.map_or(Ok(()), |why| Err(ControllerError::InvalidRecovery { why }.into()))
     }
 
     /// Asks every replica's broker that is up. Returns the reason to reject the recovery, if there is one.

@@ -5,7 +5,7 @@ use crate::limits;
 use raftline_identity::Identity;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_shard::limits::MOVES_LEVEL;
-use raftline_shard::types::CoordinatorCommand;
+use raftline_shard::types::ControllerCommand;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -42,13 +42,15 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
             continue;
         }
         let record = addresses.record(&cluster.identity);
-        match cluster.attempt(CoordinatorCommand::RegisterBroker(record), limits::FORWARD_LEADER_WAIT).await {
+        match cluster.attempt(ControllerCommand::RegisterBroker(record), limits::FORWARD_LEADER_WAIT).await {
             Ok(_) => tracing::info!(
                 grpc = addresses.grpc,
                 kafka = ?addresses.kafka,
                 "registered with the controller"
             ),
-            Err(refused) if refused.may_pass() => tracing::debug!(why = refused.text, "not registered yet"),
+            Err(refused) if refused.is_retriable() => {
+                tracing::debug!(why = refused.text, "not registered yet")
+            }
             Err(refused) => return refused.text,
         }
         // Wait for the commit to reach the image, or pause before retrying a rejection.

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 /// The number of replicas that are queried at once: a twelfth of the clients' share of a shard's inbox.
-const ASKED_AT_ONCE: usize = 256;
+const QUERIES_AT_ONCE: usize = 256;
 
 /// How long another broker has to report its terms. It is less than `raftline cluster health --broker` waits for this
 /// broker.
@@ -30,7 +30,7 @@ const TERMS_WAIT: Duration = Duration::from_millis(1500);
 
 /// A partition's in-sync and offline replicas, each in assignment order.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Replicas {
+pub struct ReplicaSets {
     /// Replicas that are open on live brokers, and caught up according to the last leader.
     pub in_sync: Vec<NodeId>,
     /// Replicas that are closed, lost, or on brokers that are down.
@@ -76,7 +76,7 @@ impl ReplicaQueries {
     /// for a turn of a busy shard.
     pub async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
         let mut reports = Vec::with_capacity(groups.len());
-        for some in groups.chunks(ASKED_AT_ONCE) {
+        for some in groups.chunks(QUERIES_AT_ONCE) {
             let replies =
                 self.shards.ask_each(some, |request, group| Event::Describe { request, group }).await;
             reports.extend(replies.into_iter().map(|reply| self.report_of(reply)));
@@ -178,7 +178,7 @@ pub fn replicas(
     (own, alive): (NodeId, &BTreeSet<NodeId>),
     record: &PartitionRecord,
     leader: Option<NodeId>,
-) -> Replicas {
+) -> ReplicaSets {
     let is_open = |node: &NodeId| match *node == own {
         true => view.failure(record.group).is_none(),
         false => alive.contains(node) && !view.is_closed_on(*node, record.group),
@@ -191,7 +191,7 @@ pub fn replicas(
     if let Some(caught_up) = view.in_sync(record.group) {
         in_sync.retain(|node| leads(node) || caught_up.contains(node));
     }
-    Replicas { in_sync, offline }
+    ReplicaSets { in_sync, offline }
 }
 
 #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
         let record = PartitionRecord { group, replicas: nodes(&[4, 1, 2, 3]), changes: None };
         let alive = nodes(&[2, 3]).into_iter().collect();
         let known = |leader| {
-            let Replicas { in_sync, offline } = replicas(&view, (NodeId(1), &alive), &record, leader);
+            let ReplicaSets { in_sync, offline } = replicas(&view, (NodeId(1), &alive), &record, leader);
             (in_sync, offline)
         };
         assert_eq!(known(None), (nodes(&[1, 2, 3]), nodes(&[4])), "no leader has reported yet");
@@ -217,7 +217,7 @@ mod tests {
             (nodes(&[4, 1, 2]), nodes(&[])),
             "an unreachable leader is in sync"
         );
-        view.heard_of_closed(NodeId(2), vec![group]);
+        view.set_peer_closed(NodeId(2), vec![group]);
         view.set_closed(group, "damaged".to_owned());
         assert_eq!(known(None), (nodes(&[]), nodes(&[4, 1, 2])));
     }

@@ -35,7 +35,7 @@ pub struct RequestContext {
 
 impl RequestContext {
     /// Creates the context of a new connection: an anonymous client with no request yet.
-    pub fn of_stranger(listener: Arc<str>, address: Option<SocketAddr>) -> Self {
+    pub fn anonymous(listener: Arc<str>, address: Option<SocketAddr>) -> Self {
         Self {
             principal: ANONYMOUS.into(),
             client_id: Arc::default(),

@@ -1,32 +1,32 @@
 //! The schema registry. The metadata group stores the subjects and schemas, and any broker reads and checks them.
 //!
-//! This module has the lookups. `draft` parses a client's schema, `matching` finds an equivalent stored one, and
-//! `registering` and `deleting` change a subject's versions. `settings` holds compatibility levels and modes.
+//! This module has the lookups. `draft` parses a client's schema, `equivalence` finds an equivalent stored one, and
+//! `registration` and `deletion` change a subject's versions. `settings` holds compatibility levels and modes.
 
 mod contexts;
-mod deleting;
+mod deletion;
 mod draft;
+mod equivalence;
+mod error;
 mod guid;
-mod matching;
 mod names;
 mod record_subjects;
-mod refusal;
-mod registering;
+mod registration;
 pub mod settings;
 
 pub use contexts::{context_of_id, find_anywhere};
-pub use deleting::Deletion;
+pub use deletion::Deletion;
 pub use draft::{Details, SchemaDraft};
+pub use error::SchemaRefusal;
 pub use guid::Guid;
 pub use names::{has_prefix, normal_name, subject_name};
-pub(crate) use record_subjects::WrittenBy;
-pub use refusal::SchemaRefusal;
+pub(crate) use record_subjects::WriterSchema;
 pub use settings::{Compatibility, Mode, Settings};
 
 use super::cluster::Cluster;
 use crate::limits;
 use raftline_common::clock::Clock;
-use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_engine::view::NodeView;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
@@ -35,7 +35,7 @@ use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, Validatio
 use raftline_shard::image::schemas::{SubjectImage, SubjectVersion, context_of, qualified};
 use raftline_shard::image::{MetadataImage, Schemas};
 use raftline_shard::limits::SCHEMAS_LEVEL;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, SchemaChange};
+use raftline_shard::types::{ControllerCommand, ControllerReply, SchemaChange};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -50,7 +50,7 @@ pub struct SchemaRegistry {
     readers: Arc<Semaphore>,
     /// Cached record type names, for the subject naming strategies that use them.
     names: record_subjects::RecordNames,
-    forms: Arc<matching::CanonicalForms>,
+    forms: Arc<equivalence::CanonicalForms>,
 }
 
 /// One version of a subject, with its schema.
@@ -72,7 +72,7 @@ pub enum WhichVersion {
 /// A filter on soft-deleted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deleted {
-    LeftOut,
+    Excluded,
     Included,
     Only,
 }
@@ -80,7 +80,7 @@ pub enum Deleted {
 impl Deleted {
     pub fn admits(self, version: &SubjectVersion) -> bool {
         match self {
-            Self::LeftOut => !version.is_deleted,
+            Self::Excluded => !version.is_deleted,
             Self::Included => true,
             Self::Only => version.is_deleted,
         }
@@ -117,9 +117,9 @@ impl SchemaRegistry {
             }
             let left = deadline.since(self.clock.monotonic());
             let news = tokio::time::timeout(left, changes.changed()).await;
-            news.map_err(|_| behind())?.map_err(|_| behind())?;
+            news.map_err(|_| stale_metadata())?.map_err(|_| stale_metadata())?;
         }
-        Ok(self.cluster.confirmed_image(Some(deadline)).await?.ok_or_else(behind)?)
+        Ok(self.cluster.confirmed_image(Some(deadline)).await?.ok_or_else(stale_metadata)?)
     }
 
     /// Returns the schema with this GUID, and its id in each context that has it.
@@ -159,18 +159,21 @@ impl SchemaRegistry {
         let describe = move |_: &CancellationToken| {
             let others = referenced(&image.schemas, &context, &schema.references)?;
             match parse(Language::Protobuf, &schema.text, &others, Validation::Lenient)? {
-                ParsedSchema::Protobuf(parsed) => Ok(parsed.described()),
+                ParsedSchema::Protobuf(parsed) => Ok(parsed.descriptor_base64()),
                 ParsedSchema::Avro(_) | ParsedSchema::Json(_) | ParsedSchema::Unresolved { .. } => {
                     Ok(schema.text.clone())
                 }
             }
         };
-        self.beside(describe).await?
+        self.run_blocking(describe).await?
     }
 
     /// Returns the definition with which the console decodes records: the texts of the referenced schemas and then the
     /// schema's own, or an outline for Protobuf. Also returns every reference used, for the permission check.
-    pub async fn for_readers(&self, id: SchemaId) -> Result<(String, Vec<SchemaReference>), SchemaRefusal> {
+    pub async fn decoder_definition(
+        &self,
+        id: SchemaId,
+    ) -> Result<(String, Vec<SchemaReference>), SchemaRefusal> {
         let image = self.view.image();
         let describe = move |_: &CancellationToken| {
             let schema = image.schemas.schema("", id).ok_or(SchemaRefusal::SchemaNotFound(None))?;
@@ -191,7 +194,7 @@ impl SchemaRegistry {
                 used,
             ))
         };
-        self.beside(describe).await?
+        self.run_blocking(describe).await?
     }
 
     /// Returns the newest version of a subject whose metadata has all of `properties`.
@@ -214,7 +217,7 @@ impl SchemaRegistry {
                 .find(|found| Details::of(&found.schema).has(&properties))
                 .ok_or(SchemaRefusal::SchemaNotFound(None))
         };
-        self.beside(search).await?
+        self.run_blocking(search).await?
     }
 
     async fn change(
@@ -223,15 +226,17 @@ impl SchemaRegistry {
         subject: &str,
         change: SchemaChange,
         deadline: Option<Monotonic>,
-    ) -> Result<CoordinatorReply, Refused> {
+    ) -> Result<ControllerReply, Refused> {
         let scopes = settings::scopes(subject);
         let judged = scopes.iter().map(|name| ((*name).to_owned(), subject_of(schemas, name))).collect();
-        self.cluster.execute(CoordinatorCommand::ChangeSchemas { judged, change }, deadline).await
+        self.cluster
+            .execute(ControllerCommand::ChangeSchemas { expected_subjects: judged, change }, deadline)
+            .await
     }
 
     /// Runs slow work on a blocking thread. The token is cancelled if the caller stops waiting, and the work keeps its
     /// permit until it ends.
-    async fn beside<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&CancellationToken) -> T + Send + 'static,
     ) -> Result<T, SchemaRefusal> {
@@ -336,7 +341,7 @@ fn as_references(others: &[(String, Arc<Schema>)]) -> Vec<Reference<'_>> {
     others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect()
 }
 
-fn behind() -> Refused {
+fn stale_metadata() -> Refused {
     let text = "this broker's schema metadata is not current: try again in a moment, or use another broker";
     Refused { reason: Reason::NotLeader, text: text.to_owned(), leader: None }
 }
@@ -352,7 +357,7 @@ mod tests {
     #[tokio::test]
     async fn a_read_waits_until_the_confirmed_metadata_is_applied() {
         let directory = tempfile::tempdir().unwrap();
-        let answers = vec![Ok(CoordinatorReply::Through(Index(9)))];
+        let answers = vec![Ok(ControllerReply::Through(Index(9)))];
         let cluster = Arc::new(cluster(directory.path(), NodeId(1), String::new(), answers));
         let view = Arc::clone(&cluster.view);
         let image = |applied| {

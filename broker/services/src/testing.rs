@@ -1,7 +1,7 @@
 //! Services without a running engine, for unit tests.
 
 use super::broker::{Broker, ServiceOptions};
-use super::cluster::NewTopics;
+use super::cluster::NewTopicDefaults;
 use super::connection_slots::ListenerSlots;
 use super::local_node::LocalNode;
 use raftline_common::clock::Clock;
@@ -46,15 +46,15 @@ pub(crate) fn node(data_dir: &Path, shards: Shards, peers: &BTreeMap<NodeId, Str
         identity,
         view: Arc::default(),
         shards,
-        pulse: raftline_engine::threads::pulse::line().0,
+        pulse: raftline_engine::threads::heartbeat::channel().0,
         clock: Clock::start(),
         reserve_bytes: 0,
         stop: CancellationToken::new(),
     }
 }
 
-pub(crate) fn new_topics() -> NewTopics {
-    NewTopics {
+pub(crate) fn new_topics() -> NewTopicDefaults {
+    NewTopicDefaults {
         auto_create: false,
         replication: Some(1),
         partitions: 1,

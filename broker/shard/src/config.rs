@@ -79,9 +79,9 @@ pub struct Joined {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
     /// The interval between heartbeats to each peer.
-    pub alive_interval: Duration,
+    pub heartbeat_interval: Duration,
     /// The heartbeat timeout, after which a silent peer is considered down.
-    pub alive_lapse: Duration,
+    pub heartbeat_timeout: Duration,
     /// A shard is considered stuck once one turn or one fsync takes this long.
     pub stuck: Duration,
     /// A wall clock is distrusted if it jumps by more than this, or differs by more from the median of the brokers'
@@ -100,7 +100,7 @@ pub struct Timings {
     /// The interval between retention checks.
     pub retention_interval: Duration,
     /// The interval at which commit indexes are saved as hints for the next start.
-    pub note_interval: Duration,
+    pub commit_hint_interval: Duration,
     /// The time limit for transferring all leaderships during shutdown.
     pub drain_limit: Duration,
     /// How long a broker must be healthy before leadership returns to its preferred replicas. `None` disables this.
@@ -114,8 +114,8 @@ pub struct Timings {
 impl Default for Timings {
     fn default() -> Self {
         Self {
-            alive_interval: Duration::from_millis(100),
-            alive_lapse: Duration::from_secs(1),
+            heartbeat_interval: Duration::from_millis(100),
+            heartbeat_timeout: Duration::from_secs(1),
             stuck: Duration::from_secs(2),
             clock_off_max: Duration::from_secs(60),
             clock_settle: Duration::from_secs(60),
@@ -124,7 +124,7 @@ impl Default for Timings {
             election_max: Duration::from_millis(900),
             resend: Duration::from_millis(200),
             retention_interval: Duration::from_secs(30),
-            note_interval: Duration::from_secs(1),
+            commit_hint_interval: Duration::from_secs(1),
             drain_limit: Duration::from_secs(3),
             preferred_after: Some(Duration::from_secs(30)),
             voter_replaced_after: Some(Duration::from_secs(300)),

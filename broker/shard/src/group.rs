@@ -6,13 +6,13 @@
 //! resend them.
 
 pub(crate) mod context;
-mod epochs;
-mod healing;
+mod copy_check;
 pub(crate) mod outputs;
-pub(crate) mod parking;
+pub(crate) mod parked_requests;
 mod reads;
-mod shipping;
-mod shrinking;
+mod recovery_epochs;
+mod repair;
+mod shipments;
 pub(crate) mod status;
 pub(crate) mod tail;
 
@@ -29,8 +29,8 @@ use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use copy_check::PendingCopyCheck;
 use core::time::Duration;
-use healing::Healing;
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::{PartitionRecord, UnsafeRecovery};
@@ -39,8 +39,8 @@ use raftline_raft::Raft;
 use raftline_raft::config::{Config, FirstCampaign};
 use raftline_raft::types::{LogStart, Message, Output, Recovered, Role, Urgency};
 use reads::Barrier;
-use shipping::Shipment;
-use shrinking::Shrinking;
+use repair::RepairProgress;
+use shipments::Shipment;
 use status::RaftStatus;
 use tail::Tail;
 
@@ -58,7 +58,7 @@ pub(crate) struct Group {
     /// The deadline that is registered in the shard's timers for this group.
     pub armed: Option<Monotonic>,
     /// The commit index last saved as a hint for the next start.
-    pub noted: Index,
+    pub saved_commit: Index,
     /// An error from a proposal. It closes the group as soon as the proposing code returns.
     failure: Option<Box<ShardAlarm>>,
     /// The group's initial voters.
@@ -70,16 +70,16 @@ pub(crate) struct Group {
     /// The preferred leader, if there is one.
     preferred: Option<NodeId>,
     /// The term in which the group last settled, if this broker had an earlier replica that was removed.
-    pub left: Option<Term>,
+    pub rejoin_term: Option<Term>,
     /// The target membership, if one was ever set. It stays set, because a leader that knows only the previous
     /// assignment may have started towards another one.
     wanted: Option<Box<Membership>>,
     /// The assignment epoch whose completion the controller awaits: see
     /// [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
-    wish: Option<u64>,
+    pending_assignment: Option<u64>,
     recovery: Option<UnsafeRecovery>,
     /// While this is set, the leader makes no step towards `wanted`.
-    shrinking: Option<Box<Shrinking>>,
+    copy_check: Option<Box<PendingCopyCheck>>,
     /// The term in which this replica reported the reassignment as complete.
     reported: Option<Term>,
     /// Waiting linearizable reads, oldest first. Invariant: empty unless the group is open.
@@ -115,7 +115,7 @@ pub(crate) struct Replayed {
 #[derive(Debug)]
 pub(crate) struct Closed {
     /// The repair's progress. `None` unless the replica was closed for corruption.
-    healing: Option<Box<Healing>>,
+    repair: Option<Box<RepairProgress>>,
     /// The assignment epoch under which the corruption was last reported.
     reported: Option<u64>,
     pub reason: String,
@@ -135,7 +135,7 @@ pub(crate) struct WriteAdmission {
 }
 
 /// The reason why a replayed log cannot be opened.
-pub(crate) enum NotOpened {
+pub(crate) enum ReplayError {
     /// An error during the replay closed the group.
     Closed,
     /// The group is already open.
@@ -164,11 +164,11 @@ impl Group {
             first: replicas,
             replicas: Vec::new(),
             reopened: None,
-            left: None,
+            rejoin_term: None,
             wanted: None,
-            wish: None,
+            pending_assignment: None,
             recovery: None,
-            shrinking: None,
+            copy_check: None,
             barriers: Vec::new(),
             reported: None,
             id,
@@ -178,7 +178,7 @@ impl Group {
             tail: Tail::default(),
             leading: None,
             armed: None,
-            noted: Index::ZERO,
+            saved_commit: Index::ZERO,
             failure: None,
             shipments: Vec::new(),
         }
@@ -193,10 +193,12 @@ impl Group {
     ) -> Self {
         let mut group = Self::new(partition.group, node, partition.first().to_vec(), log_config);
         let changes = partition.changes.as_deref();
-        group.left = changes.filter(|changes| changes.former.contains(&node)).map(|changes| changes.settled);
+        group.rejoin_term =
+            changes.filter(|changes| changes.former.contains(&node)).map(|changes| changes.settled);
         // After an unsafe recovery, every new replica starts in the current recovery epoch.
-        group.left =
-            group.left.or(changes.map(|changes| changes.settled).filter(|term| term.0 >= RECOVERY_TERMS / 2));
+        group.rejoin_term = group
+            .rejoin_term
+            .or(changes.map(|changes| changes.settled).filter(|term| term.0 >= RECOVERY_TERMS / 2));
         group.place(partition, preferred);
         group
     }
@@ -215,11 +217,11 @@ impl Group {
             })
             .map(Box::new);
         let wish = changes.filter(|_| partition.is_moving()).map(|changes| changes.wish);
-        let is_news = (&self.wanted, self.wish) != (&wanted, wish);
+        let is_news = (&self.wanted, self.pending_assignment) != (&wanted, wish);
         if is_news {
-            (self.wanted, self.wish) = (wanted, wish);
+            (self.wanted, self.pending_assignment) = (wanted, wish);
             self.reported = None;
-            self.shrinking = Shrinking::of(partition);
+            self.copy_check = PendingCopyCheck::of(partition);
         }
         is_news || is_another
     }
@@ -241,23 +243,23 @@ impl Group {
     }
 
     /// Checks the finished replay against the opened log, and returns the log's membership entries.
-    pub fn replayed(&mut self, found: &OpenedGroup) -> Result<Vec<(Index, Membership)>, NotOpened> {
+    pub fn replayed(&mut self, found: &OpenedGroup) -> Result<Vec<(Index, Membership)>, ReplayError> {
         let replayed = match &mut self.stage {
             Stage::Opening(replayed) => replayed,
-            Stage::Closed(_) => return Err(NotOpened::Closed),
-            Stage::Open(_) => return Err(NotOpened::Twice),
+            Stage::Closed(_) => return Err(ReplayError::Closed),
+            Stage::Open(_) => return Err(ReplayError::Twice),
         };
         let memberships = core::mem::take(&mut replayed.memberships);
         let expected = replayed.last.unwrap_or(found.start.previous);
         if expected != found.last {
-            return Err(NotOpened::Wrong("the replayed entries do not end at the log's last entry"));
+            return Err(ReplayError::Wrong("the replayed entries do not end at the log's last entry"));
         }
         if replayed.last.is_none() {
             self.tail.begin(found.start);
         } else if (self.tail.start().previous.index, self.tail.start().offset)
             != (found.start.previous.index, found.start.offset)
         {
-            return Err(NotOpened::Wrong("the replayed entries do not begin at the log's start"));
+            return Err(ReplayError::Wrong("the replayed entries do not begin at the log's start"));
         }
         self.tail.trimmed(found.start);
         Ok(memberships)
@@ -271,10 +273,10 @@ impl Group {
         through: Index,
         turn: &mut Turn<'_, P>,
     ) {
-        self.noted = through;
+        self.saved_commit = through;
         let recovered = Recovered {
             hard_state: found.hard_state,
-            left: self.left,
+            left: self.rejoin_term,
             start: found.start,
             start_membership: found.start_membership,
             term_starts: found.term_starts,
@@ -320,9 +322,9 @@ impl Group {
     /// Updates the metadata group's target membership: the chosen voters, and all other brokers as learners. Returns
     /// whether it changed. A membership from a recovery that `image` does not know yet has a higher `wish`, so it stays
     /// in force.
-    pub fn copy_to(&mut self, image: &MetadataImage) -> bool {
+    pub fn follow_brokers(&mut self, image: &MetadataImage) -> bool {
         let voters =
-            image.coordinators.as_ref().map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
+            image.metadata_voters.as_ref().map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
         let learners = image.brokers.keys().copied().filter(|node| !voters.contains(node)).collect();
         let wanted =
             Some(Box::new(Membership { voters, learners, wish: image.recoveries, ..Membership::default() }));
@@ -343,7 +345,8 @@ impl Group {
     /// log.
     pub fn is_moving(&self) -> bool {
         let known = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
-        self.wish.is_some() || matches!(&self.stage, Stage::Open(raft) if raft.membership().wish > known)
+        self.pending_assignment.is_some()
+            || matches!(&self.stage, Stage::Open(raft) if raft.membership().wish > known)
     }
 
     /// Returns whether the group is open and has a member on `node`.
@@ -361,7 +364,7 @@ impl Group {
     }
 
     /// Returns the preferred leader, if this replica leads in its place.
-    pub fn stands_in_for(&self) -> Option<NodeId> {
+    pub fn displaced_leader(&self) -> Option<NodeId> {
         self.preferred.filter(|preferred| self.leading.is_some() && *preferred != self.node)
     }
 
@@ -374,7 +377,7 @@ impl Group {
     }
 
     /// Notes the term of an incoming message, and returns whether the group is open.
-    pub fn hears(&mut self, term: Term) -> bool {
+    pub fn observe_term(&mut self, term: Term) -> bool {
         if let Stage::Closed(closed) = &mut self.stage {
             // A higher term means that another replica campaigns or leads, so the followers no longer wait for this
             // one.
@@ -389,8 +392,8 @@ impl Group {
     }
 
     /// Returns whether there are appended entries or a failure that the group's kind has not seen yet.
-    pub fn has_news(&self) -> bool {
-        self.failure.is_some() || self.tail.has_untold()
+    pub fn has_unprocessed(&self) -> bool {
+        self.failure.is_some() || self.tail.has_unseen()
     }
 
     pub fn is_closed(&self) -> bool {
@@ -408,7 +411,7 @@ impl Group {
         self.refuse_reads(turn);
         let again = (turn.now.monotonic, turn.config.timings.election_min);
         self.stage = Stage::Closed(Box::new(Closed {
-            healing: (cause == FailureCause::Damage).then(|| Box::new(Healing::begin(self.id, turn))),
+            repair: (cause == FailureCause::Damage).then(|| Box::new(RepairProgress::begin(self.id, turn))),
             reported: None,
             reason: reason.to_owned(),
             term,
@@ -416,7 +419,7 @@ impl Group {
             led,
             again,
         }));
-        self.say_stepped_down(turn);
+        self.announce_step_down(turn);
         let (group, role) = (self.id, Role::Follower);
         turn.effects.push(Effect::LeaderChanged { group, term, leader: None, role });
         turn.effects.push(Effect::Closed { group, reason: reason.to_owned() });
@@ -424,18 +427,18 @@ impl Group {
 
     /// Returns the assignment epoch under which to report this replica as corrupt, once per epoch. A leaving replica is
     /// reported too, because its removal may take a long time.
-    pub fn take_damage(&mut self) -> Option<u64> {
-        let Some(Closed { healing: Some(healing), reported, .. }) = self.stage.closed_mut() else {
+    pub fn take_corruption_report(&mut self) -> Option<u64> {
+        let Some(Closed { repair: Some(healing), reported, .. }) = self.stage.closed_mut() else {
             return None;
         };
         let wish = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
-        (healing.is_in_vain() && reported.replace(wish) != Some(wish)).then_some(wish)
+        (healing.is_exhausted() && reported.replace(wish) != Some(wish)).then_some(wish)
     }
 
     /// Tells the followers of a closed leader that it stepped down. They still receive its broker's heartbeats, and
     /// would otherwise wait forever. The message may be lost, so it is repeated: soon at first, since the group has no
     /// leader, and then with backoff.
-    pub fn say_stepped_down<P>(&mut self, turn: &mut Turn<'_, P>) {
+    pub fn announce_step_down<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(Closed { led: Some(term), membership, again, .. }) = self.stage.closed_mut() else {
             return;
         };
@@ -451,7 +454,7 @@ impl Group {
     }
 
     /// Returns when a replicated partition's Raft instance will next campaign or probe, unless a message arrives first.
-    pub fn asks_at(&self) -> Option<Monotonic> {
+    pub fn raft_request_deadline(&self) -> Option<Monotonic> {
         let Stage::Open(raft) = &self.stage else { return None };
         raft.deadline().filter(|_| self.id != GroupId::COORDINATOR && self.replicas.len() > 1)
     }
@@ -467,7 +470,7 @@ impl Group {
                 .chain(self.barriers.first().map(|first| first.deadline))
                 .min(),
             Stage::Closed(closed) => {
-                let healing = closed.healing.as_ref().and_then(|healing| healing.due);
+                let healing = closed.repair.as_ref().and_then(|healing| healing.due);
                 closed.led.map(|_| closed.again.0).into_iter().chain(healing).min()
             }
             Stage::Opening(_) => None,
@@ -480,10 +483,10 @@ impl Group {
     /// 1. A deposed leader's entries 9 and 10 are truncated, and 9' and 10' arrive and commit.
     /// 2. The hint "committed through 10" reaches the disk, but the truncation and the new entries do not. Power fails.
     /// 3. The log comes back with 9 and 10, which the hint would mark as committed.
-    pub fn notable_commit(&self) -> Index {
+    pub fn commit_hint(&self) -> Index {
         match &self.stage {
             Stage::Open(raft) => raft.commit().min(raft.durable()),
-            Stage::Opening(_) | Stage::Closed(_) => self.noted,
+            Stage::Opening(_) | Stage::Closed(_) => self.saved_commit,
         }
     }
 

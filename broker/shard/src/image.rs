@@ -35,7 +35,7 @@ pub struct MetadataImage {
     /// The disks of removed brokers.
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
     /// The metadata group's target voters. `None` means the founding brokers.
-    pub coordinators: Option<CoordinatorVoters>,
+    pub metadata_voters: Option<MetadataVoters>,
     /// The number of unsafe recoveries of the metadata group.
     pub recoveries: u64,
     pub topics: Topics,
@@ -53,7 +53,7 @@ pub struct MetadataImage {
 
 /// The metadata group's target voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CoordinatorVoters {
+pub struct MetadataVoters {
     /// The voters' ids, in ascending order.
     pub voters: Vec<NodeId>,
     /// The number of voters that an operator requested, or zero if none did.

@@ -1,14 +1,14 @@
 //! Dispatches log and leadership events to a group's kind: a partition, or the metadata group. A new kind needs a case
 //! in each method here, and is created in `shard/reconcile.rs`. Requests for one kind only are events in
-//! `shard/events.rs`, and reach it through methods such as `Replica::ask_partition`.
+//! `shard/events.rs`, and reach it through methods such as `Replica::with_partition`.
 
-use crate::coordinator::Coordinator;
-use crate::coordinator::configs::Settings;
+use crate::controller::Controller;
+use crate::controller::configs::Settings;
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailEntry};
 use crate::group::{Group, WriteAdmission};
 use crate::partition::Partition;
-use crate::partition::retention::Look;
+use crate::partition::retention::CleanupScope;
 use crate::types::{ProduceRequest, ReplicaDescription};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -20,31 +20,31 @@ use raftline_raft::types::{LogStart, Round};
 
 /// A group's purpose, and the state that belongs to that purpose.
 #[derive(Debug)]
-pub(crate) enum Kind {
+pub(crate) enum GroupKind {
     /// The metadata group, which is group 0.
-    Coordinator(Box<Coordinator>),
+    Controller(Box<Controller>),
     /// A topic partition.
     Partition(Box<Partition>),
 }
 
-impl Kind {
+impl GroupKind {
     pub fn partition_mut(&mut self) -> Option<&mut Partition> {
         match self {
             Self::Partition(partition) => Some(partition),
-            Self::Coordinator(_) => None,
+            Self::Controller(_) => None,
         }
     }
 
-    pub fn coordinator(&self) -> Option<&Coordinator> {
+    pub fn controller(&self) -> Option<&Controller> {
         match self {
-            Self::Coordinator(controller) => Some(controller),
+            Self::Controller(controller) => Some(controller),
             Self::Partition(_) => None,
         }
     }
 
-    pub fn coordinator_mut(&mut self) -> Option<&mut Coordinator> {
+    pub fn controller_mut(&mut self) -> Option<&mut Controller> {
         match self {
-            Self::Coordinator(controller) => Some(controller),
+            Self::Controller(controller) => Some(controller),
             Self::Partition(_) => None,
         }
     }
@@ -54,8 +54,8 @@ impl Kind {
         match (body, self) {
             (EntryBody::NoOp | EntryBody::Membership(_) | EntryBody::Gap { .. }, _)
             | (EntryBody::Data(_) | EntryBody::Command(_), Self::Partition(_))
-            | (EntryBody::Metadata(_) | EntryBody::Snapshot(_), Self::Coordinator(_)) => true,
-            (EntryBody::Data(_) | EntryBody::Command(_), Self::Coordinator(_))
+            | (EntryBody::Metadata(_) | EntryBody::Snapshot(_), Self::Controller(_)) => true,
+            (EntryBody::Data(_) | EntryBody::Command(_), Self::Controller(_))
             | (EntryBody::Metadata(_) | EntryBody::Snapshot(_), Self::Partition(_)) => false,
         }
     }
@@ -64,7 +64,7 @@ impl Kind {
     pub fn opened<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.trim_applied(context),
-            Self::Coordinator(controller) => controller.trim_log(context),
+            Self::Controller(controller) => controller.trim_log(context),
         }
     }
 
@@ -73,7 +73,7 @@ impl Kind {
         match self {
             Self::Partition(partition) => partition.appended(entry),
             // The leader applied the entry to its planned image when it proposed it.
-            Self::Coordinator(_) => {}
+            Self::Controller(_) => {}
         }
     }
 
@@ -82,7 +82,7 @@ impl Kind {
         match self {
             Self::Partition(partition) => partition.dropped(entry),
             // The planned image is rebuilt when this replica next becomes the leader.
-            Self::Coordinator(_) => {}
+            Self::Controller(_) => {}
         }
     }
 
@@ -90,8 +90,8 @@ impl Kind {
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refused_by_disk(lost, context),
-            Self::Coordinator(controller) => {
-                controller.refuse_from(lost, &crate::types::CoordinatorError::Busy, context.effects());
+            Self::Controller(controller) => {
+                controller.refuse_from(lost, &crate::types::ControllerError::Busy, context.effects());
             }
         }
     }
@@ -100,18 +100,18 @@ impl Kind {
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.committed(entry, context),
-            Self::Coordinator(controller) => {
+            Self::Controller(controller) => {
                 controller.committed(entry, context);
                 controller.acknowledge(entry, context.effects());
             }
         }
     }
 
-    /// Handles an advance of the commit index, after its entries were passed to [`Kind::committed`].
+    /// Handles an advance of the commit index, after its entries were passed to [`GroupKind::committed`].
     pub fn commit_moved<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.commit_moved(context),
-            Self::Coordinator(_) => {}
+            Self::Controller(_) => {}
         }
     }
 
@@ -120,7 +120,7 @@ impl Kind {
         match self {
             Self::Partition(partition) => partition.received = through,
             // The controller always waits for the commit.
-            Self::Coordinator(_) => {}
+            Self::Controller(_) => {}
         }
     }
 
@@ -128,7 +128,7 @@ impl Kind {
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.confirmed(through, context),
-            Self::Coordinator(controller) => controller.confirmed(through, context.effects()),
+            Self::Controller(controller) => controller.confirmed(through, context.effects()),
         }
     }
 
@@ -136,7 +136,7 @@ impl Kind {
     pub fn settled<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.acknowledge_held(context),
-            Self::Coordinator(_) => {}
+            Self::Controller(_) => {}
         }
     }
 
@@ -144,7 +144,7 @@ impl Kind {
     pub fn leads(&mut self, tail: &Tail) {
         match self {
             Self::Partition(partition) => partition.leads(),
-            Self::Coordinator(controller) => controller.begin_leading(tail),
+            Self::Controller(controller) => controller.begin_leading(tail),
         }
     }
 
@@ -152,7 +152,7 @@ impl Kind {
     pub fn elected<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(_) => {}
-            Self::Coordinator(controller) => controller.propose_first_records(context),
+            Self::Controller(controller) => controller.propose_first_records(context),
         }
     }
 
@@ -160,7 +160,7 @@ impl Kind {
     pub fn follows<P>(&mut self, leader: Option<NodeId>, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.follows(leader, context),
-            Self::Coordinator(controller) => controller.stop_leading(context.effects()),
+            Self::Controller(controller) => controller.stop_leading(context.effects()),
         }
     }
 
@@ -169,7 +169,7 @@ impl Kind {
         match self {
             Self::Partition(partition) => partition.reset(start, applied),
             // The new log starts with a snapshot. The image stays unchanged until that snapshot is complete.
-            Self::Coordinator(_) => {}
+            Self::Controller(_) => {}
         }
     }
 
@@ -178,7 +178,7 @@ impl Kind {
         match self {
             // A log performs one trim at a time, and more records may have been deleted during this one.
             Self::Partition(partition) => partition.trim_applied(context),
-            Self::Coordinator(controller) => controller.trim_log(context),
+            Self::Controller(controller) => controller.trim_log(context),
         }
     }
 
@@ -186,7 +186,7 @@ impl Kind {
     pub fn refuse_all<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refuse_all(context.effects()),
-            Self::Coordinator(controller) => controller.stop_leading(context.effects()),
+            Self::Controller(controller) => controller.stop_leading(context.effects()),
         }
     }
 
@@ -194,7 +194,7 @@ impl Kind {
     pub fn tick<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.time_out(context),
-            Self::Coordinator(controller) => {
+            Self::Controller(controller) => {
                 controller.time_out(context.now().monotonic, context.effects());
             }
         }
@@ -204,37 +204,37 @@ impl Kind {
     pub fn end_turn<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.compact_if_ready(context),
-            Self::Coordinator(controller) => {
+            Self::Controller(controller) => {
                 controller.propose_first_records(context);
-                controller.fill_quorum(context);
+                controller.maintain_voters(context);
                 controller.unblock_rebuilds(context);
-                controller.balance(context);
+                controller.balance_leaders(context);
                 controller.snapshot_if_due(context);
             }
         }
     }
 
-    /// Returns when [`Kind::tick`] or [`Kind::end_turn`] next has work to do.
+    /// Returns when [`GroupKind::tick`] or [`GroupKind::end_turn`] next has work to do.
     pub fn deadline(&self, group: &Group) -> Option<Monotonic> {
         match self {
             Self::Partition(partition) => partition.deadline(group),
-            Self::Coordinator(controller) => controller.first_deadline(),
+            Self::Controller(controller) => controller.first_deadline(),
         }
     }
 
-    /// Returns when [`Kind::look`] next has work to do, or `None` if it has none.
-    pub fn slow_due(&self, group: &Group) -> Option<Monotonic> {
+    /// Returns when [`GroupKind::look`] next has work to do, or `None` if it has none.
+    pub fn cleanup_due(&self, group: &Group) -> Option<Monotonic> {
         match self {
-            Self::Partition(partition) => partition.slow_due(group),
-            Self::Coordinator(_) => None,
+            Self::Partition(partition) => partition.cleanup_due(group),
+            Self::Controller(_) => None,
         }
     }
 
     /// Runs the retention and compaction checks, when the shard's retention timer fires.
-    pub fn look<P>(&mut self, look: Look, context: &mut Context<'_, '_, P>) {
+    pub fn check_cleanup<P>(&mut self, look: CleanupScope, context: &mut Context<'_, '_, P>) {
         match self {
-            Self::Partition(partition) => partition.look(look, context),
-            Self::Coordinator(_) => {}
+            Self::Partition(partition) => partition.check_cleanup(look, context),
+            Self::Controller(_) => {}
         }
     }
 
@@ -242,7 +242,7 @@ impl Kind {
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
         match self {
             Self::Partition(partition) => partition.is_in_sync_known(group, is_due_later),
-            Self::Coordinator(_) => true,
+            Self::Controller(_) => true,
         }
     }
 
@@ -250,15 +250,15 @@ impl Kind {
     pub fn is_in_sync(&self, node: NodeId) -> bool {
         match self {
             Self::Partition(partition) => partition.in_sync.has(node),
-            Self::Coordinator(_) => false,
+            Self::Controller(_) => false,
         }
     }
 
     /// Checks which followers are in sync. Returns whether another check is needed soon.
-    pub fn look_in_sync<P>(&mut self, context: &mut Context<'_, '_, P>) -> bool {
+    pub fn check_in_sync<P>(&mut self, context: &mut Context<'_, '_, P>) -> bool {
         match self {
-            Self::Partition(partition) => partition.look_in_sync(context),
-            Self::Coordinator(_) => false,
+            Self::Partition(partition) => partition.check_in_sync(context),
+            Self::Controller(_) => false,
         }
     }
 
@@ -266,20 +266,20 @@ impl Kind {
     pub fn configure(&mut self, settings: Settings) -> bool {
         match self {
             Self::Partition(partition) => partition.configure(settings),
-            Self::Coordinator(_) => false,
+            Self::Controller(_) => false,
         }
     }
 
     /// Returns the committed metadata image, if this is the metadata group.
     pub fn image(&self) -> Option<&Arc<crate::image::MetadataImage>> {
-        self.coordinator().map(|controller| &controller.image)
+        self.controller().map(|controller| &controller.image)
     }
 
     /// Answers all parked fetches with the available records, before the replica stops.
     pub fn answer_readers<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.answer_fetches(context),
-            Self::Coordinator(_) => {}
+            Self::Controller(_) => {}
         }
     }
 
@@ -287,7 +287,7 @@ impl Kind {
     pub fn has_writers(&self) -> bool {
         match self {
             Self::Partition(partition) => partition.parked_writes() > 0,
-            Self::Coordinator(controller) => !controller.parked.is_empty(),
+            Self::Controller(controller) => !controller.parked.is_empty(),
         }
     }
 
@@ -295,7 +295,7 @@ impl Kind {
     pub fn would_refuse(&self, request: &ProduceRequest, admission: WriteAdmission) -> bool {
         match self {
             Self::Partition(partition) => partition.would_refuse(request, admission),
-            Self::Coordinator(_) => true,
+            Self::Controller(_) => true,
         }
     }
 
@@ -303,7 +303,7 @@ impl Kind {
     pub fn producers(&self) -> Vec<ProducerBatch> {
         match self {
             Self::Partition(partition) => partition.producers.next_stamps(),
-            Self::Coordinator(_) => Vec::new(),
+            Self::Controller(_) => Vec::new(),
         }
     }
 
@@ -322,15 +322,17 @@ impl Kind {
     pub fn partition(&self) -> Option<(TopicId, PartitionIndex)> {
         match self {
             Self::Partition(partition) => Some((partition.topic, partition.index)),
-            Self::Coordinator(_) => None,
+            Self::Controller(_) => None,
         }
     }
 
     /// Returns the total size of the collections of waiting requests, for leak checks.
-    pub fn places(&self) -> usize {
+    pub fn footprint(&self) -> usize {
         match self {
-            Self::Partition(partition) => partition.places(),
-            Self::Coordinator(controller) => controller.parked.places() + controller.unsure.places(),
+            Self::Partition(partition) => partition.footprint(),
+            Self::Controller(controller) => {
+                controller.parked.footprint() + controller.unconfirmed.footprint()
+            }
         }
     }
 }

@@ -14,9 +14,9 @@
 //! - [`types`] and [`config`]: events, effects and settings.
 //! - [`shard`]: event routing, the turn and timers.
 //! - `group`: one Raft group, with its lifecycle, log tail and outputs.
-//! - `partition` and [`coordinator`]: the two kinds of group, which `kind` and `replica` connect to Raft.
+//! - `partition` and [`controller`]: the two kinds of group, which `kind` and `replica` connect to Raft.
 //! - [`image`]: the cluster's metadata.
-//! - [`pulse`], `wall` and `peers`: heartbeats, clock checks and peer health.
+//! - [`heartbeat`], `clock_skew` and `peers`: heartbeats, clock checks and peer health.
 //! - [`limits`]: bounds and feature levels.
 #![no_std]
 #![forbid(unsafe_code)]
@@ -25,22 +25,22 @@
 extern crate alloc;
 
 pub mod config;
-pub mod coordinator;
+pub mod controller;
 pub mod group_ranges;
+pub mod heartbeat;
 pub mod image;
 pub mod limits;
-pub mod pulse;
 pub mod shard;
 pub mod types;
 
+mod clock_skew;
 mod group;
 mod kind;
 mod pacer;
 mod partition;
 mod peers;
 mod replica;
-mod wall;
 
+pub use clock_skew::{ClockDoubt, distance as wall_distance};
 pub use config::ShardConfig;
 pub use shard::Shard;
-pub use wall::{ClockDoubt, distance as wall_distance};

@@ -16,7 +16,7 @@ pub const PENDING_ENTRIES_MAX: usize = 16_384;
 pub const PARKED_FETCHES_MAX: usize = 4_096;
 
 /// The maximum number of queries that wait for confirmed leadership, per partition.
-pub const PARKED_QUESTIONS_MAX: usize = 4_096;
+pub const PARKED_QUERIES_MAX: usize = 4_096;
 
 /// The maximum number of record deletions that wait for their commit, per partition.
 pub const PARKED_DELETIONS_MAX: usize = 1_024;
@@ -41,11 +41,11 @@ pub const CLUSTER_PARTITIONS_MAX: usize = 200_000;
 pub const IN_SYNC_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// The interval between a leader's in-sync checks while a follower lags.
-pub const IN_SYNC_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const IN_SYNC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of partitions that run their retention check at once. Each may write to its log, and produces wait for
 /// the same fsyncs.
-pub const RETAINED_AT_ONCE: usize = 8;
+pub const RETENTION_CHECKS_AT_ONCE: usize = 8;
 
 /// The pause between two batches of retention checks.
 pub const RETENTION_PACE: Duration = Duration::from_millis(50);
@@ -54,7 +54,7 @@ pub const RETENTION_PACE: Duration = Duration::from_millis(50);
 pub const PREFERRED_AT_ONCE: usize = 16;
 
 /// The number of those batches per `Timings::preferred_after`.
-pub const PREFERRED_LOOKS_PER_WAIT: u32 = 10;
+pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/decisions/0013 lists each level's formats. None is
 /// written to disk or sent to a peer before the cluster reaches its level.
@@ -79,7 +79,7 @@ pub const RECOVERY_LEVEL: u32 = 7;
 pub const BALANCING_LEVEL: u32 = 8;
 
 /// The feature level from which a reassignment survives the loss or rebuild of an adding replica.
-pub const NEWCOMERS_LEVEL: u32 = 8;
+pub const ADDING_REPLICAS_LEVEL: u32 = 8;
 
 /// The feature level from which an entry may be durable in a shard's journal alone.
 pub const JOURNAL_LEVEL: u32 = 9;
@@ -99,7 +99,7 @@ pub const ACCESS_CHANGES_MAX: usize = 1_000;
 pub const RECOVERY_TERMS: u64 = 1 << 24;
 
 /// The default number of metadata voters, if the cluster has that many brokers.
-pub const COORDINATOR_VOTERS: usize = 3;
+pub const METADATA_VOTERS: usize = 3;
 
 /// The maximum number of versions of one subject, including soft-deleted ones.
 pub const SUBJECT_VERSIONS_MAX: usize = 10_000;
@@ -126,7 +126,7 @@ const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX
 
 /// How long a rebuild waits for an adding replica that is down, in maximum election timeouts. The wait can be up to
 /// twice as long.
-pub const NEWCOMER_PATIENCE_TIMEOUTS: u32 = 5;
+pub const ADDING_REPLICA_WAIT_TIMEOUTS: u32 = 5;
 
 /// The number of concurrent leadership transfers during shutdown. More start when half of them have completed.
 pub const DRAIN_WINDOW: usize = 128;

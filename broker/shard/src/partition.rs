@@ -1,6 +1,7 @@
 //! A topic partition's state and its handling of log and leadership events. Requests are handled in submodules such as
 //! `produce.rs` and `fetch.rs`.
 
+pub(crate) mod adding_replicas;
 pub(crate) mod catch_up;
 pub(crate) mod compaction;
 pub(crate) mod delete_records;
@@ -8,19 +9,19 @@ pub(crate) mod fetch;
 pub(crate) mod in_sync;
 pub(crate) mod machine_snapshots;
 pub(crate) mod marks;
-pub(crate) mod newcomers;
+pub(crate) mod offset_queries;
 pub(crate) mod produce;
 pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
-pub(crate) mod questions;
 pub(crate) mod retention;
 
-use crate::coordinator::configs::Settings;
+use crate::controller::configs::Settings;
 use crate::group::Group;
 use crate::group::context::Context;
-use crate::group::parking::Parking;
+use crate::group::parked_requests::Parking;
 use crate::group::tail::{TailBody, TailEntry};
 use crate::types::{DeleteError, DiskSpace, Effect, FetchError, ProduceError};
+use adding_replicas::AddingReplica;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use catch_up::CatchUp;
@@ -29,10 +30,9 @@ use fetch::ParkedFetches;
 use in_sync::InSync;
 use machine_snapshots::MachineSnapshots;
 use marks::Marks;
-use newcomers::Newcomer;
+use offset_queries::ParkedQueries;
 use produce::Receipt;
 use producers::Producers;
-use questions::Questions;
 use raftline_proto::ids::{Index, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
@@ -57,7 +57,7 @@ pub(crate) struct Partition {
     pub received: Index,
     pub fetches: ParkedFetches,
     /// Queries that wait for confirmed leadership.
-    pub questions: Questions,
+    pub queries: ParkedQueries,
     /// Record deletions that wait for the commit.
     pub deletions: Parking<()>,
     /// The bytes of all batches committed since the group opened. Parked fetches wake when this reaches their
@@ -65,7 +65,7 @@ pub(crate) struct Partition {
     pub committed_bytes: u64,
     pub retention: RetentionState,
     pub compaction: Compaction,
-    pub newcomers: Box<[Newcomer]>,
+    pub adding_replicas: Box<[AddingReplica]>,
     pub in_sync: InSync,
     pub catch_up: CatchUp,
     pub machine_snapshots: MachineSnapshots,
@@ -84,12 +84,12 @@ impl Partition {
             leader: Parking::default(),
             received: Index::ZERO,
             fetches: ParkedFetches::default(),
-            questions: Questions::default(),
+            queries: ParkedQueries::default(),
             deletions: Parking::default(),
             committed_bytes: 0,
             retention: RetentionState::default(),
             compaction: Compaction::default(),
-            newcomers: Box::default(),
+            adding_replicas: Box::default(),
             in_sync: InSync::default(),
             catch_up: CatchUp::default(),
             machine_snapshots: MachineSnapshots::default(),
@@ -118,14 +118,14 @@ impl Partition {
     /// order.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         match &entry.body {
-            TailBody::Command(command) => self.obey((entry.id, entry.base_offset), command, context),
+            TailBody::Command(command) => self.apply_command((entry.id, entry.base_offset), command, context),
             TailBody::Data(info) => {
                 self.producers.committed(entry.id, entry.base_offset, info);
                 self.committed_bytes += u64::from(info.batch_bytes);
             }
             TailBody::Plain | TailBody::Metadata(_) | TailBody::Snapshot(_) => {}
         }
-        if let Ok((status, tail, effects)) = context.served() {
+        if let Ok((status, tail, effects)) = context.read_access() {
             self.acknowledge(entry.id, &status, effects);
             self.acknowledge_deletions(entry.id, (tail.start_offset(), status.leader()), effects);
         }
@@ -135,7 +135,7 @@ impl Partition {
     pub fn commit_moved<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.note_producer_age(context);
         self.wake_fetches(context);
-        self.answer_questions(context);
+        self.answer_queries(context);
     }
 
     /// Initialises the leader's state when this replica becomes the leader.
@@ -143,8 +143,8 @@ impl Partition {
         self.received = Index::ZERO;
         self.forget_rounds();
         self.catch_up = CatchUp::default();
-        self.compaction.look_anew();
-        self.retention.look_anew();
+        self.compaction.check_soon();
+        self.retention.check_soon();
     }
 
     /// Fails all waiting requests when this replica steps down.
@@ -155,7 +155,7 @@ impl Partition {
         self.refuse_deletions_from(Index::ZERO, &DeleteError::LeadershipLost { leader }, effects);
         let why = FetchError::NotLeader { leader, term };
         self.refuse_fetches(&why, effects);
-        self.refuse_questions(&why, effects);
+        self.refuse_queries(&why, effects);
     }
 
     /// Fails the waiting produces because the topic was deleted. Their batches will never be read.
@@ -168,7 +168,7 @@ impl Partition {
     pub fn refuse_all<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.refuse_produces(&ProduceError::LeadershipLost { leader: None }, effects);
         self.refuse_fetches(&FetchError::UnknownGroup, effects);
-        self.refuse_questions(&FetchError::UnknownGroup, effects);
+        self.refuse_queries(&FetchError::UnknownGroup, effects);
         self.refuse_deletions_from(Index::ZERO, &DeleteError::UnknownGroup, effects);
     }
 
@@ -200,8 +200,8 @@ impl Partition {
         }
         self.settings = settings;
         // New limits can make records eligible for removal even though nothing was written.
-        self.retention.look_anew();
-        self.compaction.look_anew();
+        self.retention.check_soon();
+        self.compaction.check_soon();
         true
     }
 
@@ -210,9 +210,9 @@ impl Partition {
         let now = context.now().monotonic;
         self.time_out_produces(now, context.effects());
         self.time_out_deletions(now, context.effects());
-        if let Ok((status, tail, effects)) = context.served() {
+        if let Ok((status, tail, effects)) = context.read_access() {
             self.time_out_fetches(now, &status, tail, effects);
-            self.time_out_questions(now, &status, effects);
+            self.time_out_queries(now, &status, effects);
         }
     }
 
@@ -233,11 +233,11 @@ impl Partition {
     }
 
     /// Returns the total size of the collections of waiting requests, for leak checks.
-    pub fn places(&self) -> usize {
+    pub fn footprint(&self) -> usize {
         let produces = [&self.quorum, &self.memory, &self.leader];
-        let produces: usize = produces.into_iter().map(Parking::places).sum();
-        let waiting = self.deletions.places() + self.fetches.places() + self.questions.places();
-        produces + waiting + self.machine_snapshots.places()
+        let produces: usize = produces.into_iter().map(Parking::footprint).sum();
+        let waiting = self.deletions.footprint() + self.fetches.footprint() + self.queries.footprint();
+        produces + waiting + self.machine_snapshots.footprint()
     }
 
     /// Returns the earliest deadline of any waiting request.
@@ -247,7 +247,7 @@ impl Partition {
             self.memory.first_deadline(),
             self.leader.first_deadline(),
             self.fetches.first_deadline(),
-            self.questions.first_deadline(),
+            self.queries.first_deadline(),
             self.deletions.first_deadline(),
         ]
         .into_iter()

@@ -1,9 +1,9 @@
 //! A shard's view of which brokers are up and healthy, and of whether the local clock can be trusted.
 
+use crate::clock_skew;
 use crate::config::Timings;
 use crate::types::Condition;
 use crate::types::LivenessChange;
-use crate::wall;
 use alloc::collections::{BTreeMap, BTreeSet};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
@@ -14,7 +14,7 @@ pub(crate) struct Peers {
     alive: BTreeSet<NodeId>,
     conditions: BTreeMap<NodeId, Condition>,
     /// The time since which each healthy broker has been up and healthy.
-    well_since: BTreeMap<NodeId, Monotonic>,
+    healthy_since: BTreeMap<NodeId, Monotonic>,
     /// The offset of this broker's wall clock from its monotonic clock at the last check, in milliseconds.
     wall_distance: Option<i64>,
     /// The time until which the wall clock is distrusted, after a jump.
@@ -38,18 +38,18 @@ impl Peers {
     }
 
     /// Returns whether the broker has reported that it supports a feature level.
-    pub fn knows(&self, node: NodeId, level: u32) -> bool {
+    pub fn supports_level(&self, node: NodeId, level: u32) -> bool {
         self.conditions.get(&node).is_some_and(|condition| condition.feature_level_max >= level)
     }
 
     /// Returns true unless the broker has reported a full disk.
-    pub fn has_room(&self, node: NodeId) -> bool {
+    pub fn has_disk_space(&self, node: NodeId) -> bool {
         self.conditions.get(&node).is_none_or(|condition| !condition.full)
     }
 
     /// Returns whether this broker's wall clock can be trusted, according to the heartbeat thread,
     /// [`Peers::watch_clock`] and `now`. `now` is checked because a commit can also trigger a retention check.
-    pub fn is_clock_right(&self, own: NodeId, now: Now, timings: &Timings) -> bool {
+    pub fn is_clock_trusted(&self, own: NodeId, now: Now, timings: &Timings) -> bool {
         self.clock_doubted.is_none()
             && !self.has_clock_jumped(now, timings)
             && !self.conditions.get(&own).is_some_and(|condition| condition.clock_off)
@@ -57,13 +57,13 @@ impl Peers {
 
     /// Returns whether the wall clock has jumped since the last check.
     fn has_clock_jumped(&self, now: Now, timings: &Timings) -> bool {
-        let moved = self.wall_distance.map_or(0, |before| wall::distance(now).abs_diff(before));
+        let moved = self.wall_distance.map_or(0, |before| clock_skew::distance(now).abs_diff(before));
         u128::from(moved) > timings.clock_off_max.as_millis()
     }
 
     /// Records the wall clock's initial offset, on the first call only.
     pub fn note_clock(&mut self, now: Now) {
-        self.wall_distance.get_or_insert_with(|| wall::distance(now));
+        self.wall_distance.get_or_insert_with(|| clock_skew::distance(now));
     }
 
     /// Checks for a wall clock jump before a time-based decision. The heartbeat thread also reports jumps, but possibly
@@ -72,7 +72,7 @@ impl Peers {
         if self.has_clock_jumped(now, timings) {
             self.clock_doubted = Some(now.monotonic + timings.clock_settle);
         }
-        self.wall_distance = Some(wall::distance(now));
+        self.wall_distance = Some(clock_skew::distance(now));
         self.clock_doubted.take_if(|until| *until <= now.monotonic);
     }
 
@@ -82,15 +82,15 @@ impl Peers {
     }
 
     /// Returns the time since which the broker has been up and healthy.
-    pub fn well_since(&self, node: NodeId) -> Option<Monotonic> {
-        self.well_since.get(&node).copied()
+    pub fn healthy_since(&self, node: NodeId) -> Option<Monotonic> {
+        self.healthy_since.get(&node).copied()
     }
 
     pub fn follow(&mut self, now: Monotonic, node: NodeId, change: LivenessChange) {
         match change {
             LivenessChange::Up | LivenessChange::Reset => {
                 self.alive.insert(node);
-                self.well_since.remove(&node);
+                self.healthy_since.remove(&node);
             }
             LivenessChange::Down => {
                 self.alive.remove(&node);
@@ -99,10 +99,10 @@ impl Peers {
                 self.conditions.insert(node, condition);
             }
         }
-        if self.alive.contains(&node) && self.conditions.get(&node).is_none_or(Condition::is_well) {
-            self.well_since.entry(node).or_insert(now);
+        if self.alive.contains(&node) && self.conditions.get(&node).is_none_or(Condition::is_healthy) {
+            self.healthy_since.entry(node).or_insert(now);
         } else {
-            self.well_since.remove(&node);
+            self.healthy_since.remove(&node);
         }
     }
 }
@@ -116,7 +116,7 @@ mod tests {
         let (mut peers, timings) = (Peers::default(), Timings::default());
         let at = |ms| Now { wall: raftline_proto::time::Timestamp(ms), ..Now::default() };
         peers.note_clock(at(1_000_000));
-        let is_right = |ms| peers.is_clock_right(NodeId(1), at(ms), &timings);
+        let is_right = |ms| peers.is_clock_trusted(NodeId(1), at(ms), &timings);
         assert_eq!([939_999, 940_000, 1_060_000, 1_060_001].map(is_right), [false, true, true, false]);
     }
 }

@@ -1,15 +1,15 @@
 //! This broker's replica of a group, which joins the Raft group to its kind. It carries out Raft's outputs for each
 //! event, and passes the relevant ones to the kind in order.
 
-use crate::coordinator::Coordinator;
+use crate::controller::Controller;
 use crate::group::context::Context;
-use crate::group::outputs::{OutputNews, Received};
-use crate::group::{Group, NotOpened, Turn};
-use crate::kind::Kind;
+use crate::group::outputs::{KindNotice, Received};
+use crate::group::{Group, ReplayError, Turn};
+use crate::kind::GroupKind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::types::{
-    CoordinatorCommand, Effect, FailureCause, OpenedGroup, RebuildStep, RepairOrder, ReplicaDescription,
+    ControllerCommand, Effect, FailureCause, OpenedGroup, RebuildStep, RepairOrder, ReplicaDescription,
     ReplicaFate, ShardAlarm, SideMessage,
 };
 use alloc::boxed::Box;
@@ -23,43 +23,43 @@ use raftline_raft::types::{Alarm, Input, LogStart, Message, Output, ReplicateOut
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub group: Group,
-    pub kind: Kind,
+    pub kind: GroupKind,
 }
 
 impl Replica {
     /// Runs `ask` on the partition and processes Raft's outputs. Returns false if this group is not a partition.
-    pub fn ask_partition<P>(
+    pub fn with_partition<P>(
         &mut self,
         turn: &mut Turn<'_, P>,
         ask: impl FnOnce(&mut Partition, &mut Context<'_, '_, P>),
     ) -> bool {
         let Some(partition) = self.kind.partition_mut() else { return false };
         ask(partition, &mut Context::new(&mut self.group, turn));
-        self.settle(None, turn);
+        self.process_outputs(None, turn);
         true
     }
 
     /// Runs `ask` on the controller and processes Raft's outputs. Returns false if this is not the metadata group.
-    pub fn ask_coordinator<P>(
+    pub fn with_controller<P>(
         &mut self,
         turn: &mut Turn<'_, P>,
-        ask: impl FnOnce(&mut Coordinator, &mut Context<'_, '_, P>),
+        ask: impl FnOnce(&mut Controller, &mut Context<'_, '_, P>),
     ) -> bool {
-        let Some(controller) = self.kind.coordinator_mut() else { return false };
+        let Some(controller) = self.kind.controller_mut() else { return false };
         ask(controller, &mut Context::new(&mut self.group, turn));
-        self.settle(None, turn);
+        self.process_outputs(None, turn);
         true
     }
 
     /// Runs `tell` on the kind, and processes anything that it proposed.
-    pub fn tell<P, R>(
+    pub fn with_kind<P, R>(
         &mut self,
         turn: &mut Turn<'_, P>,
-        tell: impl FnOnce(&mut Kind, &mut Context<'_, '_, P>) -> R,
+        tell: impl FnOnce(&mut GroupKind, &mut Context<'_, '_, P>) -> R,
     ) -> R {
         let told = tell(&mut self.kind, &mut Context::new(&mut self.group, turn));
-        if !turn.outputs.is_empty() || self.group.has_news() {
-            self.settle(None, turn);
+        if !turn.outputs.is_empty() || self.group.has_unprocessed() {
+            self.process_outputs(None, turn);
         }
         told
     }
@@ -67,7 +67,7 @@ impl Replica {
     /// Feeds Raft an input that carries no entries.
     pub fn step<P>(&mut self, input: Input<'_>, turn: &mut Turn<'_, P>) {
         if self.group.step(input, turn) {
-            self.settle(None, turn);
+            self.process_outputs(None, turn);
         }
     }
 
@@ -80,7 +80,7 @@ impl Replica {
         payload: Option<P>,
         turn: &mut Turn<'_, P>,
     ) {
-        if self.group.is_from_later_epoch(message.term()) || self.group.has_given_up(from) {
+        if self.group.is_from_later_epoch(message.term()) || self.group.was_recovered_without(from) {
             return;
         }
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));
@@ -94,7 +94,7 @@ impl Replica {
         if self.group.message(from, message, &entries, turn) {
             let received =
                 payload.filter(|_| !entries.is_empty()).map(|payload| Received { entries, payload });
-            self.settle(received, turn);
+            self.process_outputs(received, turn);
         }
     }
 
@@ -107,27 +107,27 @@ impl Replica {
         turn: &mut Turn<'_, P>,
     ) {
         match message {
-            SideMessage::ReadIndex { ticket } => self.group.asked_read_index(from, ticket, turn),
+            SideMessage::ReadIndex { ticket } => self.group.on_read_index(from, ticket, turn),
             SideMessage::ReadIndexReply { ticket, commit } => {
-                self.group.told_read_index(ticket, commit);
-                self.group.told_of_majority(ticket, turn);
+                self.group.on_read_index_reply(ticket, commit);
+                self.group.on_majority_confirmed(ticket, turn);
             }
             SideMessage::FetchRange(range) => turn
                 .effects
                 .push(Effect::Repair { group: self.group.id, order: RepairOrder::Serve { to: from, range } }),
-            SideMessage::Range(range) => self.group.told_range(range, payload, turn),
+            SideMessage::Range(range) => self.group.on_range(range, payload, turn),
             SideMessage::Reopened
                 if self.group.has_member(from) && turn.peers.reaches(from, self.group.id) =>
             {
                 self.step(Input::PeerReset { node: from }, turn)
             }
             SideMessage::Reopened => {}
-            SideMessage::Chunk(chunk) => self.group.told_chunk(from, chunk, payload, turn),
-            SideMessage::Stored { chunk, bytes } => self.group.told_stored(from, chunk, bytes),
+            SideMessage::Chunk(chunk) => self.group.on_chunk(from, chunk, payload, turn),
+            SideMessage::Stored { chunk, bytes } => self.group.on_stored(from, chunk, bytes),
             SideMessage::Install { term, range } => {
                 if let Some(manifest) = payload.filter(|_| self.group.may_install(from, term, range)) {
-                    self.tell(turn, Kind::answer_readers);
-                    self.tell(turn, Kind::refuse_all);
+                    self.with_kind(turn, GroupKind::answer_readers);
+                    self.with_kind(turn, GroupKind::refuse_all);
                     self.group.install(range, manifest, turn);
                 }
             }
@@ -137,15 +137,15 @@ impl Replica {
     /// Steps down as the leader, without choosing a successor.
     pub fn resign<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.group.resign(turn);
-        self.settle(None, turn);
+        self.process_outputs(None, turn);
     }
 
     /// Returns the preferred leader, if this replica leads a partition in its place. The metadata group has no
     /// preferred leader.
-    pub fn stands_in_for(&self) -> Option<NodeId> {
+    pub fn displaced_leader(&self) -> Option<NodeId> {
         match self.kind {
-            Kind::Partition(_) => self.group.stands_in_for(),
-            Kind::Coordinator(_) => None,
+            GroupKind::Partition(_) => self.group.displaced_leader(),
+            GroupKind::Controller(_) => None,
         }
     }
 
@@ -164,25 +164,32 @@ impl Replica {
         if let Some(partition) = self.kind.partition() {
             self.group.request_verification(partition, turn);
         }
-        if let Some((voters, term, wish)) = self.group.pursue(turn)
+        if let Some((voters, term, wish)) = self.group.pursue_membership(turn)
             && let Some((id, index)) = self.kind.partition()
         {
-            let report = CoordinatorCommand::SettlePartition { id, index, voters, term, wish };
+            let report =
+                ControllerCommand::SettlePartition { id, index, voters, term, assignment_epoch: wish };
             turn.effects.push(Effect::Report(Box::new(report)));
         }
-        self.group.ask_for_reads(turn);
+        self.group.confirm_reads(turn);
         self.group.flush(turn);
         self.pace(turn);
         self.ship(turn);
-        self.settle(None, turn);
+        self.process_outputs(None, turn);
         self.group.answer_reads(turn);
-        self.tell(turn, Kind::end_turn);
+        self.with_kind(turn, GroupKind::end_turn);
         if feature_level >= MOVES_LEVEL
-            && let Some(wish) = self.group.take_damage()
+            && let Some(wish) = self.group.take_corruption_report()
             && let Some((id, index)) = self.kind.partition()
         {
-            let report = RebuildStep { id, index, node: self.group.node, wish, fate: ReplicaFate::Damaged };
-            turn.effects.push(Effect::Report(Box::new(CoordinatorCommand::ReportReplica(report))));
+            let report = RebuildStep {
+                id,
+                index,
+                node: self.group.node,
+                assignment_epoch: wish,
+                fate: ReplicaFate::Damaged,
+            };
+            turn.effects.push(Effect::Report(Box::new(ControllerCommand::ReportReplica(report))));
         }
     }
 
@@ -190,7 +197,7 @@ impl Replica {
     fn pace<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(status) = self.group.status().filter(|status| status.leads()) else { return };
         if let Some(partition) = self.kind.partition_mut() {
-            partition.inform(turn.pacer, &status, turn.now.monotonic);
+            partition.update_pacer(turn.pacer, &status, turn.now.monotonic);
         }
         let (mut outputs, mut held) = (core::mem::take(turn.outputs), Vec::new());
         outputs.retain_mut(|output| {
@@ -232,11 +239,11 @@ impl Replica {
     }
 
     fn is_paced(&self, node: NodeId) -> bool {
-        matches!((&self.kind, self.group.status()), (Kind::Partition(partition), Some(status)) if partition.is_paced(node, &status))
+        matches!((&self.kind, self.group.status()), (GroupKind::Partition(partition), Some(status)) if partition.is_paced(node, &status))
     }
 
     fn ship<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let paced: Vec<NodeId> = self.group.consignees().filter(|node| self.is_paced(*node)).collect();
+        let paced: Vec<NodeId> = self.group.shipment_targets().filter(|node| self.is_paced(*node)).collect();
         for (to, bytes) in self.group.ship(&paced, turn) {
             if let Some(partition) = self.kind.partition_mut() {
                 partition.catch_up.sent(to, bytes, turn.now.monotonic);
@@ -259,9 +266,9 @@ impl Replica {
     /// Runs Raft's timers and the repair timers, and answers expired requests.
     pub fn tick<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.step(Input::Tick, turn);
-        self.group.say_stepped_down(turn);
-        self.group.tick_healing(turn);
-        self.tell(turn, Kind::tick);
+        self.group.announce_step_down(turn);
+        self.group.tick_repair(turn);
+        self.with_kind(turn, GroupKind::tick);
     }
 
     /// Returns when this replica next needs a tick.
@@ -287,7 +294,7 @@ impl Replica {
                 self.fail(error.into(), turn);
                 return;
             }
-            self.tell_appended();
+            self.notify_appended();
             self.apply(commit_hint, turn);
         }
     }
@@ -296,13 +303,13 @@ impl Replica {
     pub fn opened<P>(&mut self, found: OpenedGroup, turn: &mut Turn<'_, P>) {
         let memberships = match self.group.replayed(&found) {
             Ok(memberships) => memberships,
-            Err(NotOpened::Closed) => return,
-            Err(NotOpened::Twice) => {
+            Err(ReplayError::Closed) => return,
+            Err(ReplayError::Twice) => {
                 let alarm = ShardAlarm::Unexpected("a group was opened twice");
                 Context::new(&mut self.group, turn).alarm(alarm);
                 return;
             }
-            Err(NotOpened::Wrong(why)) => {
+            Err(ReplayError::Wrong(why)) => {
                 self.close(FailureCause::Other, why, turn);
                 return;
             }
@@ -311,7 +318,7 @@ impl Replica {
         let commit_hint = found.commit_hint.min(found.last.index);
         self.apply(commit_hint, turn);
         self.group.open(found, memberships, commit_hint, turn);
-        self.tell(turn, Kind::opened);
+        self.with_kind(turn, GroupKind::opened);
         let (own, group, peers) = (self.group.node, self.group.id, turn.peers);
         let reached = |node: &NodeId| *node != own && peers.reaches(*node, group);
         for node in peers.alive().iter().copied().filter(reached) {
@@ -323,7 +330,7 @@ impl Replica {
     pub fn trimmed<P>(&mut self, start: LogStart, turn: &mut Turn<'_, P>) {
         self.group.tail.trimmed(start);
         self.step(Input::Trimmed { start }, turn);
-        self.tell(turn, Kind::trimmed);
+        self.with_kind(turn, GroupKind::trimmed);
     }
 
     /// Rolls back the entries after `last`, which the disk rejected. The log now ends at `next_offset`.
@@ -359,9 +366,9 @@ impl Replica {
 
     /// Processes Raft's outputs and notifies the kind, until no output is left. `received` holds the entries of the
     /// message that caused them.
-    fn settle<P>(&mut self, mut received: Option<Received<P>>, turn: &mut Turn<'_, P>) {
+    fn process_outputs<P>(&mut self, mut received: Option<Received<P>>, turn: &mut Turn<'_, P>) {
         loop {
-            self.tell_appended();
+            self.notify_appended();
             if let Some(alarm) = self.group.take_failure() {
                 self.fail(alarm, turn);
             }
@@ -380,7 +387,7 @@ impl Replica {
             if is_elected {
                 self.kind.elected(&mut Context::new(&mut self.group, turn));
             }
-            if turn.outputs.is_empty() && !self.group.has_news() {
+            if turn.outputs.is_empty() && !self.group.has_unprocessed() {
                 return;
             }
         }
@@ -394,20 +401,20 @@ impl Replica {
         turn: &mut Turn<'_, P>,
     ) -> bool {
         let news = self.group.carry_out(output, received, turn);
-        self.tell_appended();
+        self.notify_appended();
         match news {
-            OutputNews::None => {}
-            OutputNews::Dropped(entries) => entries.iter().for_each(|entry| self.kind.dropped(entry)),
-            OutputNews::Reset(start, membership) => self.reset(start, membership, turn),
-            OutputNews::Committed(through) => {
+            KindNotice::None => {}
+            KindNotice::Dropped(entries) => entries.iter().for_each(|entry| self.kind.dropped(entry)),
+            KindNotice::Reset(start, membership) => self.reset(start, membership, turn),
+            KindNotice::Committed(through) => {
                 self.apply(through, turn);
                 self.kind.commit_moved(&mut Context::new(&mut self.group, turn));
             }
-            OutputNews::Received(through) => self.kind.received(through),
-            OutputNews::Confirmed(through) => {
+            KindNotice::Received(through) => self.kind.received(through),
+            KindNotice::Confirmed(through) => {
                 self.kind.confirmed(through, &mut Context::new(&mut self.group, turn));
             }
-            OutputNews::Leadership { leader, leads } => {
+            KindNotice::Leadership { leader, leads } => {
                 self.stop_leading(leader, turn);
                 self.group.leading = leads;
                 if leads.is_some() {
@@ -415,14 +422,14 @@ impl Replica {
                     return true;
                 }
             }
-            OutputNews::Failed(alarm) => self.fail(alarm, turn),
+            KindNotice::Failed(alarm) => self.fail(alarm, turn),
         }
         false
     }
 
     /// Passes the newly appended entries to the kind.
-    fn tell_appended(&mut self) {
-        for entry in self.group.tail.take_untold() {
+    fn notify_appended(&mut self) {
+        for entry in self.group.tail.take_unseen() {
             self.kind.appended(entry);
         }
     }
@@ -454,11 +461,11 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::config::{ShardConfig, Timings};
-    use crate::coordinator::configs::Settings;
+    use crate::controller::configs::Settings;
     use crate::group::WriteAdmission;
     use crate::peers::Peers;
     use crate::types::{
-        CoordinatorCommand, CoordinatorError, DiskSpace, Durability, Effect, LogConfig, ProduceError,
+        ControllerCommand, ControllerError, DiskSpace, Durability, Effect, LogConfig, ProduceError,
         ProduceRequest, Reply, RequestId,
     };
     use alloc::boxed::Box;
@@ -474,9 +481,9 @@ mod tests {
 
     /// Runs `act` on a newly elected single replica whose tail disagrees with Raft's log, so that any proposal closes
     /// the group. Returns the replica and the effects.
-    fn astray(
+    fn with_diverged_tail(
         id: GroupId,
-        kind: Kind,
+        kind: GroupKind,
         act: impl FnOnce(&mut Replica, &mut Turn<'_, ()>),
     ) -> (Replica, Vec<Effect<()>>) {
         let config = ShardConfig::alone(NODE);
@@ -531,9 +538,11 @@ mod tests {
             let produce = ProduceRequest { request, group, batch, durability, in_term, deadline };
             let settings = Settings::of(&BTreeMap::new());
             let partition = Partition::new(TopicId(1), PartitionIndex(0), settings);
-            let (_, effects) = astray(group, Kind::Partition(Box::new(partition)), |replica, turn| {
-                replica.ask_partition(turn, |partition, context| partition.produce(produce, (), context));
-            });
+            let (_, effects) =
+                with_diverged_tail(group, GroupKind::Partition(Box::new(partition)), |replica, turn| {
+                    replica
+                        .with_partition(turn, |partition, context| partition.produce(produce, (), context));
+                });
             let refused = ProduceError::NotLeader { leader: None, term: Term(1) };
             assert_eq!(replies(&effects), [&Reply::Produced(Err(refused))], "{durability:?}");
         }
@@ -541,15 +550,15 @@ mod tests {
 
     #[test]
     fn a_command_that_closes_the_group_is_answered() {
-        let kind = Kind::Coordinator(Box::default());
-        let (replica, effects) = astray(GroupId::COORDINATOR, kind, |replica, turn| {
-            replica.ask_coordinator(turn, |controller, context| {
-                let command = CoordinatorCommand::AllocateProducerIds;
-                controller.coordinate(REQUEST, &command, Monotonic(1_000_000), context);
+        let kind = GroupKind::Controller(Box::default());
+        let (replica, effects) = with_diverged_tail(GroupId::COORDINATOR, kind, |replica, turn| {
+            replica.with_controller(turn, |controller, context| {
+                let command = ControllerCommand::AllocateProducerIds;
+                controller.handle_command(REQUEST, &command, Monotonic(1_000_000), context);
             });
         });
-        let refused = CoordinatorError::NotLeader { leader: None };
-        assert_eq!(replies(&effects), [&Reply::Coordinated(Err(refused))]);
+        let refused = ControllerError::NotLeader { leader: None };
+        assert_eq!(replies(&effects), [&Reply::Controller(Err(refused))]);
         assert_eq!(replica.deadline(), Some(Monotonic::ZERO + Timings::default().election_min));
     }
 }

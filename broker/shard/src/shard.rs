@@ -4,23 +4,23 @@ pub mod footprint;
 
 mod drain;
 mod events;
+mod leader_shedding;
 mod liveness;
-mod preferred;
+mod preferred_leaders;
 mod reconcile;
-mod room;
 mod timers;
 
 use crate::config::ShardConfig;
-use crate::coordinator::Coordinator;
-use crate::coordinator::configs::Settings;
+use crate::controller::Controller;
+use crate::controller::configs::Settings;
 use crate::group::context::Context;
 use crate::group::{Group, Turn};
 use crate::image::MetadataImage;
-use crate::kind::Kind;
-use crate::limits::{IN_SYNC_LOOK_INTERVAL, RETAINED_AT_ONCE, RETENTION_PACE};
+use crate::kind::GroupKind;
+use crate::limits::{IN_SYNC_CHECK_INTERVAL, RETENTION_CHECKS_AT_ONCE, RETENTION_PACE};
 use crate::pacer::Pacer;
 use crate::partition::Partition;
-use crate::partition::retention::Look;
+use crate::partition::retention::CleanupScope;
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::types::{DiskSpace, Effect, Event, ReplicaDescription, Reply, RequestId};
@@ -29,7 +29,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use drain::Drain;
-use preferred::StandIns;
+use preferred_leaders::PreferredTransfers;
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::{Monotonic, Now};
@@ -52,15 +52,15 @@ pub struct Shard {
     /// ignored.
     pub(crate) followed: Index,
     /// The last image that was ignored for being older than `followed`.
-    pub(crate) passed_over: Option<Arc<MetadataImage>>,
+    pub(crate) ignored_image: Option<Arc<MetadataImage>>,
     /// The image that this shard's groups currently match.
     pub(crate) image: Arc<MetadataImage>,
     /// The groups that still await their check in the current retention round.
     retaining: BTreeSet<GroupId>,
     pub(crate) disk: DiskSpace,
     /// When to try again to transfer leaderships away, while this broker is unfit to lead.
-    pub(crate) room_wanted: Option<Monotonic>,
-    pub(crate) stand_ins: StandIns,
+    pub(crate) shedding_due: Option<Monotonic>,
+    pub(crate) preferred_transfers: PreferredTransfers,
     pub(crate) drain: Option<Drain>,
     counters: Counters,
     outputs: Vec<Output>,
@@ -86,13 +86,13 @@ impl Shard {
             peers: Peers::new(config.node),
             pacer: Pacer::default(),
             found: BTreeSet::new(),
-            passed_over: None,
+            ignored_image: None,
             followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
             image: Arc::new(MetadataImage::default()),
             retaining: BTreeSet::new(),
             disk: DiskSpace::Enough,
-            room_wanted: None,
-            stand_ins: StandIns::default(),
+            shedding_due: None,
+            preferred_transfers: PreferredTransfers::default(),
             drain: None,
             counters: Counters::default(),
             outputs: Vec::new(),
@@ -111,21 +111,21 @@ impl Shard {
     /// Emits the startup effects: shard 0 opens the metadata log.
     pub fn start<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         if self.config.shard == 0 {
-            self.open_coordinator(Coordinator::default(), effects);
+            self.open_metadata_group(Controller::default(), effects);
         }
     }
 
-    fn open_coordinator<P>(&mut self, controller: Coordinator, effects: &mut Vec<Effect<P>>) {
+    fn open_metadata_group<P>(&mut self, controller: Controller, effects: &mut Vec<Effect<P>>) {
         let log_config = Settings::of(&BTreeMap::new()).log_config();
         let group = GroupId::COORDINATOR;
         let peers = self.config.peers.clone();
         let mut metadata_group = Group::new(group, self.config.node, peers, log_config);
-        metadata_group.left = self.config.joined.map(|joined| joined.term);
-        self.add(metadata_group, Kind::Coordinator(Box::new(controller)));
+        metadata_group.rejoin_term = self.config.joined.map(|joined| joined.term);
+        self.add(metadata_group, GroupKind::Controller(Box::new(controller)));
         effects.push(Effect::Open { group, config: log_config });
     }
 
-    pub(crate) fn add(&mut self, group: Group, kind: Kind) {
+    pub(crate) fn add(&mut self, group: Group, kind: GroupKind) {
         self.groups.insert(group.id, Box::new(Replica { group, kind }));
     }
 
@@ -171,11 +171,11 @@ impl Shard {
                 is_void = replica.group.is_of_old_epoch();
             });
             if is_void {
-                self.renew(now, id, effects);
+                self.replace_with_empty(now, id, effects);
             }
             self.rearm(now, id);
-            self.look_in_sync(now, id, effects);
-            self.note_stand_in(now, id);
+            self.check_in_sync(now, id, effects);
+            self.schedule_preferred_check(now, id);
             if id == GroupId::COORDINATOR {
                 self.publish_image(now, effects);
             }
@@ -191,8 +191,8 @@ impl Shard {
             .first()
             .into_iter()
             .chain(drain)
-            .chain(self.room_wanted)
-            .chain(self.stand_ins.deadline())
+            .chain(self.shedding_due)
+            .chain(self.preferred_transfers.deadline())
             .min()
     }
 
@@ -229,26 +229,26 @@ impl Shard {
         while let Some(id) = self.timers.pop_group(now.monotonic) {
             let Some(replica) = self.groups.get_mut(&id) else { continue };
             replica.group.armed = None;
-            match replica.group.asks_at().filter(|at| *at <= now.monotonic) {
+            match replica.group.raft_request_deadline().filter(|at| *at <= now.monotonic) {
                 Some(since) => self.timers.queue(id, since),
                 None => drop(self.touch(now, id, effects, Replica::tick)),
             }
         }
         while let Some(id) = self.timers.pop_queued(now.monotonic, |id, since| {
-            self.groups.get(&id).is_some_and(|it| it.group.asks_at() == Some(since))
+            self.groups.get(&id).is_some_and(|it| it.group.raft_request_deadline() == Some(since))
         }) {
             self.touch(now, id, effects, Replica::tick);
         }
-        if self.timers.pop_note(now.monotonic) {
+        if self.timers.are_commit_hints_due(now.monotonic) {
             self.note_commits(effects);
         }
-        if self.timers.pop_look(now.monotonic) {
-            self.look_in_sync_again(now, effects);
+        if self.timers.are_in_sync_checks_due(now.monotonic) {
+            self.recheck_in_sync(now, effects);
         }
         if self.timers.pop_retention(now.monotonic) {
-            self.retain(now, Look::Due, effects);
+            self.retain(now, CleanupScope::Due, effects);
         }
-        self.tick_room(now, effects);
+        self.tick_shedding(now, effects);
         self.tick_preferred(now, effects);
         self.tick_drain(now, effects);
     }
@@ -262,62 +262,66 @@ impl Shard {
             self.timers.rearm(id, group.armed, deadline);
             group.armed = deadline;
         }
-        if group.notable_commit() > group.noted {
-            self.timers.want_note(id, now.monotonic + self.config.timings.note_interval);
+        if group.commit_hint() > group.saved_commit {
+            self.timers.schedule_commit_hint(id, now.monotonic + self.config.timings.commit_hint_interval);
         }
-        if let Some(due) = kind.slow_due(group) {
+        if let Some(due) = kind.cleanup_due(group) {
             let soonest = now.monotonic + self.config.timings.retention_interval;
-            self.timers.want_retention(due.max(soonest));
+            self.timers.schedule_retention(due.max(soonest));
         }
     }
 
     /// Runs the retention and compaction checks of the partitions that `look` selects.
-    fn retain<P>(&mut self, now: Now, look: Look, effects: &mut Vec<Effect<P>>) {
+    fn retain<P>(&mut self, now: Now, look: CleanupScope, effects: &mut Vec<Effect<P>>) {
         self.peers.watch_clock(now, &self.config.timings);
-        let goes_on = look == Look::Due && !self.retaining.is_empty();
+        let goes_on = look == CleanupScope::Due && !self.retaining.is_empty();
         if !goes_on {
             for (id, replica) in &self.groups {
-                match replica.kind.slow_due(&replica.group) {
-                    Some(at) if at <= now.monotonic || look == Look::All => drop(self.retaining.insert(*id)),
-                    Some(at) => self.timers.want_retention(at),
+                match replica.kind.cleanup_due(&replica.group) {
+                    Some(at) if at <= now.monotonic || look == CleanupScope::All => {
+                        drop(self.retaining.insert(*id))
+                    }
+                    Some(at) => self.timers.schedule_retention(at),
                     None => {}
                 }
             }
         }
-        let at_once = if look == Look::All { usize::MAX } else { RETAINED_AT_ONCE };
+        let at_once = if look == CleanupScope::All { usize::MAX } else { RETENTION_CHECKS_AT_ONCE };
         let later = self.retaining.iter().nth(at_once).copied();
         let rest = later.map(|later| self.retaining.split_off(&later)).unwrap_or_default();
         if !rest.is_empty() {
-            self.timers.want_retention(now.monotonic + RETENTION_PACE);
+            self.timers.schedule_retention(now.monotonic + RETENTION_PACE);
         } else if goes_on {
             // The timer holds a single deadline, so the batches of this round overwrote the other groups' deadlines.
-            self.timers.want_retention(now.monotonic + self.config.timings.retention_interval);
+            self.timers.schedule_retention(now.monotonic + self.config.timings.retention_interval);
         }
         for id in core::mem::replace(&mut self.retaining, rest) {
             self.touch(now, id, effects, |replica, turn| {
-                replica.tell(turn, |kind, context| kind.look(look, context));
+                replica.with_kind(turn, |kind, context| kind.check_cleanup(look, context));
             });
         }
     }
 
     /// Checks the in-sync replicas of a group that had an event.
-    fn look_in_sync<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
-        let is_due_later = self.timers.wants_look(id);
+    fn check_in_sync<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
+        let is_due_later = self.timers.has_in_sync_check(id);
         let is_known = |replica: &Replica| replica.kind.is_in_sync_known(&replica.group, is_due_later);
         if self.groups.get(&id).is_none_or(|replica| is_known(replica)) {
             return;
         }
         let mut again = false;
-        self.visit(now, id, effects, |replica, turn| again = replica.tell(turn, Kind::look_in_sync));
+        self.visit(now, id, effects, |replica, turn| {
+            again = replica.with_kind(turn, GroupKind::check_in_sync)
+        });
         if again {
-            self.timers.want_look(id, now.monotonic + IN_SYNC_LOOK_INTERVAL);
+            self.timers.schedule_in_sync_check(id, now.monotonic + IN_SYNC_CHECK_INTERVAL);
         }
     }
 
     /// Checks again the groups that had a lagging follower at their last check.
-    fn look_in_sync_again<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        for id in self.timers.take_looks() {
-            self.look_in_sync(now, id, effects);
+    fn recheck_in_sync<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
+        for id in self.timers.take_in_sync_checks() {
+            self.check_in_sync(now, id, effects);
         }
     }
 
@@ -328,16 +332,16 @@ impl Shard {
     }
 
     fn note_commits<P>(&mut self, effects: &mut Vec<Effect<P>>) {
-        let ids = self.timers.take_notes();
+        let ids = self.timers.take_commit_hints();
         self.note(ids, effects);
     }
 
     fn note<P>(&mut self, ids: impl IntoIterator<Item = GroupId>, effects: &mut Vec<Effect<P>>) {
         for id in ids {
             if let Some(group) = self.groups.get_mut(&id).map(|replica| &mut replica.group) {
-                let commit = group.notable_commit();
-                if commit > group.noted {
-                    group.noted = commit;
+                let commit = group.commit_hint();
+                if commit > group.saved_commit {
+                    group.saved_commit = commit;
                     effects.push(Effect::NoteCommit { group: id, commit });
                 }
             }
@@ -383,7 +387,7 @@ impl Shard {
 
     /// Runs `ask` on a partition, as [`Shard::touch`] does. Returns false if the group is missing or is not a
     /// partition.
-    fn ask_partition<P>(
+    fn with_partition<P>(
         &mut self,
         now: Now,
         id: GroupId,
@@ -391,7 +395,7 @@ impl Shard {
         ask: impl FnOnce(&mut Partition, &mut Context<'_, '_, P>),
     ) -> bool {
         let mut is_one = false;
-        self.touch(now, id, effects, |replica, turn| is_one = replica.ask_partition(turn, ask));
+        self.touch(now, id, effects, |replica, turn| is_one = replica.with_partition(turn, ask));
         is_one
     }
 
@@ -404,12 +408,12 @@ impl Shard {
         take: impl FnOnce(&mut Partition, &mut Context<'_, '_, P>),
     ) {
         self.touch(now, id, effects, |replica, turn| {
-            replica.ask_partition(turn, take);
+            replica.with_partition(turn, take);
         });
     }
 
     fn count_dropped(&mut self, group: GroupId, term: Term) {
-        match self.groups.get_mut(&group).map(|replica| replica.group.hears(term)) {
+        match self.groups.get_mut(&group).map(|replica| replica.group.observe_term(term)) {
             Some(true) => {}
             Some(false) => self.counters.messages_to_closed_groups += 1,
             None => self.counters.messages_to_unknown_groups += 1,
@@ -421,9 +425,9 @@ impl Shard {
         self.disk = disk;
         if was_enough && disk != DiskSpace::Enough {
             // Run retention immediately, to free disk space.
-            self.retain(now, Look::All, effects);
+            self.retain(now, CleanupScope::All, effects);
         }
-        self.look_for_room(now, effects);
+        self.update_shedding(now, effects);
     }
 
     fn transfer<P>(

@@ -5,10 +5,10 @@
 
 mod client;
 mod condition;
-mod coordinator;
+mod controller;
 mod effect;
 mod event;
-mod side;
+mod replica_rpc;
 mod storage;
 
 pub use client::{
@@ -17,14 +17,14 @@ pub use client::{
     ServedBy, SnapshotWrite,
 };
 pub use condition::Condition;
-pub use coordinator::{
-    ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning, RebuildStep, Removal,
-    ReplicaFate, SchemaChange, Shown,
+pub use controller::{
+    ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, Pinning, RebuildStep,
+    Removal, ReplicaFate, SchemaChange,
 };
 pub use effect::{CopyCheck, Effect};
 pub use event::{Event, FailureCause};
-pub use side::{Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage};
+pub use replica_rpc::{Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage};
 pub use storage::{
-    CompactionFacts, CompactionRule, DiskSpace, LivenessChange, LogConfig, OpenedGroup, Outlived, ShardAlarm,
-    Trim,
+    CompactionFacts, CompactionRule, DiskSpace, ExpiredPrefix, LivenessChange, LogConfig, OpenedGroup,
+    ShardAlarm, Trim,
 };

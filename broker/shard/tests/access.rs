@@ -9,14 +9,14 @@ use raftline_proto::access::{
 };
 use raftline_proto::ids::ClusterId;
 use raftline_shard::config::TopicDefaults;
-use raftline_shard::coordinator::apply::apply;
-use raftline_shard::coordinator::plan::plan;
-use raftline_shard::coordinator::situation::Situation;
-use raftline_shard::coordinator::snapshots::{parts, restored};
+use raftline_shard::controller::apply::apply;
+use raftline_shard::controller::plan::plan;
+use raftline_shard::controller::situation::Situation;
+use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::access::{Access, Ruling};
 use raftline_shard::limits::ACCESS_LEVEL;
-use raftline_shard::types::CoordinatorCommand;
+use raftline_shard::types::ControllerCommand;
 
 /// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix.
 fn acl(line: &str) -> AccessRecord {
@@ -58,8 +58,12 @@ fn acls_follow_kafkas_semantics() {
     ] {
         let access = with(acls);
         let found = ResourceType::Topic.operations().iter().filter(|operation| {
-            let ruling =
-                access.acls.rule("User:a", "10.0.0.1".parse().ok(), **operation, Resource::topic("orders"));
+            let ruling = access.acls.evaluate(
+                "User:a",
+                "10.0.0.1".parse().ok(),
+                **operation,
+                Resource::topic("orders"),
+            );
             matches!(ruling, Ruling::By(acl) if acl.permission == Permission::Allow)
         });
         assert_eq!(found.map(|operation| operation.name()).collect::<Vec<_>>().join(" "), allowed, "{acls}");
@@ -103,7 +107,7 @@ proptest! {
         let covers = |acl: &&Acl| acl.pattern.resource_type == ResourceType::Group && acl.pattern.covers(&name);
         let covering = || access.acls.iter().filter(covers);
         let applying = covering().filter(|acl| acl.applies("User:a", None, Operation::Read));
-        let found = match access.acls.rule("User:a", None, Operation::Read, Resource::group(&name)) {
+        let found = match access.acls.evaluate("User:a", None, Operation::Read, Resource::group(&name)) {
             Ruling::By(acl) => (true, Some(acl.permission)),
             Ruling::NoneApplies => (true, None),
             Ruling::NoAcl => (false, None),
@@ -116,7 +120,7 @@ fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), Str
     let (alive, conditions, quorum) = Default::default();
     let defaults = TopicDefaults { partitions: 1, replication: 1 };
     let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
-    let (records, _) = plan(situation, &CoordinatorCommand::ChangeAccess(changes.to_vec()))
+    let (records, _) = plan(situation, &ControllerCommand::ChangeAccess(changes.to_vec()))
         .map_err(|error| error.to_string())?;
     records.iter().for_each(|record| apply(image, record).unwrap());
     Ok(())

@@ -5,16 +5,16 @@ use proptest::prelude::*;
 use raftline_proto::ids::{ClusterId, SchemaId};
 use raftline_proto::metadata::{MetadataRecord, Schema, SchemaReference};
 use raftline_shard::config::TopicDefaults;
-use raftline_shard::coordinator::apply::apply;
-use raftline_shard::coordinator::plan::plan;
-use raftline_shard::coordinator::situation::{Quorum, Situation};
-use raftline_shard::coordinator::snapshots::{parts, restored};
+use raftline_shard::controller::apply::apply;
+use raftline_shard::controller::plan::plan;
+use raftline_shard::controller::situation::{Quorum, Situation};
+use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::schemas::{SubjectImage, context_of, qualified};
 use raftline_shard::limits::{
     SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_LEVEL, SNAPSHOT_PART_BYTES, SUBJECTS_MAX,
 };
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, SchemaChange};
+use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply, SchemaChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ struct World {
     given: BTreeMap<(String, SchemaId), [u8; 32]>,
 }
 
-type Decided = Result<CoordinatorReply, CoordinatorError>;
+type Decided = Result<ControllerReply, ControllerError>;
 
 impl World {
     fn new(feature_level: u32) -> Self {
@@ -57,7 +57,8 @@ impl World {
         let is_copied = matches!(change, SchemaChange::Register { id: Some(_), .. });
         let (image, quorum) = (&self.image, Quorum::default());
         let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
-        let (records, reply) = plan(situation, &CoordinatorCommand::ChangeSchemas { judged, change })?;
+        let (records, reply) =
+            plan(situation, &ControllerCommand::ChangeSchemas { expected_subjects: judged, change })?;
         for record in &records {
             apply(&mut self.image, record).unwrap_or_else(|error| panic!("{record:?}: {error}"));
             if let MetadataRecord::Schema { context, id, schema } = record {
@@ -117,7 +118,7 @@ fn schema(number: u8, references: &[(&str, u32)]) -> Arc<Schema> {
 }
 
 fn registered(id: u32) -> Decided {
-    Ok(CoordinatorReply::SchemaRegistered(SchemaId(id)))
+    Ok(ControllerReply::SchemaRegistered(SchemaId(id)))
 }
 
 fn delete(subject: &str, versions: &[u32]) -> SchemaChange {
@@ -151,23 +152,23 @@ fn a_change_validated_against_stale_subjects_is_rejected() {
         schema: schema(number, &[]),
     };
     assert_eq!(world.decide(judged.clone(), first(1)), registered(1));
-    assert_eq!(world.decide(judged.clone(), first(2)), Err(CoordinatorError::SchemasChanged));
+    assert_eq!(world.decide(judged.clone(), first(2)), Err(ControllerError::SchemasChanged));
     assert_eq!(world.versions("a"), [(1, 1, false)]);
     // A change of the global settings counts too.
     let configs = BTreeMap::from([("compatibility".to_owned(), "NONE".to_owned())]);
     world.change(SchemaChange::Configure { subject: String::new(), configs }).unwrap();
     let judged = BTreeMap::from([(String::new(), SubjectImage::default())]);
-    assert_eq!(world.decide(judged, first(1)), Err(CoordinatorError::SchemasChanged));
+    assert_eq!(world.decide(judged, first(1)), Err(ControllerError::SchemasChanged));
 }
 
 #[test]
 fn referenced_schemas_cannot_be_deleted() {
     let mut world = World::new(SCHEMAS_LEVEL);
-    let unknown = CoordinatorError::UnknownReference { subject: "user".into(), version: 1 };
+    let unknown = ControllerError::UnknownReference { subject: "user".into(), version: 1 };
     assert_eq!(world.register("order", &schema(2, &[("user", 1)])), Err(unknown));
     world.register("user", &schema(1, &[])).unwrap();
     world.register("order", &schema(2, &[("user", 1)])).unwrap();
-    let named = Err(CoordinatorError::SchemaReferenced { subject: "user".into(), version: 1 });
+    let named = Err(ControllerError::SchemaReferenced { subject: "user".into(), version: 1 });
     assert_eq!(world.change(delete("user", &[1])), named);
     world.change(delete("order", &[1])).unwrap();
     world.change(delete("user", &[1])).unwrap();
@@ -232,7 +233,7 @@ impl World {
 
 fn exceeded_limit(decided: Decided) -> u64 {
     match decided {
-        Err(CoordinatorError::LimitExceeded { max, .. }) => max,
+        Err(ControllerError::LimitExceeded { max, .. }) => max,
         other => panic!("no limit was exceeded: {other:?}"),
     }
 }

@@ -1,6 +1,6 @@
 //! Admin requests for users, ACLs and quotas. Every change is idempotent, so it can be retried after a lost response.
 
-use super::{Admin, Whom};
+use super::{Admin, Recipient};
 use crate::descriptions::{AclListing, AclVerdict, Quota, UserInfo};
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::wire::Convert;
@@ -16,7 +16,7 @@ impl Admin {
     /// # Errors
     /// The client lacks permission to describe the cluster.
     pub async fn users(&self) -> Result<Vec<UserInfo>, AdminError> {
-        self.ask("list users", Whom::Coordinator, |mut stub| async move {
+        self.request("list users", Recipient::Controller, |mut stub| async move {
             stub.list_users(api::ListUsersRequest {}).await
         })
         .await
@@ -41,7 +41,7 @@ impl Admin {
             (mechanism.to_string(), api::SaltedPassword { iterations, salt: salt.into(), salted_password })
         });
         let request = &api::SetUserRequest { name: user.to_owned(), credentials: credentials.collect() };
-        self.ask("set a password", Whom::Coordinator, |mut stub| async move {
+        self.request("set a password", Recipient::Controller, |mut stub| async move {
             stub.set_user(request.clone()).await
         })
         .await
@@ -54,7 +54,7 @@ impl Admin {
     /// The client lacks permission to alter the cluster.
     pub async fn delete_user(&self, user: &str) -> Result<(), AdminError> {
         let request = &api::SetUserRequest { name: user.to_owned(), ..Default::default() };
-        self.ask("delete a user", Whom::Coordinator, |mut stub| async move {
+        self.request("delete a user", Recipient::Controller, |mut stub| async move {
             stub.set_user(request.clone()).await
         })
         .await
@@ -67,7 +67,7 @@ impl Admin {
     /// The client lacks permission to describe the cluster.
     pub async fn acls(&self) -> Result<AclListing, AdminError> {
         let reply = self
-            .ask("list ACLs", Whom::Coordinator, |mut stub| async move {
+            .request("list ACLs", Recipient::Controller, |mut stub| async move {
                 stub.list_acls(api::ListAclsRequest {}).await
             })
             .await?;
@@ -82,7 +82,7 @@ impl Admin {
     pub async fn alter_acls(&self, create: &[Acl], delete: &[Acl]) -> Result<(), AdminError> {
         let [create, delete] = [create, delete].map(|acls| acls.iter().map(api::Acl::from).collect());
         let request = &api::AlterAclsRequest { create, delete };
-        self.ask("change ACLs", Whom::Coordinator, |mut stub| async move {
+        self.request("change ACLs", Recipient::Controller, |mut stub| async move {
             stub.alter_acls(request.clone()).await
         })
         .await
@@ -108,8 +108,8 @@ impl Admin {
             resource_type: resource.resource_type.code().into(),
             resource_name: resource.name.to_owned(),
         };
-        let api::TestAclReply { allowed, reason, acl, enforced, .. } =
-            self.ask("test ACLs", Whom::Coordinator, |mut stub| async move {
+        let api::TestAclReply { allowed, reason, acl, enforced, .. } = self
+            .request("test ACLs", Recipient::Controller, |mut stub| async move {
                 stub.test_acl(request.clone()).await
             })
             .await?;
@@ -129,7 +129,7 @@ impl Admin {
             })
         };
         let reply = self
-            .ask("list quotas", Whom::Coordinator, |mut stub| async move {
+            .request("list quotas", Recipient::Controller, |mut stub| async move {
                 stub.list_quotas(api::ListQuotasRequest {}).await
             })
             .await?;
@@ -147,7 +147,7 @@ impl Admin {
             rate: quota.rate.map(QuotaRate::get),
         });
         let request = &api::AlterQuotasRequest { quotas: quotas.collect() };
-        self.ask("change quotas", Whom::Coordinator, |mut stub| async move {
+        self.request("change quotas", Recipient::Controller, |mut stub| async move {
             stub.alter_quotas(request.clone()).await
         })
         .await

@@ -1,6 +1,6 @@
 //! Admin requests for diagnosis: a broker's metrics and log, and the trace of one produced record.
 
-use super::{Admin, Whom};
+use super::{Admin, Recipient};
 use crate::clock;
 use crate::descriptions::{Diagnostics, ProduceTrace};
 use crate::error::{AdminError, ErrorCode, Refusal};
@@ -18,7 +18,7 @@ impl Admin {
     /// The node does not answer, or this client may not describe the cluster.
     pub async fn node_metrics(&self, node: NodeId) -> Result<String, AdminError> {
         Ok(self
-            .ask_once(node, |mut stub| async move { stub.read_metrics(api::ReadMetricsRequest {}).await })
+            .request_once(node, |mut stub| async move { stub.read_metrics(api::ReadMetricsRequest {}).await })
             .await?
             .text)
     }
@@ -28,10 +28,9 @@ impl Admin {
     /// # Errors
     /// The node does not answer, or this client may not alter the cluster.
     pub async fn node_diagnostics(&self, node: NodeId) -> Result<Diagnostics, AdminError> {
-        self.ask_once(
-            node,
-            |mut stub| async move { stub.read_diagnostics(api::ReadDiagnosticsRequest {}).await },
-        )
+        self.request_once(node, |mut stub| async move {
+            stub.read_diagnostics(api::ReadDiagnosticsRequest {}).await
+        })
         .await
         .map(Convert::convert)
     }
@@ -60,7 +59,7 @@ impl Admin {
             durability: record.durability.unwrap_or_default().convert().into(),
             ..Default::default()
         };
-        self.ask("trace a record", Whom::Leader { topic, partition }, |mut stub| async move {
+        self.request("trace a record", Recipient::Leader { topic, partition }, |mut stub| async move {
             stub.trace_produce(request.clone()).await
         })
         .await

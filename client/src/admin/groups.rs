@@ -1,9 +1,9 @@
 //! Admin requests for consumer groups: listing, describing and deleting them, and the heartbeats of their members.
 
-use super::{Admin, Whom};
+use super::{Admin, Recipient};
 use crate::descriptions::{ConsumerGroupInfo, ConsumerGroupMember, GroupMembers, TopicPartitions};
 use crate::error::AdminError;
-use crate::limits::{GROUP_PATIENCE, OFFSET_PATIENCE, OFFSETS_ASKED_AT_ONCE};
+use crate::limits::{GROUP_REQUEST_TIMEOUT, OFFSET_LOOKUP_TIMEOUT, OFFSET_LOOKUPS_MAX};
 use crate::record::TopicPartition;
 use crate::start_at::StartAt;
 use crate::wire::Convert;
@@ -67,7 +67,7 @@ impl Admin {
     ) -> Result<Vec<ConsumerGroupInfo>, AdminError> {
         let request = api::ListConsumerGroupsRequest { states, types };
         let reply = self
-            .ask("list the consumer groups", Whom::Anyone, |mut stub| {
+            .request("list the consumer groups", Recipient::AnyBroker, |mut stub| {
                 let request = request.clone();
                 async move { stub.list_consumer_groups(request).await }
             })
@@ -81,7 +81,7 @@ impl Admin {
     /// [`crate::ErrorCode::GroupNotFound`] if it does not exist.
     pub async fn group_members(&self, group: &str) -> Result<GroupMembers, AdminError> {
         let question = format!("describe group `{group}`");
-        self.ask(&question, Whom::Anyone, |mut stub| {
+        self.request(&question, Recipient::AnyBroker, |mut stub| {
             let request = api::DescribeConsumerGroupRequest { group: group.to_owned() };
             async move { stub.describe_consumer_group(request).await }
         })
@@ -111,7 +111,7 @@ impl Admin {
             found.metadata = offset.metadata;
         }
         for member in &described.members {
-            for partition in each(&member.assignment) {
+            for partition in flatten_partitions(&member.assignment) {
                 let found = partitions.entry(partition.clone()).or_insert_with(|| unread(partition));
                 found.member_id = Some(member.member_id.clone());
             }
@@ -138,12 +138,14 @@ impl Admin {
         let mut ranges = BTreeMap::new();
         let mut asked: JoinSet<Option<(TopicPartition, (Offset, Offset))>> = JoinSet::new();
         for partition in partitions {
-            if asked.len() >= OFFSETS_ASKED_AT_ONCE {
+            if asked.len() >= OFFSET_LOOKUPS_MAX {
                 ranges.extend(asked.join_next().await.and_then(Result::ok).flatten());
             }
             let admin = self.clone();
             asked.spawn(async move {
-                let of = |at| admin.offset_within(OFFSET_PATIENCE, &partition.topic, partition.partition, at);
+                let of = |at| {
+                    admin.offset_within(OFFSET_LOOKUP_TIMEOUT, &partition.topic, partition.partition, at)
+                };
                 let range = (of(StartAt::Start).await.ok()?, of(StartAt::End).await.ok()?);
                 Some((partition, range))
             });
@@ -161,17 +163,22 @@ impl Admin {
         request: &api::ConsumerGroupHeartbeatRequest,
     ) -> Result<api::ConsumerGroupHeartbeatReply, AdminError> {
         let question = format!("heartbeat in group `{}`", request.group);
-        self.ask_within(patience.min(GROUP_PATIENCE), &question, Whom::Anyone, |mut stub| {
-            let request = request.clone();
-            async move { stub.consumer_group_heartbeat(request).await }
-        })
+        self.request_within(
+            patience.min(GROUP_REQUEST_TIMEOUT),
+            &question,
+            Recipient::AnyBroker,
+            |mut stub| {
+                let request = request.clone();
+                async move { stub.consumer_group_heartbeat(request).await }
+            },
+        )
         .await
     }
 
     /// Waits until the member's next heartbeat would return a change. Never returns if the request fails.
     pub(crate) async fn hold_heartbeat(&self, request: &api::HoldHeartbeatRequest) {
         loop {
-            let held = self.ask("hold a heartbeat", Whom::Anyone, |mut stub| async move {
+            let held = self.request("hold a heartbeat", Recipient::AnyBroker, |mut stub| async move {
                 stub.hold_heartbeat(request.clone()).await
             });
             match held.await {
@@ -189,7 +196,7 @@ impl Admin {
     /// exist, which includes a deletion by an earlier attempt whose response was lost.
     pub async fn delete_group(&self, group: &str) -> Result<(), AdminError> {
         let question = format!("delete group `{group}`");
-        self.ask(&question, Whom::Anyone, |mut stub| {
+        self.request(&question, Recipient::AnyBroker, |mut stub| {
             let request = api::DeleteConsumerGroupRequest { group: group.to_owned() };
             async move { stub.delete_consumer_group(request).await }
         })
@@ -199,7 +206,7 @@ impl Admin {
 }
 
 /// Flattens per-topic lists into single partitions.
-pub(crate) fn each(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
+pub(crate) fn flatten_partitions(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
     topics.iter().flat_map(|topic| {
         let name: std::sync::Arc<str> = topic.topic.as_str().into();
         topic.partitions.iter().map(move |partition| TopicPartition {
@@ -258,6 +265,6 @@ mod tests {
         let topics = by_topic(&all);
         assert_eq!(topics.len(), 3);
         assert_eq!(topics[0].partitions, [2, 0]);
-        assert_eq!(each(&topics.convert()).collect::<Vec<_>>(), all);
+        assert_eq!(flatten_partitions(&topics.convert()).collect::<Vec<_>>(), all);
     }
 }

@@ -1,6 +1,6 @@
 //! Admin requests that change membership: reassigning replicas, removing and cordoning brokers, and unsafe recovery.
 
-use super::{Admin, Whom};
+use super::{Admin, Recipient};
 use crate::descriptions::{BrokerInfo, PartitionRecovery};
 use crate::error::AdminError;
 #[cfg(doc)]
@@ -60,7 +60,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let question = format!("move the replicas of topic `{topic}` partition {partition}");
         let replicas: Vec<u32> = replicas.iter().chain(&witness).map(|node| node.get()).collect();
-        self.ask(&question, Whom::Coordinator, |mut stub| {
+        self.request(&question, Recipient::Controller, |mut stub| {
             let (topic, replicas) = (topic.to_owned(), replicas.clone());
             let request = api::MovePartitionRequest {
                 topic,
@@ -83,7 +83,7 @@ impl Admin {
         let (node, incarnation) = (broker.node, broker.incarnation.clone());
         let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
         let request = api::RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss };
-        self.ask(&format!("remove node {node}"), Whom::Coordinator, |mut stub| {
+        self.request(&format!("remove node {node}"), Recipient::Controller, |mut stub| {
             let request = request.clone();
             async move { stub.remove_broker(request).await }
         })
@@ -97,7 +97,7 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if the number is invalid.
     pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
         let request = api::CountVotersRequest { wanted };
-        self.ask("change the number of metadata voters", Whom::Coordinator, |mut stub| async move {
+        self.request("change the number of metadata voters", Recipient::Controller, |mut stub| async move {
             stub.count_voters(request).await
         })
         .await?;
@@ -109,7 +109,7 @@ impl Admin {
     /// # Errors
     /// There is no controller, or the cluster's feature level is too low.
     pub async fn snapshot_metadata(&self) -> Result<(), AdminError> {
-        self.ask("take a snapshot of the metadata", Whom::Coordinator, |mut stub| async move {
+        self.request("take a snapshot of the metadata", Recipient::Controller, |mut stub| async move {
             stub.snapshot_metadata(api::SnapshotMetadataRequest {}).await
         })
         .await
@@ -122,9 +122,11 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if there is no such broker.
     pub async fn set_cordoned(&self, node: NodeId, cordoned: bool) -> Result<(), AdminError> {
         let request = api::CordonBrokerRequest { node: node.0, cordoned };
-        self.ask("change whether a broker gets new replicas", Whom::Coordinator, |mut stub| async move {
-            stub.cordon_broker(request).await
-        })
+        self.request(
+            "change whether a broker gets new replicas",
+            Recipient::Controller,
+            |mut stub| async move { stub.cordon_broker(request).await },
+        )
         .await
         .map(drop)
     }
@@ -135,7 +137,7 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if a precondition fails.
     pub async fn recover_partition(&self, request: &PartitionRecovery) -> Result<(), AdminError> {
         let question = format!("recover topic `{}` partition {}", request.topic, request.partition);
-        self.ask(&question, Whom::Coordinator, |mut stub| async move {
+        self.request(&question, Recipient::Controller, |mut stub| async move {
             stub.recover_partition(request.clone().convert()).await
         })
         .await
@@ -148,7 +150,7 @@ impl Admin {
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if a precondition fails.
     pub async fn recover_metadata(&self, node: NodeId, lost: &[BrokerInfo]) -> Result<(), AdminError> {
-        self.ask("recover the metadata", Whom::Node(node), |mut stub| async move {
+        self.request("recover the metadata", Recipient::Node(node), |mut stub| async move {
             stub.recover_metadata(api::RecoverMetadataRequest { lost: lost.to_vec().convert() }).await
         })
         .await
@@ -162,7 +164,7 @@ impl Admin {
     /// There is no such broker, or the priority is out of range.
     pub async fn set_leader_priority(&self, node: NodeId, leader_priority: u32) -> Result<(), AdminError> {
         let request = api::PrioritizeBrokerRequest { node: node.0, leader_priority };
-        self.ask("change a broker's priority", Whom::Coordinator, |mut stub| async move {
+        self.request("change a broker's priority", Recipient::Controller, |mut stub| async move {
             stub.prioritize_broker(request).await
         })
         .await

@@ -1,10 +1,10 @@
 //! Admin requests that read, commit, delete and reset the offsets of consumer groups.
 
 use super::groups::by_topic;
-use super::{Admin, Whom};
+use super::{Admin, Recipient};
 use crate::descriptions::CommittedOffset;
 use crate::error::{AdminError, ErrorCode, Refusal};
-use crate::limits::{OFFSETS_ASKED_AT_ONCE, OFFSETS_PER_REQUEST};
+use crate::limits::{OFFSET_LOOKUPS_MAX, OFFSETS_PER_REQUEST};
 use crate::record::TopicPartition;
 use crate::start_at::StartAt;
 use crate::wire::Convert;
@@ -43,7 +43,7 @@ impl Admin {
         for partitions in parts {
             let request = api::FetchOffsetsRequest { group: group.to_owned(), partitions };
             let reply = self
-                .ask(&question, Whom::Anyone, |mut stub| {
+                .request(&question, Recipient::AnyBroker, |mut stub| {
                     let request = request.clone();
                     async move { stub.fetch_offsets(request).await }
                 })
@@ -96,7 +96,7 @@ impl Admin {
                 offsets: offsets.to_vec(),
             };
             let reply = self
-                .ask_within(patience, &question, Whom::Anyone, |mut stub| {
+                .request_within(patience, &question, Recipient::AnyBroker, |mut stub| {
                     let request = request.clone();
                     async move { stub.commit_offsets(request).await }
                 })
@@ -116,7 +116,7 @@ impl Admin {
             let request =
                 api::DeleteOffsetsRequest { group: group.to_owned(), partitions: by_topic(partitions) };
             let reply = self
-                .ask(&question, Whom::Anyone, |mut stub| {
+                .request(&question, Recipient::AnyBroker, |mut stub| {
                     let request = request.clone();
                     async move { stub.delete_offsets(request).await }
                 })
@@ -148,7 +148,7 @@ impl Admin {
             partitions.into_iter().map(|partition| TopicPartition::new(topic, partition)).collect();
         let committed = self.committed_offsets(group, &partitions).await?;
         let targets = match to {
-            StartAt::Offset(offset) => self.within(&partitions, offset).await?,
+            StartAt::Offset(offset) => self.check_offset_in_range(&partitions, offset).await?,
             StartAt::Start | StartAt::End | StartAt::Timestamp(_) => {
                 self.list_offsets(&partitions, to).await?
             }
@@ -162,7 +162,7 @@ impl Admin {
 
     /// Returns `asked` once per partition. Fails unless it lies between every partition's start and end offsets,
     /// inclusive.
-    pub(crate) async fn within(
+    pub(crate) async fn check_offset_in_range(
         &self,
         partitions: &[TopicPartition],
         asked: Offset,
@@ -191,8 +191,8 @@ impl Admin {
         let mut offsets = vec![Offset::ZERO; partitions.len()];
         let mut asked = JoinSet::new();
         for (position, partition) in partitions.iter().cloned().enumerate() {
-            if asked.len() >= OFFSETS_ASKED_AT_ONCE {
-                answered(&mut asked, &mut offsets).await?;
+            if asked.len() >= OFFSET_LOOKUPS_MAX {
+                collect_offset(&mut asked, &mut offsets).await?;
             }
             let admin = self.clone();
             asked.spawn(async move {
@@ -200,14 +200,14 @@ impl Admin {
             });
         }
         while !asked.is_empty() {
-            answered(&mut asked, &mut offsets).await?;
+            collect_offset(&mut asked, &mut offsets).await?;
         }
         Ok(offsets)
     }
 }
 
 /// Waits for one lookup and stores its result in `offsets`.
-async fn answered(
+async fn collect_offset(
     asked: &mut JoinSet<Result<(usize, Offset), AdminError>>,
     offsets: &mut [Offset],
 ) -> Result<(), AdminError> {

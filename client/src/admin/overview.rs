@@ -4,7 +4,7 @@
 use super::Admin;
 use crate::descriptions::{ClusterMetadata, PartitionInfo};
 use crate::error::AdminError;
-use crate::limits::OVERVIEW_PATIENCE;
+use crate::limits::OVERVIEW_TIMEOUT;
 use crate::wire::Convert;
 use raftline_proto::api::MetadataRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,36 +23,36 @@ impl Admin {
         for broker in first.brokers.iter().filter(|broker| broker.node != first.answering_node) {
             let (cluster, address) = (self.cluster.clone(), broker.grpc_address.clone());
             let request = MetadataRequest { topics: topics.clone(), auto_create: false, consistency: 0 };
-            asked.spawn(async move { cluster.ask(&address, request).await });
+            asked.spawn(async move { cluster.fetch_from(&address, request).await });
         }
         let mut answers = vec![first];
         let gather = async {
-            while !is_settled(&answers)
+            while !all_leaders_confirmed(&answers)
                 && let Some(answer) = asked.join_next().await
             {
                 answers.extend(answer.ok().and_then(Result::ok).map(Convert::convert));
             }
         };
         // Ignore the brokers that respond later.
-        let _ = tokio::time::timeout(OVERVIEW_PATIENCE, gather).await;
-        Ok(put_together(answers))
+        let _ = tokio::time::timeout(OVERVIEW_TIMEOUT, gather).await;
+        Ok(merge_responses(answers))
     }
 }
 
 /// Returns true if the controller and every partition's leader have themselves confirmed their leadership.
-fn is_settled(answers: &[ClusterMetadata]) -> bool {
+fn all_leaders_confirmed(answers: &[ClusterMetadata]) -> bool {
     let base = base(answers);
-    let known = best(answers);
+    let known = best_reports(answers);
     let partitions = base.topics.iter().flat_map(|topic| &topic.partitions);
-    leads_coordinator(base)
+    is_from_controller(base)
         && partitions
             .into_iter()
             .all(|partition| known.get(&partition.group).is_some_and(|best| best.by_leader))
 }
 
-fn put_together(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
+fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
     let mut base = base(&answers).clone();
-    let known = best(&answers);
+    let known = best_reports(&answers);
     let alive: BTreeSet<u32> =
         base.brokers.iter().filter(|broker| broker.alive).map(|broker| broker.node).collect();
     let own_terms: BTreeMap<(u32, u64), u64> = answers
@@ -68,10 +68,10 @@ fn put_together(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
     };
     for partition in base.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if let Some(best) = known.get(&partition.group) {
-            let leader = best.told.leader_node;
-            partition.leader_node = leader.filter(|leader| best.by_leader || leads(*leader, best.told));
-            partition.term = best.told.term;
-            partition.in_sync.clone_from(&best.told.in_sync);
+            let leader = best.info.leader_node;
+            partition.leader_node = leader.filter(|leader| best.by_leader || leads(*leader, best.info));
+            partition.term = best.info.term;
+            partition.in_sync.clone_from(&best.info.in_sync);
         }
     }
     base
@@ -79,30 +79,30 @@ fn put_together(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
 
 /// Returns the controller's response, or else the first one.
 fn base(answers: &[ClusterMetadata]) -> &ClusterMetadata {
-    answers.iter().find(|answer| leads_coordinator(answer)).unwrap_or(&answers[0])
+    answers.iter().find(|answer| is_from_controller(answer)).unwrap_or(&answers[0])
 }
 
-fn leads_coordinator(answer: &ClusterMetadata) -> bool {
+fn is_from_controller(answer: &ClusterMetadata) -> bool {
     answer.coordinator_node == Some(answer.answering_node)
 }
 
-struct Best<'a> {
-    told: &'a PartitionInfo,
+struct BestReport<'a> {
+    info: &'a PartitionInfo,
     /// True if the report comes from the partition's leader.
     by_leader: bool,
 }
 
 /// Picks the most reliable report for each Raft group: the highest term, then the leader's own report, then one that
 /// names a leader.
-fn best(answers: &[ClusterMetadata]) -> BTreeMap<u64, Best<'_>> {
-    let mut best: BTreeMap<u64, Best<'_>> = BTreeMap::new();
+fn best_reports(answers: &[ClusterMetadata]) -> BTreeMap<u64, BestReport<'_>> {
+    let mut best: BTreeMap<u64, BestReport<'_>> = BTreeMap::new();
     for answer in answers {
         for told in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             let by_leader = told.leader_node == Some(answer.answering_node);
             let weight = |told: &PartitionInfo, by_leader| (told.term, by_leader, told.leader_node.is_some());
             let known = best.get(&told.group);
-            if known.is_none_or(|known| weight(known.told, known.by_leader) < weight(told, by_leader)) {
-                best.insert(told.group, Best { told, by_leader });
+            if known.is_none_or(|known| weight(known.info, known.by_leader) < weight(told, by_leader)) {
+                best.insert(told.group, BestReport { info: told, by_leader });
             }
         }
     }
@@ -115,7 +115,7 @@ mod tests {
     use crate::descriptions::{BrokerInfo, TopicInfo};
 
     /// Builds a broker's response from the controller's id and each Raft group's id, term and leader.
-    fn said(node: u32, coordinator: Option<u32>, groups: &[(u64, u64, Option<u32>)]) -> ClusterMetadata {
+    fn response(node: u32, coordinator: Option<u32>, groups: &[(u64, u64, Option<u32>)]) -> ClusterMetadata {
         let partitions = groups.iter().map(|(group, term, leader_node)| PartitionInfo {
             group: *group,
             term: *term,
@@ -139,32 +139,32 @@ mod tests {
     #[test]
     fn merges_leaders_from_both_sides_of_a_network_partition() {
         // Broker 1 is partitioned from broker 3, the controller. Neither knows which partitions the other leads.
-        let cut_off = said(1, None, &[(7, 5, Some(1)), (8, 5, Some(3))]);
-        let rest = said(3, Some(3), &[(7, 5, None), (8, 6, Some(3))]);
-        assert!(!is_settled(std::slice::from_ref(&rest)));
+        let cut_off = response(1, None, &[(7, 5, Some(1)), (8, 5, Some(3))]);
+        let rest = response(3, Some(3), &[(7, 5, None), (8, 6, Some(3))]);
+        assert!(!all_leaders_confirmed(std::slice::from_ref(&rest)));
         let both = [cut_off, rest];
-        assert!(is_settled(&both));
-        let told = put_together(both.to_vec());
+        assert!(all_leaders_confirmed(&both));
+        let told = merge_responses(both.to_vec());
         assert_eq!((told.answering_node, told.coordinator_node), (3, Some(3)));
         assert_eq!(leaders(&told), [(Some(1), vec![1]), (Some(3), vec![3])]);
     }
 
     #[test]
     fn reported_leader_is_trusted_if_it_is_up_and_does_not_deny_it() {
-        let mut other = said(1, Some(1), &[(7, 5, Some(2))]);
-        assert_eq!(leaders(&put_together(vec![other.clone()]))[0].0, None, "it is down");
+        let mut other = response(1, Some(1), &[(7, 5, Some(2))]);
+        assert_eq!(leaders(&merge_responses(vec![other.clone()]))[0].0, None, "it is down");
         other.brokers = vec![BrokerInfo { node: 2, alive: true, ..BrokerInfo::default() }];
-        assert_eq!(leaders(&put_together(vec![other.clone()]))[0].0, Some(2));
-        let denied = said(2, Some(1), &[(7, 5, None)]);
-        assert_eq!(leaders(&put_together(vec![other.clone(), denied]))[0].0, None);
-        let before = said(2, Some(1), &[(7, 4, None)]);
-        assert_eq!(leaders(&put_together(vec![other, before]))[0].0, Some(2));
+        assert_eq!(leaders(&merge_responses(vec![other.clone()]))[0].0, Some(2));
+        let denied = response(2, Some(1), &[(7, 5, None)]);
+        assert_eq!(leaders(&merge_responses(vec![other.clone(), denied]))[0].0, None);
+        let before = response(2, Some(1), &[(7, 4, None)]);
+        assert_eq!(leaders(&merge_responses(vec![other, before]))[0].0, Some(2));
     }
 
     #[test]
     fn later_term_without_a_leader_wins() {
-        let deposed = said(1, Some(1), &[(7, 5, Some(1))]);
-        let later = said(2, Some(1), &[(7, 6, None)]);
-        assert_eq!(leaders(&put_together(vec![deposed, later])), [(None, vec![2])]);
+        let deposed = response(1, Some(1), &[(7, 5, Some(1))]);
+        let later = response(2, Some(1), &[(7, 6, None)]);
+        assert_eq!(leaders(&merge_responses(vec![deposed, later])), [(None, vec![2])]);
     }
 }

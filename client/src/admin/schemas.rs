@@ -1,6 +1,6 @@
 //! Admin requests for the schema registry.
 
-use super::{Admin, Whom};
+use super::{Admin, Recipient};
 use crate::descriptions::{RegisteredSchema, SchemaText, SubjectChange, SubjectInfo, SubjectSettings};
 use crate::error::AdminError;
 use crate::wire::Convert;
@@ -37,7 +37,7 @@ impl Admin {
         };
         let question = format!("register a schema for subject `{subject}`");
         let reply = self
-            .ask(&question, Whom::Coordinator, |mut stub| {
+            .request(&question, Recipient::Controller, |mut stub| {
                 let request = request.clone();
                 async move { stub.register_schema(request).await }
             })
@@ -59,7 +59,7 @@ impl Admin {
         let request = api::CheckSchemaRequest { subject, schema: Some(schema.convert()), version };
         let question = format!("check a schema for subject `{}`", request.subject);
         let reply = self
-            .ask(&question, Whom::Anyone, |mut stub| {
+            .request(&question, Recipient::AnyBroker, |mut stub| {
                 let request = request.clone();
                 async move { stub.check_schema(request).await }
             })
@@ -88,7 +88,7 @@ impl Admin {
             }
         };
         let reply = self
-            .ask(&format!("get {shown}"), Whom::Anyone, |mut stub| {
+            .request(&format!("get {shown}"), Recipient::AnyBroker, |mut stub| {
                 let request = request.clone();
                 async move { stub.get_schema(request).await }
             })
@@ -103,7 +103,7 @@ impl Admin {
     pub async fn subjects(&self, prefix: &str, deleted: bool) -> Result<Vec<SubjectInfo>, AdminError> {
         let request = api::ListSubjectsRequest { prefix: prefix.to_owned(), deleted };
         let reply = self
-            .ask("list subjects", Whom::Anyone, |mut stub| {
+            .request("list subjects", Recipient::AnyBroker, |mut stub| {
                 let request = request.clone();
                 async move { stub.list_subjects(request).await }
             })
@@ -127,7 +127,7 @@ impl Admin {
         let request = api::DeleteSchemaRequest { subject, version, permanent };
         let question = format!("delete versions of subject `{}`", request.subject);
         let reply = self
-            .ask(&question, Whom::Coordinator, |mut stub| {
+            .request(&question, Recipient::Controller, |mut stub| {
                 let request = request.clone();
                 async move { stub.delete_schema(request).await }
             })
@@ -141,7 +141,7 @@ impl Admin {
     /// No broker responded in time.
     pub async fn describe_subject(&self, subject: &str) -> Result<SubjectSettings, AdminError> {
         let question = format!("describe subject `{subject}`");
-        self.ask(&question, Whom::Anyone, |mut stub| {
+        self.request(&question, Recipient::AnyBroker, |mut stub| {
             let request = api::DescribeSubjectRequest { subject: subject.to_owned() };
             async move { stub.describe_subject(request).await }
         })
@@ -156,7 +156,7 @@ impl Admin {
     /// values.
     pub async fn alter_subject(&self, request: SubjectChange) -> Result<(), AdminError> {
         let question = format!("alter subject `{}`", request.subject);
-        self.ask(&question, Whom::Coordinator, |mut stub| {
+        self.request(&question, Recipient::Controller, |mut stub| {
             let request = request.clone();
             async move { stub.alter_subject(request.convert()).await }
         })

@@ -1,6 +1,6 @@
 //! Admin requests that create, list, describe, alter and delete topics.
 
-use super::{Admin, Whom};
+use super::{Admin, Recipient};
 use crate::descriptions::{ConfigEntry, TopicDescription, TopicInfo};
 use crate::error::AdminError;
 #[cfg(doc)]
@@ -57,7 +57,7 @@ impl Admin {
         };
         let question = format!("create topic `{}`", topic.name);
         let reply = self
-            .ask(&question, Whom::Coordinator, |mut stub| {
+            .request(&question, Recipient::Controller, |mut stub| {
                 let request = request.clone();
                 async move { stub.create_topic(request).await }
             })
@@ -71,7 +71,7 @@ impl Admin {
     /// [`ErrorCode::UnknownTopicOrPartition`] if it does not exist.
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
         let question = format!("delete topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
+        self.request(&question, Recipient::Controller, |mut stub| {
             let request = api::DeleteTopicRequest { name: name.to_owned(), id: String::new() };
             async move { stub.delete_topic(request).await }
         })
@@ -91,7 +91,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let request = api::AlterTopicRequest { name: name.to_owned(), set, reset };
         let question = format!("alter topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
+        self.request(&question, Recipient::Controller, |mut stub| {
             let request = request.clone();
             async move { stub.alter_topic(request).await }
         })
@@ -105,7 +105,7 @@ impl Admin {
     /// [`ErrorCode::InvalidPartitions`] if it has that many already.
     pub async fn add_partitions(&self, name: &str, total: u32) -> Result<(), AdminError> {
         let question = format!("add partitions to topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
+        self.request(&question, Recipient::Controller, |mut stub| {
             let request = api::AddPartitionsRequest { name: name.to_owned(), total, assignment: Vec::new() };
             async move { stub.add_partitions(request).await }
         })
@@ -119,7 +119,7 @@ impl Admin {
     /// [`ErrorCode::UnknownTopicOrPartition`] if it does not exist.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
         let question = format!("describe topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
+        self.request(&question, Recipient::Controller, |mut stub| {
             let request = api::DescribeTopicRequest { name: name.to_owned() };
             async move { stub.describe_topic(request).await }
         })
@@ -152,9 +152,9 @@ impl Admin {
         let (topic, partition) = (&*of.topic, of.partition);
         let request =
             &api::DeleteRecordsRequest { topic: topic.to_owned(), partition: partition.0, up_to: up_to.0 };
-        self.ask(
+        self.request(
             &format!("delete records of {of}"),
-            Whom::Leader { topic, partition },
+            Recipient::Leader { topic, partition },
             |mut stub| async move { stub.delete_records(request.clone()).await },
         )
         .await

@@ -6,7 +6,7 @@ use super::{Chunk, Message};
 use crate::clock;
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal};
 use crate::config::{ConsumerConfig, MissingTopic, OutOfRange};
-use crate::connection::{Seat, Stub, describe_status, final_refusal};
+use crate::connection::{Stub, SubscriptionSlot, describe_status, final_refusal};
 use crate::error::{ConsumeError, ErrorCode};
 use crate::limits::SUBSCRIPTION_MESSAGE_BYTES;
 use crate::start_at::StartAt;
@@ -34,7 +34,7 @@ pub(crate) struct Subscription {
 }
 
 /// Why a stream of records ended.
-enum End {
+enum StreamEnd {
     /// Refresh the metadata, then retry.
     Refresh(String),
     /// Retry after a backoff.
@@ -49,7 +49,7 @@ enum End {
 
 impl Subscription {
     pub(crate) async fn run(mut self) {
-        self.cluster.note_interest(&self.topic);
+        self.cluster.track_topic(&self.topic);
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut stale_view = None;
         loop {
@@ -58,44 +58,46 @@ impl Subscription {
                 Err(end) => end,
             };
             match end {
-                End::Moved => continue,
-                End::Dropped => return,
-                End::Failed(error) => {
+                StreamEnd::Moved => continue,
+                StreamEnd::Dropped => return,
+                StreamEnd::Failed(error) => {
                     let failed = Message::Failed { generation: self.generation, error };
                     // The send fails only if the consumer was dropped.
                     let _ = self.messages.send(failed).await;
                     return;
                 }
-                End::Refresh(reason) => {
-                    self.say_why(&reason);
+                StreamEnd::Refresh(reason) => {
+                    self.log_interruption(&reason);
                     stale_view = Some(self.cluster.view().version);
                 }
-                End::Pause(reason) => self.say_why(&reason),
+                StreamEnd::Pause(reason) => self.log_interruption(&reason),
             }
-            tokio::time::sleep(backoff.pause()).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
-    fn say_why(&self, reason: &str) {
+    fn log_interruption(&self, reason: &str) {
         tracing::debug!(topic = %self.topic, partition = %self.partition, reason, "subscription interrupted");
     }
 
     /// Connects to the leader. Refreshes the metadata first, unless the view is newer than version `stale` and names a
     /// leader.
-    async fn find_leader(&mut self, stale: Option<u64>) -> Result<(Stub, Seat), End> {
+    async fn find_leader(&mut self, stale: Option<u64>) -> Result<(Stub, SubscriptionSlot), StreamEnd> {
         let mut view = self.cluster.view();
         let fresh = stale.is_none_or(|stale| view.version > stale);
         if !fresh || view.leader(&self.topic, self.partition.0).is_none() {
             let refreshed = self.cluster.refresh(view.version, MissingTopic::Refuse).await;
-            view = refreshed.map_err(|tried| End::Pause(format!("no broker answered: {tried}")))?;
+            view = refreshed.map_err(|tried| StreamEnd::Pause(format!("no broker answered: {tried}")))?;
         }
         match view.leader(&self.topic, self.partition.0) {
-            Some((_, address)) => {
-                self.cluster.connections.seat(address).map_err(|error| End::Refresh(error.to_string()))
-            }
+            Some((_, address)) => self
+                .cluster
+                .connections
+                .reserve_subscription(address)
+                .map_err(|error| StreamEnd::Refresh(error.to_string())),
             None => {
                 if let Some(refusal) = view.denial(&self.topic) {
-                    return Err(End::Failed(ConsumeError::Refused {
+                    return Err(StreamEnd::Failed(ConsumeError::Refused {
                         topic: self.topic.to_string(),
                         partition: self.partition,
                         refusal,
@@ -103,27 +105,27 @@ impl Subscription {
                 }
                 let partition = view.topics.get(&*self.topic).map(|topic| topic.partitions.len());
                 if partition.is_none_or(|count| count <= self.partition.0 as usize) {
-                    return Err(self.unknown());
+                    return Err(self.handle_unknown_partition());
                 }
-                Err(End::Refresh(NO_LEADER.into()))
+                Err(StreamEnd::Refresh(NO_LEADER.into()))
             }
         }
     }
 
     /// Handles a report that the partition does not exist. Fails only after `unknown_timeout`, since brokers learn of a
     /// new topic at different times.
-    fn unknown(&mut self) -> End {
+    fn handle_unknown_partition(&mut self) -> StreamEnd {
         let now = clock::monotonic();
         let waited = now.duration_since(*self.unknown_since.get_or_insert(now));
         if waited < self.config.unknown_timeout {
-            return End::Refresh("no broker knows the partition".into());
+            return StreamEnd::Refresh("no broker knows the partition".into());
         }
         let topic = self.topic.to_string();
-        End::Failed(ConsumeError::UnknownPartition { topic, partition: self.partition, waited })
+        StreamEnd::Failed(ConsumeError::UnknownPartition { topic, partition: self.partition, waited })
     }
 
     /// Resolves `StartAt::End` to an offset once. Otherwise a reconnect before the first record would skip records.
-    async fn settle_end(&mut self, stub: &mut Stub) -> Result<(), End> {
+    async fn resolve_end_offset(&mut self, stub: &mut Stub) -> Result<(), StreamEnd> {
         if self.next != StartAt::End {
             return Ok(());
         }
@@ -133,10 +135,10 @@ impl Subscription {
             at: Some(api::list_offset_request::At::End(true)),
             consistency: 0,
         };
-        let reply = stub.list_offset(request).await.map_err(|status| self.not_answered(&status))?;
+        let reply = stub.list_offset(request).await.map_err(|status| self.handle_call_failure(&status))?;
         let reply = reply.into_inner();
         if let Some(error) = reply.error {
-            return Err(self.refused(error));
+            return Err(self.handle_error(error));
         }
         self.next = StartAt::Offset(Offset(reply.offset));
         Ok(())
@@ -144,19 +146,19 @@ impl Subscription {
 
     /// Classifies a failed call. Only an authorisation failure is final: a server that does not know the call may hold
     /// the broker's address only briefly.
-    fn not_answered(&self, status: &tonic::Status) -> End {
+    fn handle_call_failure(&self, status: &tonic::Status) -> StreamEnd {
         match final_refusal(status) {
             Some(refusal) if refusal.code == ErrorCode::NotAuthorized => {
                 let (topic, partition) = (self.topic.to_string(), self.partition);
-                End::Failed(ConsumeError::Refused { topic, partition, refusal })
+                StreamEnd::Failed(ConsumeError::Refused { topic, partition, refusal })
             }
-            Some(_) | None => End::Refresh(describe_status(status)),
+            Some(_) | None => StreamEnd::Refresh(describe_status(status)),
         }
     }
 
     /// Subscribes at one broker and forwards its responses until the stream ends.
-    async fn read(&mut self, mut stub: Stub, backoff: &mut Backoff) -> End {
-        if let Err(end) = self.settle_end(&mut stub).await {
+    async fn read(&mut self, mut stub: Stub, backoff: &mut Backoff) -> StreamEnd {
+        if let Err(end) = self.resolve_end_offset(&mut stub).await {
             return end;
         }
         let request = api::FetchRequest {
@@ -170,32 +172,32 @@ impl Subscription {
         };
         let mut replies = match stub.subscribe(request).await {
             Ok(response) => response.into_inner(),
-            Err(status) => return self.not_answered(&status),
+            Err(status) => return self.handle_call_failure(&status),
         };
         loop {
             match replies.message().await {
                 Ok(Some(reply)) => {
-                    if let Err(end) = self.take(reply).await {
+                    if let Err(end) = self.handle_response(reply).await {
                         return end;
                     }
                     backoff.reset();
                     self.unknown_since = None;
                 }
-                Ok(None) => return End::Refresh("the broker ended the stream".into()),
-                Err(status) => return End::Refresh(describe_status(&status)),
+                Ok(None) => return StreamEnd::Refresh("the broker ended the stream".into()),
+                Err(status) => return StreamEnd::Refresh(describe_status(&status)),
             }
         }
     }
 
-    async fn take(&mut self, reply: api::FetchReply) -> Result<(), End> {
+    async fn handle_response(&mut self, reply: api::FetchReply) -> Result<(), StreamEnd> {
         if reply.raft_group != 0 && self.raft_group.is_some_and(|known| known != reply.raft_group) {
-            return Err(End::Failed(ConsumeError::TopicReplaced {
+            return Err(StreamEnd::Failed(ConsumeError::TopicReplaced {
                 topic: self.topic.to_string(),
                 partition: self.partition,
             }));
         }
         if let Some(error) = reply.error {
-            return Err(self.refused(error));
+            return Err(self.handle_error(error));
         }
         self.raft_group = self.raft_group.or((reply.raft_group != 0).then_some(reply.raft_group));
         let next = match self.next {
@@ -203,17 +205,17 @@ impl Subscription {
             StartAt::Start | StartAt::End | StartAt::Timestamp(_) => Offset(reply.from_offset),
         };
         let batches = chunk::open(&reply.batches, next).map_err(|reason| {
-            End::Failed(ConsumeError::Corrupt {
+            StreamEnd::Failed(ConsumeError::Corrupt {
                 topic: self.topic.to_string(),
                 partition: self.partition,
                 offset: next,
                 reason,
             })
         })?;
-        let unpacked: usize = batches.iter().map(raftline_proto::batch::BatchView::unpacked_bytes).sum();
+        let unpacked: usize = batches.iter().map(raftline_proto::batch::BatchView::decompressed_bytes).sum();
         let bytes = unpacked.max(reply.batches.len()).clamp(1, self.config.prefetch_bytes.max(1));
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let permit = self.budget.clone().acquire_many_owned(permits).await.map_err(|_| End::Dropped)?;
+        let permit = self.budget.clone().acquire_many_owned(permits).await.map_err(|_| StreamEnd::Dropped)?;
         self.next = StartAt::Offset(batches.last().map_or(next, |last| last.header().next_offset()));
         let chunk = Chunk {
             topic: self.topic.clone(),
@@ -225,10 +227,10 @@ impl Subscription {
             batches: batches.into(),
             _permit: permit,
         };
-        self.messages.send(Message::Chunk(chunk)).await.map_err(|_| End::Dropped)
+        self.messages.send(Message::Chunk(chunk)).await.map_err(|_| StreamEnd::Dropped)
     }
 
-    fn refused(&mut self, error: api::Error) -> End {
+    fn handle_error(&mut self, error: api::Error) -> StreamEnd {
         if let Some(leader) = error.leader_node {
             self.cluster.note_leader(&self.topic, self.partition.0, NodeId(leader));
         }
@@ -237,22 +239,22 @@ impl Subscription {
         let refusal = refusal(error);
         match refusal.code {
             // The hint is already in the view, so try it without a refresh.
-            ErrorCode::NotLeader if hint.is_some() => End::Pause(refusal.message),
+            ErrorCode::NotLeader if hint.is_some() => StreamEnd::Pause(refusal.message),
             ErrorCode::NotLeader
             | ErrorCode::NotCoordinator
             | ErrorCode::LeadershipLost
             // The replica is closed. If it was the leader, another replica takes over.
             | ErrorCode::StorageError
-            | ErrorCode::Stopping => End::Refresh(refusal.message),
-            ErrorCode::UnknownTopicOrPartition => self.unknown(),
-            ErrorCode::Busy | ErrorCode::TimedOut | ErrorCode::DiskFull => End::Pause(refusal.message),
+            | ErrorCode::Stopping => StreamEnd::Refresh(refusal.message),
+            ErrorCode::UnknownTopicOrPartition => self.handle_unknown_partition(),
+            ErrorCode::Busy | ErrorCode::TimedOut | ErrorCode::DiskFull => StreamEnd::Pause(refusal.message),
             ErrorCode::OffsetOutOfRange => match self.config.out_of_range {
-                OutOfRange::Start => self.go_on_at(StartAt::Start),
-                OutOfRange::End => self.go_on_at(StartAt::End),
+                OutOfRange::Start => self.resume_at(StartAt::Start),
+                OutOfRange::End => self.resume_at(StartAt::End),
                 OutOfRange::Fail => {
                     let (start, high_watermark) = range.unwrap_or_default();
-                    let StartAt::Offset(asked) = self.next else { return End::Pause(refusal.message) };
-                    End::Failed(ConsumeError::OffsetOutOfRange {
+                    let StartAt::Offset(asked) = self.next else { return StreamEnd::Pause(refusal.message) };
+                    StreamEnd::Failed(ConsumeError::OffsetOutOfRange {
                         topic: self.topic.to_string(),
                         partition: self.partition,
                         asked,
@@ -263,13 +265,13 @@ impl Subscription {
             },
             _ => {
                 let topic = self.topic.to_string();
-                End::Failed(ConsumeError::Refused { topic, partition: self.partition, refusal })
+                StreamEnd::Failed(ConsumeError::Refused { topic, partition: self.partition, refusal })
             }
         }
     }
 
-    fn go_on_at(&mut self, next: StartAt) -> End {
+    fn resume_at(&mut self, next: StartAt) -> StreamEnd {
         self.next = next;
-        End::Moved
+        StreamEnd::Moved
     }
 }

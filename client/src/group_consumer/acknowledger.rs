@@ -31,7 +31,7 @@ impl Acknowledger {
         });
     }
 
-    pub(super) fn expect(&self, record: &ConsumedRecord) {
+    pub(super) fn track(&self, record: &ConsumedRecord) {
         self.0.send_modify(|open| {
             open.count +=
                 usize::from(open.offsets.entry(record.topic_partition()).or_default().insert(record.offset));
@@ -44,7 +44,7 @@ impl Acknowledger {
         });
     }
 
-    pub(super) fn first_open(&self, partition: &TopicPartition) -> Option<Offset> {
+    pub(super) fn first_unacknowledged(&self, partition: &TopicPartition) -> Option<Offset> {
         self.0.borrow().offsets.get(partition)?.first().copied()
     }
 
@@ -57,7 +57,7 @@ impl Acknowledger {
         let _ = self.0.subscribe().wait_for(|open| open.count < count).await;
     }
 
-    pub(super) async fn none_open(&self, partition: &TopicPartition) {
+    pub(super) async fn all_acknowledged(&self, partition: &TopicPartition) {
         let _ = self
             .0
             .subscribe()

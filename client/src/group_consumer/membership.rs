@@ -2,12 +2,12 @@
 //! flight while a heartbeat changes the member's epoch.
 
 use super::Positions;
-use crate::admin::{Admin, by_topic, each};
+use crate::admin::{Admin, by_topic, flatten_partitions};
 use crate::clock;
 use crate::config::{Assignor, GroupConsumerConfig};
 use crate::error::{AdminError, CommitError, ErrorCode, Refusal};
 use crate::hooks::{ConsumerInterceptor, Hook};
-use crate::limits::{GROUP_PATIENCE, HOLD_PAUSE, LEAVE_PATIENCE};
+use crate::limits::{GROUP_REQUEST_TIMEOUT, HOLD_PAUSE, LEAVE_TIMEOUT};
 use crate::record::TopicPartition;
 use crate::wire::Convert;
 use raftline_proto::api;
@@ -22,7 +22,7 @@ type RaftGroups = BTreeMap<TopicPartition, u64>;
 
 /// An update from the task to the handle. Each update has a new round number, starting at 1.
 #[derive(Clone, Debug)]
-pub(super) enum MembershipNews {
+pub(super) enum MembershipUpdate {
     /// No update has arrived yet.
     Nothing,
     /// The new assignment. The handle must release all other partitions.
@@ -39,7 +39,7 @@ pub(super) enum MembershipNews {
 #[derive(Debug)]
 pub(super) enum MemberCommand {
     /// Reports the partitions that the handle owns, in response to a round.
-    Own { round: u64, partitions: BTreeSet<TopicPartition> },
+    ReportOwned { round: u64, partitions: BTreeSet<TopicPartition> },
     /// Commits these offsets.
     Commit { offsets: Positions, raft_groups: RaftGroups, done: oneshot::Sender<Result<(), CommitError>> },
 }
@@ -48,9 +48,9 @@ pub(super) enum MemberCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MemberState {
     /// The next heartbeat joins the group.
-    Out,
+    Joining,
     /// A current member of the group.
-    In { epoch: i32 },
+    Joined { epoch: i32 },
     /// Removed from the group. The member rejoins once the handle has dropped its partitions in response to this round.
     Lost { round: u64 },
     /// Permanently rejected by the group.
@@ -72,11 +72,11 @@ pub(super) struct Membership {
     interval: Duration,
     session_timeout: Option<Duration>,
     /// When the last successful heartbeat was sent.
-    heard: Instant,
+    last_heartbeat: Instant,
     /// How long joining may fail before the handle is notified. With `None`, it is never notified.
     join_timeout: Option<Duration>,
     /// When joining began, or when the handle was last notified that it is failing.
-    asking_since: Instant,
+    joining_since: Instant,
     state: MemberState,
     round: u64,
     /// The last assignment sent to the handle.
@@ -87,7 +87,7 @@ pub(super) struct Membership {
     /// 2. The next heartbeat reports no owned partitions, so partition 0 can move to another member at once.
     /// 3. The handle starts reading, and two members own the partition.
     owned: BTreeSet<TopicPartition>,
-    told: watch::Sender<MembershipNews>,
+    updates: watch::Sender<MembershipUpdate>,
     commands: mpsc::Receiver<MemberCommand>,
 }
 
@@ -97,7 +97,7 @@ impl Membership {
         group: &str,
         topics: BTreeSet<String>,
         config: &GroupConsumerConfig,
-        told: watch::Sender<MembershipNews>,
+        told: watch::Sender<MembershipUpdate>,
         commands: mpsc::Receiver<MemberCommand>,
     ) -> Self {
         let rebalance_timeout_ms = u32::try_from(config.rebalance_timeout.as_millis()).unwrap_or(u32::MAX);
@@ -117,27 +117,27 @@ impl Membership {
             rebalance_timeout_ms: rebalance_timeout_ms.max(1),
             interval: config.heartbeat_interval_max,
             session_timeout: None,
-            heard: clock::monotonic(),
+            last_heartbeat: clock::monotonic(),
             join_timeout: config.join_timeout,
-            asking_since: clock::monotonic(),
-            state: MemberState::Out,
+            joining_since: clock::monotonic(),
+            state: MemberState::Joining,
             round: 0,
             assigned: None,
             owned: BTreeSet::new(),
-            told,
+            updates: told,
             commands,
         }
     }
 
     /// Runs until the handle is closed or dropped, and then leaves the group.
     pub(super) async fn run(mut self) {
-        let (mut next_beat, mut news) = (clock::monotonic(), Box::pin(self.news()));
+        let (mut next_beat, mut news) = (clock::monotonic(), Box::pin(self.wait_for_change()));
         loop {
-            let beats = matches!(self.state, MemberState::Out | MemberState::In { .. });
+            let beats = matches!(self.state, MemberState::Joining | MemberState::Joined { .. });
             tokio::select! {
                 command = self.commands.recv() => match command {
-                    Some(MemberCommand::Own { round, partitions }) => {
-                        if self.own(round, partitions) {
+                    Some(MemberCommand::ReportOwned { round, partitions }) => {
+                        if self.record_owned(round, partitions) {
                             next_beat = clock::monotonic();
                         }
                     }
@@ -150,9 +150,9 @@ impl Membership {
                     None => return self.leave().await,
                 },
                 _ = tokio::time::timeout_at(next_beat, &mut news), if beats => {
-                    let interval = self.beat().await;
+                    let interval = self.heartbeat().await;
                     next_beat = clock::monotonic() + interval;
-                    news.set(self.news());
+                    news.set(self.wait_for_change());
                 }
             }
         }
@@ -160,11 +160,13 @@ impl Membership {
 
     /// Returns a future that resolves when the coordinator has a change for this member. It is read-only, so commits
     /// can run concurrently.
-    fn news(&self) -> impl Future<Output = ()> + use<> {
+    fn wait_for_change(&self) -> impl Future<Output = ()> + use<> {
         let (admin, state, group, member_id) =
             (self.admin.clone(), self.state, self.group.clone(), self.member_id.clone());
         async move {
-            let MemberState::In { epoch: member_epoch } = state else { return std::future::pending().await };
+            let MemberState::Joined { epoch: member_epoch } = state else {
+                return std::future::pending().await;
+            };
             tokio::time::sleep(HOLD_PAUSE).await;
             admin.hold_heartbeat(&api::HoldHeartbeatRequest { group, member_id, member_epoch }).await;
         }
@@ -179,17 +181,17 @@ impl Membership {
     }
 
     /// Records the partitions that the handle owns. Returns true if a heartbeat should be sent immediately.
-    fn own(&mut self, round: u64, partitions: BTreeSet<TopicPartition>) -> bool {
+    fn record_owned(&mut self, round: u64, partitions: BTreeSet<TopicPartition>) -> bool {
         match self.state {
             MemberState::Lost { round: lost } if lost == round => {
                 self.owned = partitions;
-                self.state = MemberState::Out;
-                self.asking_since = clock::monotonic();
+                self.state = MemberState::Joining;
+                self.joining_since = clock::monotonic();
                 true
             }
             // The report predates the member's removal.
-            MemberState::Lost { .. } | MemberState::Out | MemberState::Refused => false,
-            MemberState::In { .. } => {
+            MemberState::Lost { .. } | MemberState::Joining | MemberState::Refused => false,
+            MemberState::Joined { .. } => {
                 let mut owned = partitions;
                 if round != self.round {
                     owned.extend(self.assigned.iter().flat_map(|assigned| assigned.iter().cloned()));
@@ -202,65 +204,65 @@ impl Membership {
     }
 
     /// Sends one heartbeat, and returns the delay until the next.
-    async fn beat(&mut self) -> Duration {
+    async fn heartbeat(&mut self) -> Duration {
         let epoch = match self.state {
-            MemberState::In { epoch } => epoch,
-            MemberState::Out | MemberState::Lost { .. } | MemberState::Refused => JOINS,
+            MemberState::Joined { epoch } => epoch,
+            MemberState::Joining | MemberState::Lost { .. } | MemberState::Refused => JOIN_EPOCH,
         };
         let sent = clock::monotonic();
-        match self.admin.heartbeat(self.patience(), &self.request(epoch)).await {
+        match self.admin.heartbeat(self.heartbeat_timeout(), &self.request(epoch)).await {
             Ok(reply) => {
-                self.heard = sent;
-                self.take(&reply);
+                self.last_heartbeat = sent;
+                self.handle_response(&reply);
                 self.interval.min(Duration::from_millis(u64::from(reply.heartbeat_interval_ms.max(1))))
             }
             // A member that briefly loses its permission stays in the group until its session times out.
             Err(AdminError::Refused(refusal))
                 if refusal.code != ErrorCode::NotAuthorized
-                    || !matches!(self.state, MemberState::In { .. }) =>
+                    || !matches!(self.state, MemberState::Joined { .. }) =>
             {
-                self.take_refusal(refusal);
+                self.handle_refusal(refusal);
                 Duration::ZERO
             }
             Err(error) => {
                 tracing::warn!(group = self.group, %error, "the group heartbeat failed");
-                let silent = clock::monotonic().duration_since(self.heard);
+                let silent = clock::monotonic().duration_since(self.last_heartbeat);
                 let over = self.session_timeout.is_some_and(|timeout| silent >= timeout);
-                if over && matches!(self.state, MemberState::In { .. }) {
+                if over && matches!(self.state, MemberState::Joined { .. }) {
                     // The session has expired, so the partitions are reassigned.
-                    self.lose();
+                    self.mark_lost();
                 }
                 // A rejection returns immediately and needs a delay. Other failures have already waited.
                 let is_refused = matches!(error, AdminError::Refused(_));
-                self.complain(error);
+                self.report_join_timeout(error);
                 if is_refused { self.interval } else { Duration::ZERO }
             }
         }
     }
 
     /// Returns how long one heartbeat may be retried.
-    fn patience(&self) -> Duration {
+    fn heartbeat_timeout(&self) -> Duration {
         match (self.state, self.join_timeout) {
-            (MemberState::Out, Some(limit)) => limit.saturating_sub(self.asking_since.elapsed()),
-            _ => GROUP_PATIENCE,
+            (MemberState::Joining, Some(limit)) => limit.saturating_sub(self.joining_since.elapsed()),
+            _ => GROUP_REQUEST_TIMEOUT,
         }
     }
 
     /// Sends the reason to the handle if joining has failed for longer than the join timeout.
-    fn complain(&mut self, error: AdminError) {
-        let Some(waited) = self.join_timeout.filter(|limit| self.asking_since.elapsed() >= *limit) else {
+    fn report_join_timeout(&mut self, error: AdminError) {
+        let Some(waited) = self.join_timeout.filter(|limit| self.joining_since.elapsed() >= *limit) else {
             return;
         };
-        if self.state != MemberState::Out {
+        if self.state != MemberState::Joining {
             return;
         }
         let last_failure = match error {
             AdminError::TimedOut { last_failure, .. } => last_failure,
             other => other.to_string(),
         };
-        self.asking_since = clock::monotonic();
+        self.joining_since = clock::monotonic();
         self.round += 1;
-        self.told.send_replace(MembershipNews::NotJoined { round: self.round, waited, last_failure });
+        self.updates.send_replace(MembershipUpdate::NotJoined { round: self.round, waited, last_failure });
     }
 
     fn request(&self, member_epoch: i32) -> api::ConsumerGroupHeartbeatRequest {
@@ -278,55 +280,56 @@ impl Membership {
         }
     }
 
-    fn take(&mut self, reply: &api::ConsumerGroupHeartbeatReply) {
+    fn handle_response(&mut self, reply: &api::ConsumerGroupHeartbeatReply) {
         self.session_timeout = Some(Duration::from_millis(u64::from(reply.session_timeout_ms)));
-        self.state = MemberState::In { epoch: reply.member_epoch };
-        let partitions: BTreeSet<TopicPartition> = each(&reply.assignment.clone().convert()).collect();
+        self.state = MemberState::Joined { epoch: reply.member_epoch };
+        let partitions: BTreeSet<TopicPartition> =
+            flatten_partitions(&reply.assignment.clone().convert()).collect();
         if self.assigned.as_deref() != Some(&partitions) {
             self.owned.extend(partitions.iter().cloned());
             let partitions = Arc::new(partitions);
             self.assigned = Some(partitions.clone());
             self.round += 1;
-            self.told.send_replace(MembershipNews::Assigned { round: self.round, partitions });
+            self.updates.send_replace(MembershipUpdate::Assigned { round: self.round, partitions });
         }
     }
 
-    fn take_refusal(&mut self, refusal: Refusal) {
+    fn handle_refusal(&mut self, refusal: Refusal) {
         match refusal.code {
             ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch | ErrorCode::StaleMemberEpoch => {
                 tracing::info!(group = self.group, reason = refusal.message, "removed from the group");
-                self.lose();
+                self.mark_lost();
             }
             _ => {
                 self.state = MemberState::Refused;
-                self.told.send_replace(MembershipNews::Refused(refusal));
+                self.updates.send_replace(MembershipUpdate::Refused(refusal));
             }
         }
     }
 
-    fn lose(&mut self) {
+    fn mark_lost(&mut self) {
         self.round += 1;
         self.assigned = None;
         self.state = MemberState::Lost { round: self.round };
-        self.told.send_replace(MembershipNews::Lost { round: self.round });
+        self.updates.send_replace(MembershipUpdate::Lost { round: self.round });
     }
 
     async fn commit(&mut self, offsets: &Positions, raft_groups: &RaftGroups) -> Result<(), CommitError> {
         let not_a_member = || CommitError::NotAMember { group: self.group.clone() };
-        let MemberState::In { epoch } = self.state else { return Err(not_a_member()) };
+        let MemberState::Joined { epoch } = self.state else { return Err(not_a_member()) };
         let Err(error) = self.try_commit(epoch, offsets, raft_groups).await else { return Ok(()) };
         match error.code() {
             Some(ErrorCode::StaleMemberEpoch) => {
                 // The response with the new epoch was lost. Another heartbeat returns it again.
-                self.beat().await;
-                let MemberState::In { epoch } = self.state else {
+                self.heartbeat().await;
+                let MemberState::Joined { epoch } = self.state else {
                     return Err(CommitError::NotAMember { group: self.group.clone() });
                 };
                 Ok(self.try_commit(epoch, offsets, raft_groups).await?)
             }
             Some(ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch) => {
                 let error = not_a_member();
-                self.lose();
+                self.mark_lost();
                 Err(error)
             }
             _ => Err(error.into()),
@@ -340,14 +343,14 @@ impl Membership {
         raft_groups: &RaftGroups,
     ) -> Result<(), AdminError> {
         let member = Some((self.member_id.as_str(), epoch));
-        self.admin.commit_as(GROUP_PATIENCE, &self.group, member, offsets, raft_groups).await
+        self.admin.commit_as(GROUP_REQUEST_TIMEOUT, &self.group, member, offsets, raft_groups).await
     }
 
     async fn leave(self) {
-        // Leave in the `Out` state too, since a join whose response was lost may have succeeded.
-        if matches!(self.state, MemberState::In { .. } | MemberState::Out) {
-            let epoch = if self.instance_id.is_some() { LEAVES_FOR_A_WHILE } else { LEAVES };
-            let left = self.admin.heartbeat(LEAVE_PATIENCE, &self.request(epoch)).await;
+        // Leave in the `Joining` state too, since a join whose response was lost may have succeeded.
+        if matches!(self.state, MemberState::Joined { .. } | MemberState::Joining) {
+            let epoch = if self.instance_id.is_some() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
+            let left = self.admin.heartbeat(LEAVE_TIMEOUT, &self.request(epoch)).await;
             if let Err(error) = left {
                 tracing::debug!(group = self.group, %error, "failed to leave the group");
             }
@@ -355,9 +358,9 @@ impl Membership {
     }
 }
 
-const JOINS: i32 = 0;
-const LEAVES: i32 = -1;
-const LEAVES_FOR_A_WHILE: i32 = -2;
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 #[cfg(test)]
 mod tests {
@@ -371,10 +374,10 @@ mod tests {
     }
 
     /// Creates a member to which the test feeds responses. Its lazy connections need a runtime, but are never opened.
-    fn member() -> (Membership, watch::Receiver<MembershipNews>) {
+    fn member() -> (Membership, watch::Receiver<MembershipUpdate>) {
         let cluster = Cluster::new(vec!["127.0.0.1:1".to_owned()], ClientConfig::default());
         let admin = Admin::new(Arc::new(cluster.expect("an address")));
-        let (sender, told) = watch::channel(MembershipNews::Nothing);
+        let (sender, told) = watch::channel(MembershipUpdate::Nothing);
         let (_, commands) = mpsc::channel(1);
         let config = GroupConsumerConfig::default();
         (Membership::new(admin, "g", BTreeSet::from(["t".to_owned()]), &config, sender, commands), told)
@@ -382,7 +385,7 @@ mod tests {
 
     fn assign(member: &mut Membership, member_epoch: i32, numbers: &[u32]) {
         let assignment = by_topic(&partitions(numbers));
-        member.take(&api::ConsumerGroupHeartbeatReply {
+        member.handle_response(&api::ConsumerGroupHeartbeatReply {
             member_epoch,
             assignment,
             ..api::ConsumerGroupHeartbeatReply::default()
@@ -392,13 +395,13 @@ mod tests {
     #[tokio::test]
     async fn assigned_partitions_count_as_owned_until_the_handle_releases_them() {
         let (mut member, told) = member();
-        assert_eq!(member.request(JOINS).owned, []);
+        assert_eq!(member.request(JOIN_EPOCH).owned, []);
         assign(&mut member, 1, &[0, 1]);
         assert!(
-            matches!(&*told.borrow(), MembershipNews::Assigned { round: 1, partitions: of } if **of == partitions(&[0, 1]))
+            matches!(&*told.borrow(), MembershipUpdate::Assigned { round: 1, partitions: of } if **of == partitions(&[0, 1]))
         );
         assert_eq!(member.owned, partitions(&[0, 1]), "the handle may have begun to read");
-        assert!(!member.own(1, partitions(&[0, 1])), "the owned set is unchanged");
+        assert!(!member.record_owned(1, partitions(&[0, 1])), "the owned set is unchanged");
         assign(&mut member, 1, &[0, 1]);
         assert_eq!(member.round, 1, "an unchanged assignment starts no round");
 
@@ -406,28 +409,28 @@ mod tests {
         assign(&mut member, 1, &[0]);
         assign(&mut member, 2, &[0, 2]);
         assert_eq!(member.owned, partitions(&[0, 1, 2]));
-        assert!(member.own(2, partitions(&[0])), "1 is free");
+        assert!(member.record_owned(2, partitions(&[0])), "1 is free");
         assert_eq!(member.owned, partitions(&[0, 2]), "2 may be read by now");
-        assert!(!member.own(3, partitions(&[0, 2])));
+        assert!(!member.record_owned(3, partitions(&[0, 2])));
     }
 
     #[tokio::test]
     async fn removed_member_drops_its_partitions_before_rejoining() {
         let (mut member, told) = member();
         assign(&mut member, 1, &[0]);
-        member.own(1, partitions(&[0]));
+        member.record_owned(1, partitions(&[0]));
         let fenced = Refusal { code: ErrorCode::FencedMemberEpoch, message: "fenced".to_owned() };
-        member.take_refusal(fenced);
-        assert!(matches!(*told.borrow(), MembershipNews::Lost { round: 2 }));
-        assert!(!member.own(1, partitions(&[0])), "the report predates the removal");
+        member.handle_refusal(fenced);
+        assert!(matches!(*told.borrow(), MembershipUpdate::Lost { round: 2 }));
+        assert!(!member.record_owned(1, partitions(&[0])), "the report predates the removal");
         assert_eq!(member.state, MemberState::Lost { round: 2 });
-        assert!(member.own(2, BTreeSet::new()));
-        assert_eq!((member.state, member.request(JOINS).owned), (MemberState::Out, vec![]));
+        assert!(member.record_owned(2, BTreeSet::new()));
+        assert_eq!((member.state, member.request(JOIN_EPOCH).owned), (MemberState::Joining, vec![]));
         // After rejoining, an unchanged assignment is sent to the handle again.
         assign(&mut member, 3, &[0]);
-        assert!(matches!(*told.borrow(), MembershipNews::Assigned { round: 3, .. }));
+        assert!(matches!(*told.borrow(), MembershipUpdate::Assigned { round: 3, .. }));
         let full = Refusal { code: ErrorCode::LimitExceeded, message: "full".to_owned() };
-        member.take_refusal(full);
-        assert!(matches!(&*told.borrow(), MembershipNews::Refused(refusal) if refusal.message == "full"));
+        member.handle_refusal(full);
+        assert!(matches!(&*told.borrow(), MembershipUpdate::Refused(refusal) if refusal.message == "full"));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 /// The number of requests at one broker up to which there is no extra linger.
-const REQUESTS_FREE: u32 = 128;
+const BACKLOG_THRESHOLD: u32 = 128;
 
 /// The extra linger for each request above that number.
 const WAIT_PER_REQUEST: Duration = Duration::from_micros(200);
@@ -17,7 +17,7 @@ const WAIT_PER_REQUEST: Duration = Duration::from_micros(200);
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The interval at which a waiting lane checks whether the backlog has cleared.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(25);
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A produce request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Backlog {
     /// brokers.
     pub(super) fn wait(&self, node: NodeId) -> Duration {
         let count = self.counts.get(&node).copied().unwrap_or(0);
-        (WAIT_PER_REQUEST * count.saturating_sub(REQUESTS_FREE)).min(WAIT_MAX)
+        (WAIT_PER_REQUEST * count.saturating_sub(BACKLOG_THRESHOLD)).min(WAIT_MAX)
     }
 }
 

@@ -14,12 +14,12 @@ use raftline_proto::time::Timestamp;
 
 /// The id and epoch that a broker assigned to an idempotent producer (KIP-98).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct ProducerIdentity {
     pub(crate) id: ProducerId,
     pub(crate) epoch: u16,
 }
 
-impl Identity {
+impl ProducerIdentity {
     pub(crate) fn of(reply: &api::InitProducerReply) -> Result<Self, String> {
         if let Some(error) = &reply.error {
             return Err(error.message.clone());
@@ -75,10 +75,10 @@ impl OpenBatch {
         pushed.ok().map(|()| index)
     }
 
-    pub(crate) fn close(self) -> Sealed {
-        Sealed {
+    pub(crate) fn close(self) -> SealedBatch {
+        SealedBatch {
             record_count: self.builder.record_count(),
-            gathered: Some(self.builder),
+            builder: Some(self.builder),
             bytes: Bytes::new(),
             compression: self.compression,
             level: self.level,
@@ -99,23 +99,23 @@ fn with_headers<T>(record: &Record, use_them: impl FnOnce(&[Header<'_>]) -> T) -
 
 /// A closed batch. It is compressed and checksummed when first sent, once its stamp is known.
 #[derive(Debug)]
-pub(crate) struct Sealed {
+pub(crate) struct SealedBatch {
     /// The records, until the batch is first encoded.
-    gathered: Option<Builder>,
+    builder: Option<Builder>,
     /// The encoded batch, after that.
     bytes: Bytes,
     compression: Compression,
     level: Option<i32>,
     record_count: u32,
-    identity: Option<Identity>,
+    identity: Option<ProducerIdentity>,
 }
 
-impl Sealed {
+impl SealedBatch {
     pub(crate) fn record_count(&self) -> u32 {
         self.record_count
     }
 
-    pub(crate) fn identity(&self) -> Option<Identity> {
+    pub(crate) fn identity(&self) -> Option<ProducerIdentity> {
         self.identity
     }
 
@@ -130,9 +130,9 @@ impl Sealed {
 
     /// Sets the producer id and base sequence, and encodes the batch. A new stamp requires re-encoding, because the
     /// checksum covers it.
-    pub(crate) fn stamp(&mut self, identity: Identity, base_sequence: u32) {
-        let gathered = self.gathered.take();
-        let mut builder = gathered.unwrap_or_else(|| regathered(&self.bytes, self.compression));
+    pub(crate) fn stamp(&mut self, identity: ProducerIdentity, base_sequence: u32) {
+        let gathered = self.builder.take();
+        let mut builder = gathered.unwrap_or_else(|| to_builder(&self.bytes, self.compression));
         builder.set_level(self.level);
         builder.set_producer(ProducerBatch { id: identity.id, epoch: identity.epoch, base_sequence });
         self.identity = Some(identity);
@@ -141,7 +141,7 @@ impl Sealed {
 
     /// Returns the encoded batch, encoding it if necessary.
     pub(crate) fn bytes(&mut self) -> Bytes {
-        if let Some(builder) = self.gathered.take() {
+        if let Some(builder) = self.builder.take() {
             self.bytes = builder.build();
         }
         self.bytes.clone()
@@ -149,7 +149,7 @@ impl Sealed {
 }
 
 /// Decodes a batch that this client encoded back into a builder.
-fn regathered(bytes: &Bytes, compression: Compression) -> Builder {
+fn to_builder(bytes: &Bytes, compression: Compression) -> Builder {
     let view = BatchView::open(bytes).expect("this client built the batch");
     let mut builder = Builder::new(compression.convert());
     for record in view.records() {
@@ -174,7 +174,7 @@ mod tests {
             assert_eq!(i64::from(index), number);
         }
         let mut sealed = open.close();
-        let identity = |id| Identity { id: ProducerId(id), epoch: 0 };
+        let identity = |id| ProducerIdentity { id: ProducerId(id), epoch: 0 };
         sealed.stamp(identity(1), 10);
         let first = BatchView::open(&sealed.bytes()).expect("valid");
         sealed.unstamp();

@@ -13,7 +13,7 @@
 //!    restamped with a new producer id. A batch that may be in the log (an attempt got no response) keeps its stamp,
 //!    and fails with an unknown outcome if the broker rejects it. It is never sent under a second producer id.
 
-use super::batch::{Identity, Sealed};
+use super::batch::{ProducerIdentity, SealedBatch};
 use super::ticket::{BatchDelivery, Settler};
 use crate::error::{DeliveryError, ErrorCode, Outcome, Refusal};
 use crate::wire::Durability;
@@ -28,21 +28,21 @@ use tokio::time::Instant;
 pub(crate) struct Batch {
     /// The batch's number within its lane, from 0.
     number: u64,
-    sealed: Sealed,
+    sealed: SealedBatch,
     settler: Settler,
     durability: Durability,
     /// When the delivery timeout expires.
     deadline: Instant,
-    flight: Flight,
+    state: SendState,
     /// True if an attempt ended with an unknown outcome, so the batch may be in the log.
-    tainted: bool,
+    may_be_stored: bool,
     last_failure: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flight {
+enum SendState {
     Waiting,
-    UnderWay { stream: StreamId, since: Instant },
+    InFlight { stream: StreamId, since: Instant },
 }
 
 /// The id of a produce stream to a broker. Every reconnect gets a new id.
@@ -60,9 +60,9 @@ pub(crate) struct Outgoing {
 
 /// The action that the sender should take after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Advice {
+pub(crate) enum RetryAction {
     /// Continue without delay.
-    GoOn,
+    Continue,
     /// Refresh the metadata, and retry after a backoff.
     Refresh,
     /// Retry after a backoff.
@@ -87,7 +87,7 @@ pub(crate) struct Lane {
     unsettled: VecDeque<Batch>,
     next_number: u64,
     /// The producer id in use. `None` before the first one arrives, and after a sequence gap has invalidated it.
-    identity: Option<Identity>,
+    identity: Option<ProducerIdentity>,
     next_sequence: u32,
     /// True once a batch was acknowledged under this identity, which allows pipelining.
     established: bool,
@@ -113,7 +113,7 @@ impl Lane {
 
     pub(crate) fn accept(
         &mut self,
-        sealed: Sealed,
+        sealed: SealedBatch,
         settler: Settler,
         durability: Durability,
         deadline: Instant,
@@ -126,14 +126,14 @@ impl Lane {
             settler,
             durability,
             deadline,
-            flight: Flight::Waiting,
-            tainted: false,
+            state: SendState::Waiting,
+            may_be_stored: false,
             last_failure: "the partition had no reachable leader".into(),
         });
     }
 
     /// Returns true if another batch could be sent soon. Otherwise, records should accumulate into a larger batch.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn can_accept(&self) -> bool {
         self.unsettled.is_empty() || self.unsettled.len() < self.in_flight_allowed() && !self.recovering
     }
 
@@ -147,17 +147,17 @@ impl Lane {
         self.config.idempotent
             && self.identity.is_none()
             && !self.unsettled.is_empty()
-            && self.under_way() == 0
+            && self.in_flight() == 0
     }
 
     /// Sets a new identity, which this lane must not have used before.
-    pub(crate) fn identify(&mut self, identity: Identity) {
+    pub(crate) fn set_identity(&mut self, identity: ProducerIdentity) {
         self.identity = Some(identity);
         self.next_sequence = 0;
         self.established = false;
         for batch in &mut self.unsettled {
             // Rule 4: a batch that may be in the log keeps its stamp.
-            if !batch.tainted {
+            if !batch.may_be_stored {
                 batch.sealed.unstamp();
             }
         }
@@ -171,15 +171,15 @@ impl Lane {
     /// Returns the stream of the batches in flight. Later batches must use the same stream, or they could overtake
     /// them.
     pub(crate) fn stream(&self) -> Option<StreamId> {
-        self.unsettled.iter().find_map(|batch| match batch.flight {
-            Flight::UnderWay { stream, .. } => Some(stream),
-            Flight::Waiting => None,
+        self.unsettled.iter().find_map(|batch| match batch.state {
+            SendState::InFlight { stream, .. } => Some(stream),
+            SendState::Waiting => None,
         })
     }
 
     /// Returns true if [`Lane::send_next`] would return a batch.
     pub(crate) fn may_send(&self, now: Instant) -> bool {
-        let under_way = self.under_way();
+        let under_way = self.in_flight();
         if self.config.idempotent && self.identity.is_none() || self.resume_at.is_some_and(|at| now < at) {
             return false;
         }
@@ -194,12 +194,12 @@ impl Lane {
         }
         self.recovering = false;
         self.resume_at = None;
-        let batch = self.unsettled.iter_mut().find(|batch| batch.flight == Flight::Waiting)?;
+        let batch = self.unsettled.iter_mut().find(|batch| batch.state == SendState::Waiting)?;
         if let Some(identity) = self.identity.filter(|_| !batch.sealed.is_stamped()) {
             batch.sealed.stamp(identity, self.next_sequence);
             self.next_sequence = sequence_after(self.next_sequence, batch.sealed.record_count());
         }
-        batch.flight = Flight::UnderWay { stream, since: now };
+        batch.state = SendState::InFlight { stream, since: now };
         batch.settler.note_sent();
         Some(Outgoing {
             number: batch.number,
@@ -219,48 +219,48 @@ impl Lane {
     }
 
     /// Handles an error response for a batch.
-    pub(crate) fn refused(&mut self, number: u64, refusal: Refusal) -> Advice {
+    pub(crate) fn refused(&mut self, number: u64, refusal: Refusal) -> RetryAction {
         let Some(position) = self.unsettled.iter().position(|batch| batch.number == number) else {
-            return Advice::GoOn;
+            return RetryAction::Continue;
         };
         self.unsettled[position].last_failure = refusal.to_string();
         self.recovering = true;
         match refusal.code {
             ErrorCode::NotLeader | ErrorCode::NotCoordinator | ErrorCode::UnknownTopicOrPartition => {
-                self.unsettled[position].flight = Flight::Waiting;
-                Advice::Refresh
+                self.unsettled[position].state = SendState::Waiting;
+                RetryAction::Refresh
             }
             ErrorCode::Stopping => {
-                self.unsettled[position].flight = Flight::Waiting;
-                Advice::Refresh
+                self.unsettled[position].state = SendState::Waiting;
+                RetryAction::Refresh
             }
             ErrorCode::Busy | ErrorCode::DiskFull => {
-                self.unsettled[position].flight = Flight::Waiting;
-                Advice::Pause
+                self.unsettled[position].state = SendState::Waiting;
+                RetryAction::Pause
             }
             ErrorCode::LeadershipLost | ErrorCode::TimedOut | ErrorCode::StorageError => {
-                self.lose(position);
-                Advice::Refresh
+                self.handle_unknown_outcome(position);
+                RetryAction::Refresh
             }
             ErrorCode::OutOfOrderSequence | ErrorCode::ProducerFenced => self.out_of_order(position),
             _ => {
-                self.refuse_for_good(position, refusal);
-                Advice::GoOn
+                self.fail_as_rejected(position, refusal);
+                RetryAction::Continue
             }
         }
     }
 
     /// Handles a broken stream. The batches in flight on it may or may not be in the log.
-    pub(crate) fn stream_lost(&mut self, stream: StreamId, reason: &str) -> Advice {
-        let mut advice = Advice::GoOn;
+    pub(crate) fn stream_lost(&mut self, stream: StreamId, reason: &str) -> RetryAction {
+        let mut advice = RetryAction::Continue;
         let mut position = 0;
         while position < self.unsettled.len() {
             let batch = &mut self.unsettled[position];
-            if matches!(batch.flight, Flight::UnderWay { stream: used, .. } if used == stream) {
+            if matches!(batch.state, SendState::InFlight { stream: used, .. } if used == stream) {
                 reason.clone_into(&mut batch.last_failure);
                 self.recovering = true;
-                advice = Advice::Refresh;
-                if self.lose(position) == Lost::Dropped {
+                advice = RetryAction::Refresh;
+                if self.handle_unknown_outcome(position) == Lost::Dropped {
                     continue;
                 }
             }
@@ -272,7 +272,7 @@ impl Lane {
     /// Records why the waiting batches cannot be sent, for the error message if they time out.
     pub(crate) fn note_failure(&mut self, reason: &str) {
         for batch in &mut self.unsettled {
-            if batch.flight == Flight::Waiting {
+            if batch.state == SendState::Waiting {
                 reason.clone_into(&mut batch.last_failure);
             }
         }
@@ -287,11 +287,11 @@ impl Lane {
     pub(crate) fn expire(&mut self, now: Instant) {
         while let Some(position) = self.unsettled.iter().position(|batch| batch.deadline <= now) {
             let batch = &self.unsettled[position];
-            let known = !batch.tainted && batch.flight == Flight::Waiting;
+            let known = !batch.may_be_stored && batch.state == SendState::Waiting;
             let outcome = if known { Outcome::NotStored } else { Outcome::Unknown };
-            let last_failure = match batch.flight {
-                Flight::Waiting => batch.last_failure.clone(),
-                Flight::UnderWay { .. } => "the broker did not answer".into(),
+            let last_failure = match batch.state {
+                SendState::Waiting => batch.last_failure.clone(),
+                SendState::InFlight { .. } => "the broker did not answer".into(),
             };
             self.give_up(position, |config| DeliveryError::TimedOut {
                 topic: config.topic.to_string(),
@@ -305,7 +305,7 @@ impl Lane {
 
     /// Restarts the delivery timeouts at the broker's last throttled acknowledgement. Waiting behind a quota is not a
     /// failure.
-    pub(crate) fn count_time_from(&mut self, throttled_at: Instant) {
+    pub(crate) fn restart_timeouts(&mut self, throttled_at: Instant) {
         for batch in &mut self.unsettled {
             batch.deadline = batch.deadline.max(throttled_at + self.config.delivery_timeout);
         }
@@ -314,14 +314,14 @@ impl Lane {
     /// Fails the batches that wait for a producer id, after the request for one was denied.
     pub(crate) fn deny_identity(&mut self, refusal: &Refusal) {
         while self.wants_identity() && !self.is_empty() {
-            self.refuse_for_good(0, refusal.clone());
+            self.fail_as_rejected(0, refusal.clone());
         }
     }
 
-    fn refuse_for_good(&mut self, position: usize, refusal: Refusal) {
+    fn fail_as_rejected(&mut self, position: usize, refusal: Refusal) {
         // An earlier attempt may have succeeded, before the permissions or the topic's config changed.
-        if self.unsettled[position].tainted {
-            return self.drop_as_unknown(position);
+        if self.unsettled[position].may_be_stored {
+            return self.fail_as_unknown(position);
         }
         self.give_up(position, |config| DeliveryError::Refused {
             topic: config.topic.to_string(),
@@ -338,9 +338,9 @@ impl Lane {
 
     /// Returns the stream and send time of the oldest batch in flight.
     pub(crate) fn unanswered_since(&self) -> Option<(StreamId, Instant)> {
-        self.unsettled.iter().find_map(|batch| match batch.flight {
-            Flight::UnderWay { stream, since } => Some((stream, since)),
-            Flight::Waiting => None,
+        self.unsettled.iter().find_map(|batch| match batch.state {
+            SendState::InFlight { stream, since } => Some((stream, since)),
+            SendState::Waiting => None,
         })
     }
 
@@ -348,8 +348,8 @@ impl Lane {
         if self.config.idempotent && !self.established { 1 } else { self.config.in_flight_max }
     }
 
-    fn under_way(&self) -> usize {
-        self.unsettled.iter().filter(|batch| batch.flight != Flight::Waiting).count()
+    fn in_flight(&self) -> usize {
+        self.unsettled.iter().filter(|batch| batch.state != SendState::Waiting).count()
     }
 
     fn take(&mut self, number: u64) -> Option<Batch> {
@@ -358,32 +358,32 @@ impl Lane {
     }
 
     /// Handles an attempt with an unknown outcome. Only an idempotent producer can retry the batch.
-    fn lose(&mut self, position: usize) -> Lost {
+    fn handle_unknown_outcome(&mut self, position: usize) -> Lost {
         let batch = &mut self.unsettled[position];
         if self.config.idempotent {
-            batch.flight = Flight::Waiting;
-            batch.tainted = true;
+            batch.state = SendState::Waiting;
+            batch.may_be_stored = true;
             return Lost::Kept;
         }
-        self.drop_as_unknown(position);
+        self.fail_as_unknown(position);
         Lost::Dropped
     }
 
     /// Handles a sequence gap that the broker reported before this batch.
-    fn out_of_order(&mut self, position: usize) -> Advice {
-        self.unsettled[position].flight = Flight::Waiting;
+    fn out_of_order(&mut self, position: usize) -> RetryAction {
+        self.unsettled[position].state = SendState::Waiting;
         if position > 0 {
             // An earlier batch failed. This one will be in sequence once that one is stored.
-            return Advice::GoOn;
+            return RetryAction::Continue;
         }
         self.forget_identity_of(position);
-        if self.unsettled[position].tainted {
-            self.drop_as_unknown(position);
+        if self.unsettled[position].may_be_stored {
+            self.fail_as_unknown(position);
         }
-        Advice::Pause
+        RetryAction::Pause
     }
 
-    fn drop_as_unknown(&mut self, position: usize) {
+    fn fail_as_unknown(&mut self, position: usize) {
         let last_failure = std::mem::take(&mut self.unsettled[position].last_failure);
         self.give_up(position, |config| DeliveryError::OutcomeUnknown {
             topic: config.topic.to_string(),

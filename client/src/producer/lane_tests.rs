@@ -13,14 +13,14 @@ use tokio::sync::Semaphore;
 
 const STREAM: StreamId = StreamId(1);
 
-struct Bench {
+struct Fixture {
     lane: Lane,
     now: Instant,
     tickets: Vec<Ticket>,
     identities: u64,
 }
 
-impl Bench {
+impl Fixture {
     fn new(idempotent: bool) -> Self {
         let config = LaneConfig {
             topic: Arc::from("t"),
@@ -56,7 +56,7 @@ impl Bench {
     fn send_all(&mut self) -> String {
         if self.lane.wants_identity() {
             self.identities += 1;
-            self.lane.identify(Identity { id: ProducerId(self.identities), epoch: 0 });
+            self.lane.set_identity(ProducerIdentity { id: ProducerId(self.identities), epoch: 0 });
         }
         let mut sent = Vec::new();
         while let Some(outgoing) = self.lane.send_next(STREAM, self.now) {
@@ -81,7 +81,7 @@ impl Bench {
         self.lane.acknowledged(number, delivery);
     }
 
-    fn refuse(&mut self, number: u64, code: ErrorCode) -> Advice {
+    fn refuse(&mut self, number: u64, code: ErrorCode) -> RetryAction {
         self.lane.refused(number, Refusal { code, message: "no".into() })
     }
 
@@ -101,7 +101,7 @@ impl Bench {
 
 #[test]
 fn first_batch_is_sent_alone_then_five_are_pipelined() {
-    let mut bench = Bench::new(true);
+    let mut bench = Fixture::new(true);
     bench.accept("abcdefgh");
     assert_eq!(bench.send_all(), "a1.0");
     assert_eq!(bench.send_all(), "");
@@ -114,20 +114,20 @@ fn first_batch_is_sent_alone_then_five_are_pipelined() {
 
 #[test]
 fn error_waits_for_all_responses_then_resends_in_order() {
-    let mut bench = Bench::established();
+    let mut bench = Fixture::established();
     bench.accept("bcde");
     assert_eq!(bench.send_all(), "b1.1 c1.2 d1.3 e1.4");
-    assert_eq!(bench.refuse(2, ErrorCode::Busy), Advice::Pause);
+    assert_eq!(bench.refuse(2, ErrorCode::Busy), RetryAction::Pause);
     bench.acknowledge(1);
     assert_eq!(bench.send_all(), "", "d and e are still in flight");
-    assert_eq!(bench.refuse(3, ErrorCode::OutOfOrderSequence), Advice::GoOn);
-    assert_eq!(bench.refuse(4, ErrorCode::OutOfOrderSequence), Advice::GoOn);
+    assert_eq!(bench.refuse(3, ErrorCode::OutOfOrderSequence), RetryAction::Continue);
+    assert_eq!(bench.refuse(4, ErrorCode::OutOfOrderSequence), RetryAction::Continue);
     assert_eq!(bench.send_all(), "c1.2 d1.3 e1.4", "with the same sequence numbers");
 }
 
 #[test]
 fn possibly_stored_batch_fails_as_unknown_after_losing_permission() {
-    let mut bench = Bench::established();
+    let mut bench = Fixture::established();
     bench.accept("bc");
     bench.send_all();
     bench.refuse(1, ErrorCode::TimedOut);
@@ -139,7 +139,7 @@ fn possibly_stored_batch_fails_as_unknown_after_losing_permission() {
 
 #[test]
 fn nothing_is_sent_during_a_backoff() {
-    let mut bench = Bench::established();
+    let mut bench = Fixture::established();
     bench.accept("b");
     bench.send_all();
     bench.refuse(1, ErrorCode::NotLeader);
@@ -152,19 +152,19 @@ fn nothing_is_sent_during_a_backoff() {
 
 #[test]
 fn lost_stream_keeps_stamps_and_order() {
-    let mut bench = Bench::established();
+    let mut bench = Fixture::established();
     bench.accept("bcd");
     bench.send_all();
     bench.acknowledge(2);
-    assert_eq!(bench.lane.stream_lost(STREAM, "reset"), Advice::Refresh);
+    assert_eq!(bench.lane.stream_lost(STREAM, "reset"), RetryAction::Refresh);
     assert_eq!(bench.lane.stream(), None);
     assert_eq!(bench.send_all(), "b1.1 d1.3");
-    assert_eq!(bench.lane.stream_lost(StreamId(9), "another"), Advice::GoOn);
+    assert_eq!(bench.lane.stream_lost(StreamId(9), "another"), RetryAction::Continue);
 }
 
 #[test]
 fn permanent_failure_restamps_later_batches() {
-    let mut bench = Bench::established();
+    let mut bench = Fixture::established();
     bench.accept("bcd");
     assert_eq!(bench.send_all(), "b1.1 c1.2 d1.3");
     bench.refuse(1, ErrorCode::BatchTooLarge);
@@ -180,7 +180,7 @@ fn permanent_failure_restamps_later_batches() {
 
 #[test]
 fn possibly_stored_batch_is_never_restamped() {
-    let mut bench = Bench::established();
+    let mut bench = Fixture::established();
     bench.accept("bc");
     bench.send_all();
     bench.lane.stream_lost(STREAM, "reset");
@@ -194,7 +194,7 @@ fn possibly_stored_batch_is_never_restamped() {
 
 #[test]
 fn timeout_reports_whether_the_batch_may_be_stored() {
-    let mut bench = Bench::established();
+    let mut bench = Fixture::established();
     bench.accept("b");
     bench.send_all();
     bench.now += Duration::from_secs(5);
@@ -211,11 +211,11 @@ fn timeout_reports_whether_the_batch_may_be_stored() {
 
 #[test]
 fn unknown_outcome_is_not_retried_without_idempotence() {
-    let mut bench = Bench::new(false);
+    let mut bench = Fixture::new(false);
     bench.accept("abc");
     assert_eq!(bench.send_all(), "a b c");
     bench.refuse(0, ErrorCode::Busy);
-    assert_eq!(bench.refuse(1, ErrorCode::TimedOut), Advice::Refresh);
+    assert_eq!(bench.refuse(1, ErrorCode::TimedOut), RetryAction::Refresh);
     bench.lane.stream_lost(STREAM, "reset");
     assert_eq!(bench.outcomes(), ".??");
     assert_eq!(bench.send_all(), "a");

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 /// A batch that still takes records, or is closed and waits for the sender.
 #[derive(Debug)]
-pub(crate) struct Gathered {
+pub(crate) struct QueuedBatch {
     pub(crate) batch: OpenBatch,
     pub(crate) settler: Settler,
     pub(crate) durability: Durability,
@@ -42,15 +42,15 @@ pub(crate) struct Queue {
 
 #[derive(Debug, Default)]
 struct QueueState {
-    closed: VecDeque<Gathered>,
-    open: Option<Gathered>,
+    closed: VecDeque<QueuedBatch>,
+    open: Option<QueuedBatch>,
     /// True if the sender already knows that the queue is not empty, so further records need not wake it.
     noticed: bool,
 }
 
 /// The parameters of [`Queue::push`], apart from the record.
 #[derive(Debug)]
-pub(crate) struct Terms<'a> {
+pub(crate) struct PushParams<'a> {
     pub(crate) durability: Durability,
     pub(crate) config: &'a ProducerConfig,
     /// The size limit of a batch.
@@ -79,9 +79,9 @@ impl Queue {
     ///
     /// # Panics
     /// If the record fits in no batch. The caller must check its size and header count.
-    pub(crate) fn push(&self, record: &Record, terms: &Terms<'_>) -> (Ticket, Wake) {
+    pub(crate) fn push(&self, record: &Record, terms: &PushParams<'_>) -> (Ticket, Wake) {
         let mut state = self.state.lock();
-        let fits = |open: &Gathered| {
+        let fits = |open: &QueuedBatch| {
             open.durability == terms.durability && open.batch.fits(terms.record_bytes, terms.batch_bytes)
         };
         let mut index = None;
@@ -102,7 +102,7 @@ impl Queue {
                 interceptors: terms.config.interceptors.clone(),
             };
             let settler = Settler::new(self.partition, terms.budget.clone()).observed_by(observers);
-            state.open = Some(Gathered { batch, settler, durability: terms.durability, since });
+            state.open = Some(QueuedBatch { batch, settler, durability: terms.durability, since });
             index
         });
         let open = state.open.as_mut().expect("opened above if there was none");
@@ -113,9 +113,12 @@ impl Queue {
 
     /// Takes the closed batches, and the open one if `take_open` accepts its start time. Also returns the start time of
     /// an open batch that remains.
-    pub(crate) fn take(&self, take_open: impl FnOnce(Instant) -> bool) -> (Vec<Gathered>, Option<Instant>) {
+    pub(crate) fn take(
+        &self,
+        take_open: impl FnOnce(Instant) -> bool,
+    ) -> (Vec<QueuedBatch>, Option<Instant>) {
         let mut state = self.state.lock();
-        let mut taken: Vec<Gathered> = state.closed.drain(..).collect();
+        let mut taken: Vec<QueuedBatch> = state.closed.drain(..).collect();
         if state.open.as_ref().is_some_and(|open| take_open(open.since)) {
             taken.extend(state.open.take());
         }

@@ -2,18 +2,18 @@
 //! the lanes, which own the rules for ordering and retries.
 
 use super::Shared;
-use super::backlog::{Backlog, LOOK_AGAIN, Request};
-use super::batch::Identity;
-use super::identify::identify;
-use super::lane::{Advice, Lane, LaneConfig, Outgoing, StreamId};
+use super::backlog::{Backlog, RECHECK_INTERVAL, Request};
+use super::batch::ProducerIdentity;
+use super::lane::{Lane, LaneConfig, Outgoing, RetryAction, StreamId};
+use super::producer_id::fetch_producer_id;
 use super::queue::Queue;
 use super::stalls::{STALL, Stalls};
 use super::stream;
 use super::ticket::{BatchDelivery, Ticket};
 use crate::clock;
-use crate::cluster::{Backoff, Cluster, NO_LEADER, View, left, refusal};
+use crate::cluster::{Backoff, Cluster, NO_LEADER, View, refusal, time_left};
 use crate::config::Idempotence;
-use crate::connection::Use;
+use crate::connection::Purpose;
 use crate::error::Attempts;
 use crate::wire::Convert;
 use raftline_proto::api;
@@ -42,7 +42,7 @@ pub(crate) enum Event {
     },
     Reply(api::ProduceReply),
     Refreshed(Result<Arc<View>, Attempts>),
-    Identified(Identity),
+    Identified(ProducerIdentity),
     /// The producer id was denied, because this client may not write to any topic.
     IdentityDenied(crate::error::Refusal),
     /// Close the open batches, and return a ticket for every pending batch.
@@ -55,14 +55,14 @@ pub(crate) enum Event {
 const VIEW_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of additional events handled between two rounds of sending.
-const EVENTS_A_ROUND: usize = 256;
+const EVENTS_PER_ROUND: usize = 256;
 
-struct Entry {
+struct LaneEntry {
     lane: Lane,
     queue: Arc<Queue>,
     backoff: Backoff,
     /// The last identity that the lane had.
-    identity: Option<Identity>,
+    identity: Option<ProducerIdentity>,
     /// Views up to this version have a wrong leader for this partition.
     stale_view: Option<u64>,
     /// The broker that received the lane's last batch.
@@ -87,13 +87,13 @@ pub(crate) struct Sender {
     events: mpsc::UnboundedReceiver<Event>,
     /// Cloned for the tasks that the sender spawns.
     answers: mpsc::UnboundedSender<Event>,
-    lanes: Vec<Entry>,
+    lanes: Vec<LaneEntry>,
     streams: HashMap<NodeId, Stream>,
-    under_way: Backlog,
+    in_flight: Backlog,
     stalls: Stalls,
     /// The counter for correlation ids and stream ids.
     next_id: u64,
-    identity: Option<Identity>,
+    identity: Option<ProducerIdentity>,
     identifying: bool,
     refreshing: bool,
     timers: BTreeSet<(Instant, usize)>,
@@ -115,7 +115,7 @@ impl Sender {
             answers,
             lanes: Vec::new(),
             streams: HashMap::new(),
-            under_way: Backlog::default(),
+            in_flight: Backlog::default(),
             stalls: Stalls::default(),
             next_id: 0,
             identity: None,
@@ -140,7 +140,7 @@ impl Sender {
                 event = self.events.recv() => {
                     let Some(event) = event else { return };
                     self.handle(event);
-                    for _ in 0..EVENTS_A_ROUND {
+                    for _ in 0..EVENTS_PER_ROUND {
                         let Ok(event) = self.events.try_recv() else { break };
                         self.handle(event);
                     }
@@ -148,7 +148,7 @@ impl Sender {
                 () = sleep_until(timer) => self.fire_timers(),
                 _ = view_age.tick() => self.refresh(),
             }
-            self.pump_dirty();
+            self.advance_dirty();
         }
     }
 
@@ -197,7 +197,7 @@ impl Sender {
                 idempotent: self.shared.config.idempotence == Idempotence::On,
                 delivery_timeout: self.shared.config.delivery_timeout,
             };
-            self.lanes.push(Entry {
+            self.lanes.push(LaneEntry {
                 lane: Lane::new(config),
                 queue: queue.clone(),
                 backoff: Backoff::new(&self.cluster.config),
@@ -227,7 +227,7 @@ impl Sender {
     }
 
     fn reply(&mut self, reply: api::ProduceReply) {
-        let Some(Request { node, lane: index, number }) = self.under_way.remove(reply.correlation_id) else {
+        let Some(Request { node, lane: index, number }) = self.in_flight.remove(reply.correlation_id) else {
             return;
         };
         self.stalls.answered(node, clock::monotonic());
@@ -256,7 +256,7 @@ impl Sender {
                     self.cluster.note_leader(&entry.queue.topic, entry.queue.partition.0, NodeId(leader));
                 }
                 let advice = entry.lane.refused(number, refusal(error));
-                self.follow(index, advice);
+                self.apply_retry(index, advice);
             }
             // The result is of a kind that this version does not know, so the outcome is unknown.
             None => {
@@ -267,23 +267,23 @@ impl Sender {
                         message: "the broker's answer has neither result nor error".into(),
                     },
                 );
-                self.follow(index, advice);
+                self.apply_retry(index, advice);
             }
         }
     }
 
-    fn follow(&mut self, index: usize, advice: Advice) {
+    fn apply_retry(&mut self, index: usize, advice: RetryAction) {
         let entry = &mut self.lanes[index];
         match advice {
-            Advice::GoOn => return,
-            Advice::Pause => {}
-            Advice::Refresh => {
+            RetryAction::Continue => return,
+            RetryAction::Pause => {}
+            RetryAction::Refresh => {
                 entry.stale_view = Some(self.cluster.view().version);
                 entry.queue.note_usable(false);
             }
         }
-        entry.lane.pause_until(clock::monotonic() + entry.backoff.pause());
-        if advice == Advice::Refresh {
+        entry.lane.pause_until(clock::monotonic() + entry.backoff.next_delay());
+        if advice == RetryAction::Refresh {
             self.refresh();
         }
     }
@@ -304,15 +304,15 @@ impl Sender {
                 view.leader(&queue.topic, queue.partition.0).is_some_and(|(leader, _)| leader == node);
             if routed_there && !entry.lane.is_empty() {
                 entry.lane.note_failure(&reason);
-                advice = Advice::Refresh;
+                advice = RetryAction::Refresh;
             }
-            self.follow(index, advice);
-            if advice != Advice::GoOn {
+            self.apply_retry(index, advice);
+            if advice != RetryAction::Continue {
                 self.mark(index);
             }
         }
         let lanes = &self.lanes;
-        self.under_way.retain(|request| request.node != node && lanes[request.lane].lane.stream().is_some());
+        self.in_flight.retain(|request| request.node != node && lanes[request.lane].lane.stream().is_some());
     }
 
     fn refreshed(&mut self, result: Result<Arc<View>, Attempts>) {
@@ -324,7 +324,7 @@ impl Sender {
                 for entry in &mut self.lanes {
                     entry.lane.note_failure(&reason);
                     if !entry.lane.is_empty() {
-                        entry.lane.pause_until(clock::monotonic() + entry.backoff.pause());
+                        entry.lane.pause_until(clock::monotonic() + entry.backoff.next_delay());
                     }
                 }
             }
@@ -339,7 +339,7 @@ impl Sender {
         let mut tickets = Vec::new();
         for index in 0..self.lanes.len() {
             self.lanes[index].queue.close_open();
-            self.pump(index, now);
+            self.advance(index, now);
             tickets.extend(self.lanes[index].lane.watch());
         }
         tickets
@@ -354,23 +354,23 @@ impl Sender {
         }
     }
 
-    fn pump_dirty(&mut self) {
+    fn advance_dirty(&mut self) {
         let now = clock::monotonic();
         for index in std::mem::take(&mut self.dirty) {
             self.lanes[index].dirty = false;
-            self.pump(index, now);
+            self.advance(index, now);
         }
     }
 
     /// Advances one lane: takes its queued batches, expires old ones, sends what it can, and sets its timer.
-    fn pump(&mut self, index: usize, now: Instant) {
-        let gathering_since = self.take_gathered(index, now);
-        let Entry { lane, queue, .. } = &mut self.lanes[index];
+    fn advance(&mut self, index: usize, now: Instant) {
+        let gathering_since = self.take_queued(index, now);
+        let LaneEntry { lane, queue, .. } = &mut self.lanes[index];
         if !self.stalls.throttled_at.is_empty()
             && let Some((leader, _)) = self.cluster.view().leader(&queue.topic, queue.partition.0)
             && let Some(at) = self.stalls.throttled_at.get(&leader)
         {
-            lane.count_time_from(*at);
+            lane.restart_timeouts(*at);
         }
         lane.expire(now);
         self.check_stall(index, now);
@@ -391,7 +391,7 @@ impl Sender {
     }
 
     /// Moves ready batches from the queue to the lane. Returns the start time of the batch that stays open, if any.
-    fn take_gathered(&mut self, index: usize, now: Instant) -> Option<Instant> {
+    fn take_queued(&mut self, index: usize, now: Instant) -> Option<Instant> {
         let linger = self.linger(index);
         let entry = &mut self.lanes[index];
         let config = &self.shared.config;
@@ -411,9 +411,9 @@ impl Sender {
 
     /// Returns how long a partial batch waits for more records, or `None` if it waits until a response arrives.
     fn linger(&self, index: usize) -> Option<Duration> {
-        let (config, Entry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
-        let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.under_way.wait(node));
-        let has_room = if by_backlog.is_zero() { lane.has_room() } else { lane.is_empty() };
+        let (config, LaneEntry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
+        let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.in_flight.wait(node));
+        let has_room = if by_backlog.is_zero() { lane.can_accept() } else { lane.is_empty() };
         has_room.then(|| config.linger.max(by_backlog.min(config.delivery_timeout / 4)))
     }
 
@@ -421,7 +421,7 @@ impl Sender {
         match self.identity.filter(|identity| self.lanes[index].identity != Some(*identity)) {
             Some(identity) => {
                 self.lanes[index].identity = Some(identity);
-                self.lanes[index].lane.identify(identity);
+                self.lanes[index].lane.set_identity(identity);
             }
             None => self.ask_identity(),
         }
@@ -440,7 +440,7 @@ impl Sender {
             if !stale {
                 // Even the refreshed view has no leader, so refresh again after a backoff.
                 entry.stale_view = Some(view.version);
-                entry.lane.pause_until(clock::monotonic() + entry.backoff.pause());
+                entry.lane.pause_until(clock::monotonic() + entry.backoff.next_delay());
                 entry.lane.note_failure(NO_LEADER);
                 return None;
             }
@@ -461,7 +461,7 @@ impl Sender {
         let id = StreamId(self.next_id);
         let (requests, receiver) = mpsc::unbounded_channel();
         self.streams.insert(node, Stream { id, up: false, dialled_at: clock::monotonic(), requests });
-        match self.cluster.connections.stub(Use::Requests, address) {
+        match self.cluster.connections.stub(Purpose::Requests, address) {
             Ok(stub) => {
                 tokio::spawn(stream::run(stub, node, id, receiver, self.answers.clone()));
             }
@@ -477,8 +477,8 @@ impl Sender {
         let queue = &self.lanes[index].queue;
         self.next_id += 1;
         let correlation_id = self.next_id;
-        self.under_way.insert(correlation_id, Request { node, lane: index, number: outgoing.number });
-        let timeout = left(outgoing.deadline).unwrap_or(Duration::from_millis(1));
+        self.in_flight.insert(correlation_id, Request { node, lane: index, number: outgoing.number });
+        let timeout = time_left(outgoing.deadline).unwrap_or(Duration::from_millis(1));
         let request = api::ProduceRequest {
             correlation_id,
             topic: queue.topic.to_string(),
@@ -512,7 +512,7 @@ impl Sender {
             let reason = format!("node {node} did not answer, and node {leader} leads now");
             entry.lane.stream_lost(id, &reason);
             entry.stall_check_at = None;
-            self.under_way.remove_lane(index);
+            self.in_flight.remove_lane(index);
             return;
         }
         if entry.stall_check_at.is_none_or(|at| at <= now) {
@@ -543,7 +543,7 @@ impl Sender {
         let (config, linger) = (&self.shared.config, self.linger(index));
         let entry = &mut self.lanes[index];
         let gathering = gathering_since.map(|since| match linger {
-            Some(linger) => (since + linger).min(now + LOOK_AGAIN).max(since + config.linger),
+            Some(linger) => (since + linger).min(now + RECHECK_INTERVAL).max(since + config.linger),
             None => since + config.delivery_timeout,
         });
         let at = [entry.lane.wake_at(), gathering, entry.stall_check_at].into_iter().flatten().min();
@@ -574,7 +574,7 @@ impl Sender {
         if std::mem::replace(&mut self.identifying, true) {
             return;
         }
-        tokio::spawn(identify(self.cluster.clone(), self.answers.clone()));
+        tokio::spawn(fetch_producer_id(self.cluster.clone(), self.answers.clone()));
     }
 
     fn idle(&self) -> bool {

@@ -92,7 +92,7 @@ impl Mock {
         self.stops.lock()[node as usize - 1].take();
     }
 
-    pub fn order(&self, faults: impl IntoIterator<Item = Fault>) {
+    pub fn inject(&self, faults: impl IntoIterator<Item = Fault>) {
         self.shared.state.lock().faults.extend(faults);
     }
 

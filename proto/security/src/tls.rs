@@ -98,7 +98,7 @@ pub fn without_prefix(error: io::Error) -> io::Error {
 /// Returns whether [`connect`] failed as it does at a listener without TLS, which closes the connection or replies in
 /// its own protocol.
 #[must_use]
-pub fn is_unspoken(error: &io::Error) -> bool {
+pub fn is_plaintext_listener(error: &io::Error) -> bool {
     let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());
     matches!(of_tls, Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)))
         || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)

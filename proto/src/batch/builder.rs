@@ -123,7 +123,7 @@ impl Builder {
         let mut batch = self.writer.into_bytes();
         let mut codec = self.codec;
         if codec != Codec::None {
-            let packed = compression::pack_at(codec, self.level, &batch[HEADER_BYTES..]);
+            let packed = compression::compress_at(codec, self.level, &batch[HEADER_BYTES..]);
             if packed.len() < batch.len() - HEADER_BYTES {
                 batch.truncate(HEADER_BYTES);
                 batch.extend_from_slice(&packed);

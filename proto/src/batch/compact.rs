@@ -33,7 +33,7 @@ pub enum Left {
 /// [`BatchError::Record`] if a record cannot be parsed. The caller should then keep the whole batch.
 pub fn rewritten(view: &BatchView, mut keep: impl FnMut(&Record<'_>) -> bool) -> Result<Left, BatchError> {
     let header = *view.header();
-    let unpacked = view.unpacked();
+    let unpacked = view.decompressed();
     let mut kept = vec![0; HEADER_BYTES];
     let mut record_count = 0;
     let mut max_timestamp: Option<Timestamp> = None;
@@ -55,14 +55,14 @@ pub fn rewritten(view: &BatchView, mut keep: impl FnMut(&Record<'_>) -> bool) ->
     }
     let codec = header.attributes.codec()?;
     if codec != Codec::None {
-        let packed = compression::pack(codec, &kept[HEADER_BYTES..]);
+        let packed = compression::compress(codec, &kept[HEADER_BYTES..]);
         kept.truncate(HEADER_BYTES);
         kept.extend_from_slice(&packed);
     }
     match u32::try_from(kept.len()) {
         Ok(batch_bytes) if batch_bytes <= BATCH_BYTES_MAX => {
             let header = BatchHeader { batch_bytes, record_count, max_timestamp, ..header };
-            Ok(Left::Some(summed(header, kept)))
+            Ok(Left::Some(with_checksum(header, kept)))
         }
         Ok(_) | Err(_) => Ok(Left::Everything),
     }
@@ -78,11 +78,11 @@ pub fn emptied(header: &BatchHeader) -> Bytes {
     let max_timestamp = if is_log_append_time { header.max_timestamp } else { header.base_timestamp };
     let batch_bytes = u32::try_from(HEADER_BYTES).expect("a header is small");
     let header = BatchHeader { batch_bytes, attributes, record_count: 0, max_timestamp, ..*header };
-    summed(header, vec![0; HEADER_BYTES])
+    with_checksum(header, vec![0; HEADER_BYTES])
 }
 
 /// Writes the header, with a new checksum, into the space before the records in `batch`.
-fn summed(mut header: BatchHeader, mut batch: Vec<u8>) -> Bytes {
+fn with_checksum(mut header: BatchHeader, mut batch: Vec<u8>) -> Bytes {
     batch[..HEADER_BYTES].copy_from_slice(&header.encode());
     header.crc = crc32c::crc32c(&batch[CRC_FROM..]);
     batch[..HEADER_BYTES].copy_from_slice(&header.encode());

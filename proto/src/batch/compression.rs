@@ -11,32 +11,32 @@ use crate::cursor::Reader;
 use std::io::{Read, Write};
 
 /// Compresses `records` at the default level. It cannot fail, because the codecs write to memory.
-pub(super) fn pack(codec: Codec, records: &[u8]) -> Vec<u8> {
-    pack_at(codec, None, records)
+pub(super) fn compress(codec: Codec, records: &[u8]) -> Vec<u8> {
+    compress_at(codec, None, records)
 }
 
 /// Compresses `records` at `level`, or at the nearest level that the codec supports.
-pub(super) fn pack_at(codec: Codec, level: Option<i32>, records: &[u8]) -> Vec<u8> {
+pub(super) fn compress_at(codec: Codec, level: Option<i32>, records: &[u8]) -> Vec<u8> {
     let packed = match codec {
         Codec::None => Ok(records.to_vec()),
-        Codec::Gzip => pack_gzip(records, level),
-        Codec::Snappy => pack_snappy(records),
-        Codec::Lz4 => pack_lz4(records),
+        Codec::Gzip => compress_gzip(records, level),
+        Codec::Snappy => compress_snappy(records),
+        Codec::Lz4 => compress_lz4(records),
         Codec::Zstd => zstd::bulk::compress(records, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)),
     };
     packed.expect("packing into memory cannot fail")
 }
 
-/// Decompresses the output of [`pack`] or of another Kafka client, to at most `bytes_max`.
+/// Decompresses the output of [`compress`] or of another Kafka client, to at most `bytes_max`.
 ///
 /// # Errors
 /// [`BatchError::Unpack`] if the input is not in `codec`'s format, or [`BatchError::UnpackedTooLarge`] beyond the
 /// limit.
-pub(super) fn unpack(codec: Codec, packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
+pub(super) fn decompress(codec: Codec, packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let unpacked = match codec {
         Codec::None => packed.to_vec(),
         Codec::Gzip => read_capped(codec, flate2::read::MultiGzDecoder::new(packed), packed, bytes_max)?,
-        Codec::Snappy => unpack_snappy(packed, bytes_max)?,
+        Codec::Snappy => decompress_snappy(packed, bytes_max)?,
         Codec::Lz4 => read_capped(codec, lz4_flex::frame::FrameDecoder::new(packed), packed, bytes_max)?,
         Codec::Zstd => {
             // The decoder reserves address space for the frame's window (at most 128 MiB). Actual memory use grows with
@@ -55,7 +55,7 @@ fn read_capped(
     packed: &[u8],
     bytes_max: usize,
 ) -> Result<Vec<u8>, BatchError> {
-    let guess = packed.len().saturating_mul(UNPACKED_GUESS).min(bytes_max);
+    let guess = packed.len().saturating_mul(RATIO_GUESS).min(bytes_max);
     let mut unpacked = Vec::with_capacity(guess);
     // Read one byte beyond the limit, to distinguish output that is too large from output that just fits.
     let cap = (bytes_max as u64).saturating_add(1);
@@ -67,14 +67,14 @@ fn too_large(codec: Codec, bytes_max: usize) -> BatchError {
     BatchError::UnpackedTooLarge { codec, max: bytes_max as u64 }
 }
 
-fn pack_gzip(records: &[u8], level: Option<i32>) -> std::io::Result<Vec<u8>> {
+fn compress_gzip(records: &[u8], level: Option<i32>) -> std::io::Result<Vec<u8>> {
     let level = level.map(|level| flate2::Compression::new(level.clamp(1, 9).unsigned_abs()));
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level.unwrap_or_default());
     encoder.write_all(records)?;
     encoder.finish()
 }
 
-fn pack_lz4(records: &[u8]) -> std::io::Result<Vec<u8>> {
+fn compress_lz4(records: &[u8]) -> std::io::Result<Vec<u8>> {
     // Kafka's Java client reads only independent blocks.
     let info = lz4_flex::frame::FrameInfo::new()
         .block_mode(lz4_flex::frame::BlockMode::Independent)
@@ -84,7 +84,7 @@ fn pack_lz4(records: &[u8]) -> std::io::Result<Vec<u8>> {
     encoder.finish().map_err(std::io::Error::from)
 }
 
-fn pack_snappy(records: &[u8]) -> std::io::Result<Vec<u8>> {
+fn compress_snappy(records: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut packed = Vec::with_capacity(records.len() / 2);
     packed.extend_from_slice(&XERIAL_MAGIC);
     packed.extend_from_slice(&XERIAL_VERSION.to_be_bytes());
@@ -100,10 +100,10 @@ fn pack_snappy(records: &[u8]) -> std::io::Result<Vec<u8>> {
 
 /// Decompresses snappy in xerial's framing, as Java and librdkafka write it, or as one raw block, as some other clients
 /// do.
-fn unpack_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
+fn decompress_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let mut unpacked = Vec::new();
     let Some(framed) = packed.strip_prefix(&XERIAL_MAGIC) else {
-        unpack_snappy_block(packed, bytes_max, &mut unpacked)?;
+        decompress_snappy_block(packed, bytes_max, &mut unpacked)?;
         return Ok(unpacked);
     };
     let malformed = |_| BatchError::Unpack { codec: Codec::Snappy };
@@ -113,13 +113,13 @@ fn unpack_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError>
     while !reader.is_empty() {
         let size = u32::from_be_bytes(reader.array().map_err(malformed)?);
         let block = reader.bytes(size as usize).map_err(malformed)?;
-        unpack_snappy_block(block, bytes_max, &mut unpacked)?;
+        decompress_snappy_block(block, bytes_max, &mut unpacked)?;
     }
     Ok(unpacked)
 }
 
 /// Appends one raw block's content to `unpacked`.
-fn unpack_snappy_block(block: &[u8], bytes_max: usize, unpacked: &mut Vec<u8>) -> Result<(), BatchError> {
+fn decompress_snappy_block(block: &[u8], bytes_max: usize, unpacked: &mut Vec<u8>) -> Result<(), BatchError> {
     let malformed = BatchError::Unpack { codec: Codec::Snappy };
     let size = snap::raw::decompress_len(block).map_err(|_| malformed)?;
     // Trust the block's declared size only if its bytes could expand that far.
@@ -143,7 +143,7 @@ const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 /// A bound on snappy's expansion ratio. Its best element produces 64 bytes from 3.
 const SNAPPY_EXPANSION_MAX: usize = 32;
 /// The first output allocation, as a multiple of the input size. It is a typical compression ratio for text.
-const UNPACKED_GUESS: usize = 4;
+const RATIO_GUESS: usize = 4;
 
 #[cfg(test)]
 mod tests {
@@ -159,8 +159,8 @@ mod tests {
     fn compressed_records_round_trip() {
         for codec in CODECS {
             for records in [Vec::new(), b"a".to_vec(), text(10), text(20_000)] {
-                let packed = pack(codec, &records);
-                assert_eq!(unpack(codec, &packed, records.len()), Ok(records), "{codec}");
+                let packed = compress(codec, &records);
+                assert_eq!(decompress(codec, &packed, records.len()), Ok(records), "{codec}");
             }
         }
     }
@@ -174,12 +174,12 @@ mod tests {
             (Codec::Lz4, &[0x04, 0x22, 0x4d, 0x18, 0b0110_0000, 0x40]),
         ];
         for (codec, start) in starts {
-            assert!(pack(codec, &text(100)).starts_with(start), "{codec}");
+            assert!(compress(codec, &text(100)).starts_with(start), "{codec}");
         }
         // Xerial: the magic, version 1, compatible version 1, and then the size and one block of 4 literal bytes.
         let xerial = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\0\0\0\x06\x04\x0cabcd";
-        assert_eq!(pack(Codec::Snappy, b"abcd"), xerial);
-        assert_eq!(unpack(Codec::Snappy, xerial, 4), Ok(b"abcd".to_vec()));
+        assert_eq!(compress(Codec::Snappy, b"abcd"), xerial);
+        assert_eq!(decompress(Codec::Snappy, xerial, 4), Ok(b"abcd".to_vec()));
     }
 
     #[test]
@@ -187,14 +187,14 @@ mod tests {
         // 8 MiB of zeros compress to a few kilobytes.
         let bomb = vec![0; 8 << 20];
         for codec in CODECS {
-            let packed = pack(codec, &bomb);
+            let packed = compress(codec, &bomb);
             let max = bomb.len() as u64 - 1;
             assert_eq!(
-                unpack(codec, &packed, bomb.len() - 1),
+                decompress(codec, &packed, bomb.len() - 1),
                 Err(BatchError::UnpackedTooLarge { codec, max }),
                 "{codec}"
             );
-            assert!(unpack(codec, &packed, bomb.len()).is_ok(), "{codec}");
+            assert!(decompress(codec, &packed, bomb.len()).is_ok(), "{codec}");
         }
     }
 
@@ -208,23 +208,26 @@ mod tests {
     #[test]
     fn a_snappy_block_without_framing_is_read() {
         let packed = snap::raw::Encoder::new().compress_vec(b"hello hello hello").unwrap();
-        assert_eq!(unpack(Codec::Snappy, &packed, 100), Ok(b"hello hello hello".to_vec()));
+        assert_eq!(decompress(Codec::Snappy, &packed, 100), Ok(b"hello hello hello".to_vec()));
     }
 
     #[test]
     fn a_snappy_block_with_an_impossible_size_is_rejected() {
         // The block declares 2^32 - 1 bytes in a varint, and has no content.
         let claim = [0xff, 0xff, 0xff, 0xff, 0x0f];
-        assert_eq!(unpack(Codec::Snappy, &claim, 64 << 20), Err(BatchError::Unpack { codec: Codec::Snappy }));
+        assert_eq!(
+            decompress(Codec::Snappy, &claim, 64 << 20),
+            Err(BatchError::Unpack { codec: Codec::Snappy })
+        );
     }
 
     #[test]
     fn a_truncated_stream_is_rejected() {
         let records = text(1000);
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Zstd] {
-            let packed = pack(codec, &records);
+            let packed = compress(codec, &records);
             let cut = &packed[..packed.len() - 1];
-            assert_eq!(unpack(codec, cut, 1 << 20), Err(BatchError::Unpack { codec }), "{codec}");
+            assert_eq!(decompress(codec, cut, 1 << 20), Err(BatchError::Unpack { codec }), "{codec}");
         }
     }
 }

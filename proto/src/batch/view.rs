@@ -2,7 +2,7 @@
 
 use super::record::Records;
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, check_crc, compression};
-use crate::limits::BATCH_UNPACKED_BYTES_MAX;
+use crate::limits::BATCH_DECOMPRESSED_BYTES_MAX;
 use bytes::Bytes;
 
 /// A verified and decompressed batch. Its records are borrowed views, and [`BatchView::share`] turns a part of one into
@@ -11,12 +11,12 @@ use bytes::Bytes;
 pub struct BatchView {
     header: BatchHeader,
     /// The decompressed bytes after the header.
-    unpacked: Bytes,
+    decompressed: Bytes,
 }
 
 impl BatchView {
     /// Verifies the checksum of `batch`, which must hold exactly one batch, and decompresses it to at most
-    /// [`BATCH_UNPACKED_BYTES_MAX`]. The records are validated as they are read.
+    /// [`BATCH_DECOMPRESSED_BYTES_MAX`]. The records are validated as they are read.
     ///
     /// # Errors
     /// Fails like [`check_crc`], or if the records cannot be decompressed.
@@ -27,9 +27,9 @@ impl BatchView {
             Codec::None => packed,
             // A compacted batch may have no records, and then nothing to decompress.
             _ if header.record_count == 0 && packed.is_empty() => packed,
-            codec => compression::unpack(codec, &packed, BATCH_UNPACKED_BYTES_MAX)?.into(),
+            codec => compression::decompress(codec, &packed, BATCH_DECOMPRESSED_BYTES_MAX)?.into(),
         };
-        Ok(Self { header, unpacked })
+        Ok(Self { header, decompressed: unpacked })
     }
 
     /// Returns the decoded header.
@@ -40,19 +40,19 @@ impl BatchView {
 
     /// Returns the size of the records after decompression.
     #[must_use]
-    pub fn unpacked_bytes(&self) -> usize {
-        self.unpacked.len()
+    pub fn decompressed_bytes(&self) -> usize {
+        self.decompressed.len()
     }
 
     /// Returns the decompressed bytes after the header.
-    pub(super) fn unpacked(&self) -> &[u8] {
-        &self.unpacked
+    pub(super) fn decompressed(&self) -> &[u8] {
+        &self.decompressed
     }
 
     /// Returns an iterator over the records, which ends after the first error.
     #[must_use]
     pub fn records(&self) -> Records<'_> {
-        Records::new(&self.header, &self.unpacked)
+        Records::new(&self.header, &self.decompressed)
     }
 
     /// Returns a key, value or header value of one of this batch's records as shared bytes, without a copy.
@@ -61,6 +61,6 @@ impl BatchView {
     /// Panics if `part` does not point into this batch's records.
     #[must_use]
     pub fn share(&self, part: &[u8]) -> Bytes {
-        self.unpacked.slice_ref(part)
+        self.decompressed.slice_ref(part)
     }
 }

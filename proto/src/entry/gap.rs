@@ -58,7 +58,7 @@ impl Gap {
     ///
     /// # Panics
     /// Panics if `entry` does not directly follow the gap.
-    pub fn take(&mut self, entry: &EntryHeader) -> bool {
+    pub fn try_extend(&mut self, entry: &EntryHeader) -> bool {
         assert_eq!(entry.id.index, self.up_to(), "the entry's index must follow the gap");
         assert_eq!(entry.base_offset, self.next_offset(), "the entry's offset must follow the gap");
         let Some(offsets) = self.offsets.checked_add(entry.record_count) else { return false };
@@ -238,7 +238,7 @@ mod tests {
         }
         for some in 1..=entries.len() {
             let mut gap = Gap::of(&entries[0]);
-            assert!(entries[1..some].iter().all(|entry| gap.take(entry)));
+            assert!(entries[1..some].iter().all(|entry| gap.try_extend(entry)));
             let (header, bytes) = gap.frame();
             assert_eq!(EntryHeader::verify(&bytes), Ok(header));
             assert_eq!((header.id, header.next_offset()), (entries[0].id, gap.next_offset()));
@@ -256,10 +256,10 @@ mod tests {
     fn a_gap_is_limited_to_one_term_and_a_maximum_of_runs() {
         let mut gap = Gap::of(&dropped(1, 0, 1));
         let other = EntryHeader { id: EntryId::new(Term(3), Index(2)), ..dropped(2, 1, 1) };
-        assert!(!gap.take(&other));
+        assert!(!gap.try_extend(&other));
         let (mut index, mut offset) = (2, 1);
         let mut push = |gap: &mut Gap, count| {
-            let took = gap.take(&dropped(index, offset, count));
+            let took = gap.try_extend(&dropped(index, offset, count));
             if took {
                 index += 1;
                 offset += u64::from(count);
@@ -276,7 +276,7 @@ mod tests {
         let mut wide = Gap::of(&dropped(1, 0, BATCH_RECORDS_MAX));
         let took = (1..5000).take_while(|nth| {
             let base = nth * u64::from(BATCH_RECORDS_MAX);
-            wide.take(&dropped(1 + nth, base, BATCH_RECORDS_MAX))
+            wide.try_extend(&dropped(1 + nth, base, BATCH_RECORDS_MAX))
         });
         assert_eq!(took.count(), 4094, "offsets fit 32 bits");
     }

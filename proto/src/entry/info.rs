@@ -161,7 +161,7 @@ pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
 /// Returns whether the bytes start with an entry that has a valid checksum, even one from a newer version. An error
 /// from [`decode_run`] for that entry then does not indicate corruption.
 #[must_use]
-pub fn begins_whole(bytes: &[u8]) -> bool {
+pub fn starts_with_intact_entry(bytes: &[u8]) -> bool {
     let u32_at = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     if bytes.len() < HEADER_BYTES {
         return false;

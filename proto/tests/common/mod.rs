@@ -34,7 +34,7 @@ pub fn config(cases: u32) -> Config {
 }
 
 /// Computes CRC-32C bit by bit from its polynomial.
-pub fn crc32c_dumb(bytes: &[u8]) -> u32 {
+pub fn crc32c_naive(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| crc >> 1 ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 })
     })
@@ -42,7 +42,7 @@ pub fn crc32c_dumb(bytes: &[u8]) -> u32 {
 
 /// Encodes a varint from its definition: 0, -1, 1, -2, 2 ... become 0, 1, 2, 3, 4 ..., in base 128 with the lowest
 /// digit first.
-pub fn varint_dumb(value: i128) -> Vec<u8> {
+pub fn varint_naive(value: i128) -> Vec<u8> {
     let mut rest = if value < 0 { -value * 2 - 1 } else { value * 2 };
     let mut digits = Vec::new();
     loop {

@@ -7,9 +7,9 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod fault_injection;
 mod faults;
-mod mischief;
-mod moving;
+mod reassignment;
 mod world;
 
 use faults::Faults;
@@ -30,9 +30,9 @@ fn from_environment(name: &str) -> Option<u64> {
 }
 
 /// Prints the seed if the test panics while it runs.
-struct Announce(u64);
+struct SeedReporter(u64);
 
-impl Drop for Announce {
+impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("\nfailing seed: RAFT_MODEL_SEED={} cargo test -p raftline-raft --test model", self.0);
@@ -41,7 +41,7 @@ impl Drop for Announce {
 }
 
 fn run(seed: u64, faults: Faults, verbose: bool) -> support::checker::Marks {
-    let announce = Announce(seed);
+    let announce = SeedReporter(seed);
     let mut world = World::new(seed, faults, verbose);
     // At a faster pace, less virtual time yields as many events.
     let scale = |us: u64| if world.pace() == 1 { us } else { us / 3 };

@@ -1,7 +1,7 @@
 //! A simulated group with disks, a network and a clock, all determined by one seed.
 
 use crate::faults::{Faults, Random};
-use crate::moving::Placement;
+use crate::reassignment::Placement;
 use crate::support::checker::Checker;
 use crate::support::disk::Disk;
 use crate::support::replica::{Done, Event, Replica, Wire};
@@ -14,11 +14,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// The heartbeat interval. The next constant is the heartbeat timeout.
-const ALIVE_US: u64 = 100_000;
-const LAPSE_US: u64 = 1_000_000;
+const HEARTBEAT_INTERVAL_US: u64 = 100_000;
+const HEARTBEAT_TIMEOUT_US: u64 = 1_000_000;
 
 #[derive(Debug)]
-pub enum Happening {
+pub enum WorldEvent {
     Deliver(Wire),
     SendAlive { node: usize, boot: u64 },
     Alive { from: usize, to: usize, boot: u64 },
@@ -59,7 +59,7 @@ pub struct World {
     pub faults: Faults,
     pub nodes: Vec<Node>,
     heap: BinaryHeap<Reverse<(u64, u64, u64)>>,
-    happenings: BTreeMap<u64, Happening>,
+    events: BTreeMap<u64, WorldEvent>,
     sequence: u64,
     /// The directed links that drop all messages.
     pub cut: BTreeSet<(usize, usize)>,
@@ -134,7 +134,7 @@ impl World {
             faults,
             nodes,
             heap: BinaryHeap::new(),
-            happenings: BTreeMap::new(),
+            events: BTreeMap::new(),
             sequence: 0,
             cut: BTreeSet::new(),
             arrivals: BTreeMap::new(),
@@ -146,16 +146,16 @@ impl World {
         };
         for node in 0..world.nodes.len() {
             let late = world.random.below(50_000);
-            world.after(late, Happening::Restart { node, boot: 0 });
+            world.after(late, WorldEvent::Restart { node, boot: 0 });
         }
-        world.after(world.faults.propose_every_us, Happening::Propose);
-        world.again(world.faults.crash_every_us, Happening::Crash);
-        world.again(world.faults.partition_every_us, Happening::Partition);
-        world.again(world.faults.full_every_us, Happening::Full);
-        world.again(world.faults.trim_every_us, Happening::Trim);
-        world.again(world.faults.transfer_every_us, Happening::Transfer);
-        world.again(world.faults.change_every_us, Happening::Change);
-        world.again(world.faults.move_every_us, Happening::Move);
+        world.after(world.faults.propose_every_us, WorldEvent::Propose);
+        world.again(world.faults.crash_every_us, WorldEvent::Crash);
+        world.again(world.faults.partition_every_us, WorldEvent::Partition);
+        world.again(world.faults.full_every_us, WorldEvent::Full);
+        world.again(world.faults.trim_every_us, WorldEvent::Trim);
+        world.again(world.faults.transfer_every_us, WorldEvent::Transfer);
+        world.again(world.faults.change_every_us, WorldEvent::Change);
+        world.again(world.faults.move_every_us, WorldEvent::Move);
         world
     }
 
@@ -163,14 +163,14 @@ impl World {
         self.faults.pace
     }
 
-    pub fn after(&mut self, delay_us: u64, happening: Happening) {
+    pub fn after(&mut self, delay_us: u64, happening: WorldEvent) {
         self.sequence += 1;
         let tie = self.random.next();
         self.heap.push(Reverse((self.now + delay_us, tie, self.sequence)));
-        self.happenings.insert(self.sequence, happening);
+        self.events.insert(self.sequence, happening);
     }
 
-    pub fn again(&mut self, every_us: Option<u64>, happening: Happening) {
+    pub fn again(&mut self, every_us: Option<u64>, happening: WorldEvent) {
         if let (Some(every_us), false) = (every_us, self.calm) {
             let delay = every_us / 2 + self.random.below(every_us);
             self.after(delay, happening);
@@ -184,13 +184,13 @@ impl World {
             }
             self.heap.pop();
             self.now = at;
-            let happening = self.happenings.remove(&sequence).expect("queued with the heap");
-            self.happen(happening);
+            let happening = self.events.remove(&sequence).expect("queued with the heap");
+            self.dispatch(happening);
         }
         self.now = until;
     }
 
-    pub fn say(&self, text: impl FnOnce() -> String) {
+    pub fn trace(&self, text: impl FnOnce() -> String) {
         if self.verbose {
             eprintln!("{:>12} {}", self.now, text());
         }
@@ -200,75 +200,78 @@ impl World {
         self.nodes[node].running && self.nodes[node].boot == boot
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn dispatch(&mut self, happening: WorldEvent) {
         match happening {
-            Happening::Deliver(wire) => {
+            WorldEvent::Deliver(wire) => {
                 let (from, to) = (place(wire.from), place(wire.to));
                 if self.nodes[to].running && !self.cut.contains(&(from, to)) {
                     let taken = wire.entries.len();
                     self.handle(to, &Event::Wire(wire), taken);
                 }
             }
-            Happening::SendAlive { node, boot } => {
+            WorldEvent::SendAlive { node, boot } => {
                 if self.is_current(node, boot) {
-                    self.send_alive(node, boot);
-                    self.look_for_lapses(node);
-                    self.after(ALIVE_US / self.faults.pace, Happening::SendAlive { node, boot });
+                    self.send_heartbeats(node, boot);
+                    self.check_heartbeat_timeouts(node);
+                    self.after(
+                        HEARTBEAT_INTERVAL_US / self.faults.pace,
+                        WorldEvent::SendAlive { node, boot },
+                    );
                 }
             }
-            Happening::Alive { from, to, boot } => {
+            WorldEvent::Alive { from, to, boot } => {
                 if self.nodes[to].running && !self.cut.contains(&(from, to)) {
-                    self.hear_alive(from, to, boot);
+                    self.receive_heartbeat(from, to, boot);
                 }
             }
-            Happening::Synced { node, boot, count } => {
+            WorldEvent::Synced { node, boot, count } => {
                 if self.is_current(node, boot) {
                     self.nodes[node].syncing = false;
                     self.handle(node, &Event::Synced(count), 0);
                 }
             }
-            Happening::Saved { node, boot } => {
+            WorldEvent::Saved { node, boot } => {
                 if self.is_current(node, boot) {
                     self.handle(node, &Event::Saved, 0);
                 }
             }
-            Happening::Wake { node, boot } => {
+            WorldEvent::Wake { node, boot } => {
                 if self.is_current(node, boot) {
                     self.nodes[node].wake_at = None;
                     self.handle(node, &Event::Tick, 0);
                 }
             }
-            Happening::Restart { node, boot } => {
+            WorldEvent::Restart { node, boot } => {
                 if !self.nodes[node].running && self.nodes[node].boot == boot {
                     self.restart(node);
                 }
             }
             // Ignore faults and proposals that were scheduled before the calm phase.
-            Happening::Propose
-            | Happening::Crash
-            | Happening::CrashOne { .. }
-            | Happening::Partition
-            | Happening::Full
-            | Happening::Trim
-            | Happening::Transfer
-            | Happening::Change
-            | Happening::Move
+            WorldEvent::Propose
+            | WorldEvent::Crash
+            | WorldEvent::CrashOne { .. }
+            | WorldEvent::Partition
+            | WorldEvent::Full
+            | WorldEvent::Trim
+            | WorldEvent::Transfer
+            | WorldEvent::Change
+            | WorldEvent::Move
                 if self.calm => {}
-            Happening::Propose => self.propose_somewhere(),
-            Happening::CrashOne { node, boot } => {
+            WorldEvent::Propose => self.propose_somewhere(),
+            WorldEvent::CrashOne { node, boot } => {
                 if self.is_current(node, boot) {
                     self.crash(node);
                 }
             }
-            Happening::Refused { by, boot, to } => self.see_crash(by, boot, to),
-            Happening::Crash => self.crash_one(),
-            Happening::Partition => self.partition(),
-            Happening::Full => self.fill_or_empty_a_disk(),
-            Happening::Trim => self.trim_one(),
-            Happening::Transfer => self.transfer_one(),
-            Happening::Change => self.change_members(),
-            Happening::Move => self.move_replicas(),
-            Happening::Settled { wish, term } => self.settled(wish, term),
+            WorldEvent::Refused { by, boot, to } => self.see_crash(by, boot, to),
+            WorldEvent::Crash => self.crash_one(),
+            WorldEvent::Partition => self.partition(),
+            WorldEvent::Full => self.fill_or_empty_a_disk(),
+            WorldEvent::Trim => self.trim_one(),
+            WorldEvent::Transfer => self.transfer_one(),
+            WorldEvent::Change => self.change_members(),
+            WorldEvent::Move => self.move_replicas(),
+            WorldEvent::Settled { wish, term } => self.settled(wish, term),
         }
     }
 
@@ -277,15 +280,15 @@ impl World {
         if !self.has_replica(node) {
             return;
         }
-        self.say(|| format!("node {}: {event:?}", node + 1));
+        self.trace(|| format!("node {}: {event:?}", node + 1));
         let now = Monotonic(self.now);
         let done = self.nodes[node].replica.handle(now, event);
-        self.carry_on(node, done, taken);
+        self.process_outputs(node, done, taken);
     }
 
-    pub fn carry_on(&mut self, node: usize, done: Done, taken: usize) {
+    pub fn process_outputs(&mut self, node: usize, done: Done, taken: usize) {
         for output in &done.outputs {
-            self.say(|| format!("        {}> {output:?}", node + 1));
+            self.trace(|| format!("        {}> {output:?}", node + 1));
         }
         let all: Vec<&Replica> = self.nodes.iter().map(|node| &node.replica).collect();
         self.checker.after(&self.nodes[node].replica, &done, taken, &all);
@@ -301,41 +304,41 @@ impl World {
             let longest = 1 + self.random.below(30_000);
             let moment = self.random.below(longest) / self.faults.pace;
             let boot = self.nodes[node].boot;
-            self.after(moment, Happening::CrashOne { node, boot });
+            self.after(moment, WorldEvent::CrashOne { node, boot });
         }
         self.pursue(node);
-        self.attend(node);
+        self.schedule_disk_and_timer(node);
     }
 
     /// Schedules the node's pending disk completions and its timer.
-    fn attend(&mut self, node: usize) {
+    fn schedule_disk_and_timer(&mut self, node: usize) {
         let boot = self.nodes[node].boot;
         let unsynced = self.nodes[node].replica.disk.unsynced();
         if unsynced > 0 && !self.nodes[node].syncing {
             self.nodes[node].syncing = true;
             let slowest = if self.calm { 1_000 } else { self.faults.sync_us_max };
             let delay = 20 + self.random.below(slowest);
-            self.after(delay, Happening::Synced { node, boot, count: unsynced });
+            self.after(delay, WorldEvent::Synced { node, boot, count: unsynced });
         }
         // Each hard state gets its own completion, in order.
         let saving = self.nodes[node].replica.disk.saving.len();
         for _ in self.queued_saves(node, boot)..saving {
             let slowest = if self.calm { 1_000 } else { self.faults.save_us_max };
             let delay = 20 + self.random.below(slowest);
-            self.after(delay, Happening::Saved { node, boot });
+            self.after(delay, WorldEvent::Saved { node, boot });
         }
         if let Some(deadline) = self.nodes[node].replica.raft.deadline() {
             let at = deadline.0.max(self.now + 1);
             if self.nodes[node].wake_at.is_none_or(|scheduled| at < scheduled) {
                 self.nodes[node].wake_at = Some(at);
-                self.after(at - self.now, Happening::Wake { node, boot });
+                self.after(at - self.now, WorldEvent::Wake { node, boot });
             }
         }
     }
 
     fn queued_saves(&self, node: usize, boot: u64) -> usize {
-        let is_save = |happening: &&Happening| matches!(happening, Happening::Saved { node: n, boot: b } if *n == node && *b == boot);
-        self.happenings.values().filter(is_save).count()
+        let is_save = |happening: &&WorldEvent| matches!(happening, WorldEvent::Saved { node: n, boot: b } if *n == node && *b == boot);
+        self.events.values().filter(is_save).count()
     }
 
     fn delay(&mut self) -> u64 {
@@ -351,12 +354,12 @@ impl World {
             return;
         }
         if !self.calm && self.random.chance(self.faults.drop) {
-            self.say(|| format!("        lost: {:?} to {}", wire.message, wire.to));
+            self.trace(|| format!("        lost: {:?} to {}", wire.message, wire.to));
             return;
         }
         if !self.calm && self.random.chance(self.faults.duplicate) {
             let delay = self.delay();
-            self.after(delay, Happening::Deliver(wire.clone()));
+            self.after(delay, WorldEvent::Deliver(wire.clone()));
         }
         let mut delay = self.delay();
         if self.calm || !self.faults.reorder {
@@ -364,20 +367,20 @@ impl World {
             *latest = (*latest + 1).max(self.now + delay);
             delay = *latest - self.now;
         }
-        self.after(delay, Happening::Deliver(wire));
+        self.after(delay, WorldEvent::Deliver(wire));
     }
 
-    fn send_alive(&mut self, from: usize, boot: u64) {
+    fn send_heartbeats(&mut self, from: usize, boot: u64) {
         for to in (0..self.nodes.len()).filter(|to| *to != from) {
             if !self.calm && self.random.chance(self.faults.drop) {
                 continue;
             }
             let delay = (500 + self.random.below(2_000)) / self.faults.pace;
-            self.after(delay, Happening::Alive { from, to, boot });
+            self.after(delay, WorldEvent::Alive { from, to, boot });
         }
     }
 
-    fn hear_alive(&mut self, from: usize, to: usize, boot: u64) {
+    fn receive_heartbeat(&mut self, from: usize, to: usize, boot: u64) {
         let known = self.nodes[to].heard.insert(from, (self.now, boot, true));
         let peer = NodeId(u32::try_from(from + 1).unwrap());
         match known {
@@ -387,8 +390,8 @@ impl World {
         }
     }
 
-    fn look_for_lapses(&mut self, node: usize) {
-        let (now, lapse) = (self.now, LAPSE_US / self.faults.pace);
+    fn check_heartbeat_timeouts(&mut self, node: usize) {
+        let (now, lapse) = (self.now, HEARTBEAT_TIMEOUT_US / self.faults.pace);
         let mut lapsed = Vec::new();
         for (peer, (at, _, up)) in &mut self.nodes[node].heard {
             if *up && now - *at > lapse {
@@ -402,7 +405,7 @@ impl World {
     }
 
     fn restart(&mut self, place: usize) {
-        self.say(|| format!("node {} starts", place + 1));
+        self.trace(|| format!("node {} starts", place + 1));
         let node = &mut self.nodes[place];
         node.running = true;
         node.boot += 1;
@@ -415,8 +418,8 @@ impl World {
             node.replica.raft.set_ack_wanted(AckWanted::Memory);
         }
         let boot = node.boot;
-        self.happen(Happening::SendAlive { node: place, boot });
-        self.attend(place);
+        self.dispatch(WorldEvent::SendAlive { node: place, boot });
+        self.schedule_disk_and_timer(place);
     }
 
     pub fn pick(&mut self) -> usize {
@@ -438,7 +441,7 @@ impl World {
                 self.propose(node);
             }
         }
-        self.after(self.faults.propose_every_us, Happening::Propose);
+        self.after(self.faults.propose_every_us, WorldEvent::Propose);
     }
 
     fn propose(&mut self, node: usize) {
@@ -463,8 +466,8 @@ impl World {
         let (now, value) = (Monotonic(self.now), self.value);
         let named = membership.clone();
         let (result, done) = self.nodes[node].replica.propose(now, value, bytes, membership);
-        self.say(|| format!("node {}: propose {value} {named:?}: {result:?}", node + 1));
-        self.carry_on(node, done, 0);
+        self.trace(|| format!("node {}: propose {value} {named:?}: {result:?}", node + 1));
+        self.process_outputs(node, done, 0);
         result.is_ok()
     }
 
@@ -475,7 +478,7 @@ impl World {
 
     /// Ends all faults.
     pub fn calm(&mut self) {
-        self.say(|| "calm".to_string());
+        self.trace(|| "calm".to_string());
         self.calm = true;
         self.cut.clear();
         for node in 0..self.nodes.len() {

@@ -6,11 +6,11 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-mod changing;
-mod confirming;
+mod assignment_epochs;
+mod harness;
+mod membership_changes;
+mod random_voters;
+mod read_index;
 mod receivers;
-mod returning;
+mod rejoin;
 mod roles;
-mod tested;
-mod wandering;
-mod wishes;

@@ -31,7 +31,7 @@ impl Stage {
         running.map(|(node, actor)| (*node, actor.replica.raft.role() == Role::Leader)).collect()
     }
 
-    pub fn strike(&mut self, node: NodeId, fault: DiskFault) {
+    pub fn inject_fault(&mut self, node: NodeId, fault: DiskFault) {
         let disk = &mut self.actor(node).replica.disk;
         let (writes, saves) = match fault {
             DiskFault::LostWrites => (0, 0),
@@ -50,17 +50,17 @@ impl Stage {
     }
 
     /// Ends a full-disk or slow-disk fault.
-    pub fn relieve(&mut self, node: NodeId) {
+    pub fn clear_fault(&mut self, node: NodeId) {
         self.actor(node).replica.disk.full = false;
         self.slow = None;
     }
 
     /// Restores all nodes, links and disks, and asserts that timers alone lead to a new entry committing on all
     /// members.
-    pub fn assert_comes_right(&mut self) {
+    pub fn assert_recovers(&mut self) {
         let nodes: Vec<NodeId> = self.replicas.keys().copied().collect();
         for &node in &nodes {
-            self.relieve(node);
+            self.clear_fault(node);
             if !self.actor(node).running {
                 self.start(node);
             }

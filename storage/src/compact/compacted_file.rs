@@ -1,6 +1,6 @@
 //! Writes one compacted segment from unchanged frames, rewritten batches and gaps.
 
-use super::{MadeSegment, Piece, Replaced, TempFiles};
+use super::{InputSegment, OutputSegment, Replaced, TempFiles};
 use crate::disk::{Disk, DiskFile};
 use crate::index::{SparseIndex, batch_time_max};
 use crate::recover::Frame;
@@ -39,7 +39,7 @@ impl<D: Disk> CompactedFile<D> {
     /// Creates an output that starts where `first` starts.
     pub(super) fn new(
         files: &TempFiles<D>,
-        first: &Piece,
+        first: &InputSegment,
         round: u32,
         clean: (Index, Offset),
     ) -> Result<Self, (PathBuf, io::Error)> {
@@ -121,7 +121,7 @@ impl<D: Disk> CompactedFile<D> {
     }
 
     fn drop_entry(&mut self, header: &EntryHeader) -> io::Result<()> {
-        if self.gap.as_mut().is_some_and(|gap| gap.take(header)) {
+        if self.gap.as_mut().is_some_and(|gap| gap.try_extend(header)) {
             return Ok(());
         }
         self.write_gap()?;
@@ -158,7 +158,7 @@ impl<D: Disk> CompactedFile<D> {
     }
 
     /// Extends the covered range to the end of the input `piece`.
-    pub(super) fn end_piece(&mut self, piece: &Piece) {
+    pub(super) fn end_input(&mut self, piece: &InputSegment) {
         self.replaced.extend_from_slice(&piece.replaced);
         self.range.last_sequence = self.range.last_sequence.max(piece.header.last_sequence());
         self.range.up_to = piece.up_to;
@@ -167,7 +167,7 @@ impl<D: Disk> CompactedFile<D> {
     }
 
     /// Writes the buffered frames and the header, and fsyncs the file.
-    pub(super) fn finish(mut self) -> Result<(MadeSegment, PathBuf), (PathBuf, io::Error)> {
+    pub(super) fn finish(mut self) -> Result<(OutputSegment, PathBuf), (PathBuf, io::Error)> {
         let header = match self.finish_file() {
             Ok(header) => header,
             Err(error) => return Err((self.path, error)),
@@ -184,7 +184,7 @@ impl<D: Disk> CompactedFile<D> {
             is_snapshot: false,
             has_footer: false,
         };
-        Ok((MadeSegment { segment, replaced: self.replaced }, self.path))
+        Ok((OutputSegment { segment, replaced: self.replaced }, self.path))
     }
 
     fn finish_file(&mut self) -> io::Result<SegmentHeader> {

@@ -1,7 +1,7 @@
 //! Decides whether compaction keeps, rewrites or drops an entry.
 
 use super::CompactionRule;
-use super::keys::Keys;
+use super::keys::KeyTable;
 use super::survey::Survey;
 use crate::recover::Frame;
 use bytes::Bytes;
@@ -12,19 +12,19 @@ use raftline_proto::entry::{EntryHeader, EntryKind};
 /// The inputs to those decisions for one pass.
 pub(super) struct Filter<'a> {
     pub(super) survey: &'a Survey,
-    pub(super) keys: &'a Keys,
+    pub(super) keys: &'a KeyTable,
     pub(super) rule: &'a CompactionRule,
 }
 
 /// The decision for one entry.
 #[derive(Debug)]
-pub(super) enum Fate {
+pub(super) enum EntryAction {
     /// The entry is kept unchanged.
-    Stays,
+    Keep,
     /// The entry is kept with this smaller batch.
-    Shrinks(Bytes),
+    Rewrite(Bytes),
     /// The entry is replaced by a gap.
-    Goes,
+    Remove,
 }
 
 /// A stored batch, decoded if possible.
@@ -36,36 +36,36 @@ pub(super) enum Batch {
 }
 
 /// Decodes the batch of a frame whose checksum was verified.
-pub(super) fn opened(payload: &[u8]) -> Batch {
+pub(super) fn open_batch(payload: &[u8]) -> Batch {
     BatchView::open(&Bytes::copy_from_slice(payload)).map_or(Batch::Opaque, Batch::Readable)
 }
 
 impl Filter<'_> {
     /// Decides the fate of a frame in this pass.
-    pub(super) fn judge(&self, frame: &Frame<'_>) -> Fate {
+    pub(super) fn classify(&self, frame: &Frame<'_>) -> EntryAction {
         if frame.header.id.index > self.rule.through {
-            return Fate::Stays;
+            return EntryAction::Keep;
         }
         match frame.header.kind {
             // Raft needs the membership entries in the log.
-            EntryKind::Membership | EntryKind::Metadata | EntryKind::Snapshot => Fate::Stays,
+            EntryKind::Membership | EntryKind::Metadata | EntryKind::Snapshot => EntryAction::Keep,
             // Commands are superseded above `through`, by the compaction's own command and the producer snapshot before
             // it.
-            EntryKind::NoOp | EntryKind::Command | EntryKind::Gap => Fate::Goes,
-            EntryKind::Data => self.judge_batch(frame),
+            EntryKind::NoOp | EntryKind::Command | EntryKind::Gap => EntryAction::Remove,
+            EntryKind::Data => self.classify_batch(frame),
         }
     }
 
-    fn judge_batch(&self, frame: &Frame<'_>) -> Fate {
-        let Batch::Readable(view) = opened(frame.payload()) else { return Fate::Stays };
+    fn classify_batch(&self, frame: &Frame<'_>) -> EntryAction {
+        let Batch::Readable(view) = open_batch(frame.payload()) else { return EntryAction::Keep };
         match rewritten(&view, |record| self.keeps(record)) {
-            Ok(Left::Everything) | Err(_) => Fate::Stays,
-            Ok(Left::Some(batch)) => Fate::Shrinks(batch),
-            Ok(Left::Nothing) if !self.is_last(&frame.header) => Fate::Goes,
+            Ok(Left::Everything) | Err(_) => EntryAction::Keep,
+            Ok(Left::Some(batch)) => EntryAction::Rewrite(batch),
+            Ok(Left::Nothing) if !self.is_last(&frame.header) => EntryAction::Remove,
             Ok(Left::Nothing) => {
                 let empty = emptied(view.header());
                 // A batch that was already emptied is unchanged.
-                if empty == frame.payload() { Fate::Stays } else { Fate::Shrinks(empty) }
+                if empty == frame.payload() { EntryAction::Keep } else { EntryAction::Rewrite(empty) }
             }
         }
     }

@@ -4,14 +4,14 @@
 //! 48 bytes per 16 KiB of output.
 
 use super::compacted_file::CompactedFile;
-use super::filter::{Fate, Filter};
+use super::filter::{EntryAction, Filter};
 use super::survey::Survey;
-use super::{Compacted, Compaction, CompactionRule, MadeSegment, Piece, TempFiles};
+use super::{Compacted, Compaction, CompactionRule, InputSegment, OutputSegment, TempFiles};
 use crate::disk::Disk;
 use crate::error::{CompactionError, Damage};
 use crate::log::LogOptions;
-use crate::recover::{Expected, Frame, Reader, next_entry};
-use crate::roll::is_too_late;
+use crate::recover::{ExpectedEntry, Frame, Reader, next_entry};
+use crate::roll::exceeds_segment_ms;
 use crate::segment::SegmentHeader;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::ids::{Index, Offset};
@@ -28,7 +28,7 @@ impl<D: Disk> Compaction<D> {
     /// On any error, the job's files are removed and the log is unchanged.
     pub fn run(self) -> Result<Compacted<D>, CompactionError> {
         let Self { files, options, rule, before, mut pieces, cancelled } = self;
-        let reading = Reading { disk: &files.disk, cancelled: &cancelled };
+        let reading = InputReader { disk: &files.disk, cancelled: &cancelled };
         let survey = Survey::of(&reading, &pieces, &rule)?;
         let (mut round, mut share) = (0, Some(0));
         while let Some(first) = share {
@@ -47,22 +47,22 @@ impl<D: Disk> Compaction<D> {
             pieces = work.run(pieces)?;
             round += 1;
         }
-        let pieces = pieces.into_iter().filter_map(Piece::into_made).collect();
+        let pieces = pieces.into_iter().filter_map(InputSegment::into_output).collect();
         Ok(Compacted { files, pieces })
     }
 }
 
 /// Reads input segments frame by frame.
-pub(super) struct Reading<'a, D: Disk> {
+pub(super) struct InputReader<'a, D: Disk> {
     disk: &'a D,
     cancelled: &'a AtomicBool,
 }
 
-impl<D: Disk> Reading<'_, D> {
+impl<D: Disk> InputReader<'_, D> {
     /// Calls `visit` with each verified frame of `piece`, until it breaks.
-    pub(super) fn each(
+    pub(super) fn for_each_frame(
         &self,
-        piece: &Piece,
+        piece: &InputSegment,
         mut visit: impl FnMut(&Frame<'_>) -> Result<ControlFlow<()>, CompactionError>,
     ) -> Result<(), CompactionError> {
         let failed = |source| CompactionError::Io { file: piece.file.clone(), source };
@@ -79,7 +79,7 @@ impl<D: Disk> Reading<'_, D> {
             Ok(_) => return Err(piece.changed()),
             Err(error) => return Err(piece.corrupt(0, error.into())),
         }
-        let mut expected = Expected::after(header.group, header.previous, header.base_offset);
+        let mut expected = ExpectedEntry::after(header.group, header.previous, header.base_offset);
         let mut at = header.entries_at();
         while at < piece.end {
             if self.cancelled.load(Ordering::Relaxed) {
@@ -102,7 +102,7 @@ impl<D: Disk> Reading<'_, D> {
 
 /// One pass over all inputs, for one share of the keys.
 struct Pass<'a, D: Disk> {
-    reading: &'a Reading<'a, D>,
+    reading: &'a InputReader<'a, D>,
     files: &'a TempFiles<D>,
     options: LogOptions,
     rule: &'a CompactionRule,
@@ -112,18 +112,20 @@ struct Pass<'a, D: Disk> {
 }
 
 impl<D: Disk> Pass<'_, D> {
-    fn run(&self, pieces: Vec<Piece>) -> Result<Vec<Piece>, CompactionError> {
+    fn run(&self, pieces: Vec<InputSegment>) -> Result<Vec<InputSegment>, CompactionError> {
         let mut done = Vec::new();
         let mut output: Option<CompactedFile<D>> = None;
         let mut pieces = pieces.into_iter().peekable();
         while let Some(piece) = pieces.next() {
             let mut under_way = match output.take() {
-                Some(under_way) if self.joins(under_way.bytes(), under_way.time_first(), &piece) => under_way,
+                Some(under_way) if self.can_merge(under_way.bytes(), under_way.time_first(), &piece) => {
+                    under_way
+                }
                 other => {
                     if let Some(full) = other {
                         done.push(finished(full)?);
                     }
-                    if self.stays(&piece, pieces.peek())? {
+                    if self.can_skip(&piece, pieces.peek())? {
                         done.push(piece);
                         continue;
                     }
@@ -144,64 +146,65 @@ impl<D: Disk> Pass<'_, D> {
 
     /// Returns whether `piece` may be merged into an output of `bytes`, judged by its size before compaction. The
     /// segment's time limit also applies, because retention deletes whole segments.
-    fn joins(&self, bytes: u64, time_first: Option<Timestamp>, piece: &Piece) -> bool {
+    fn can_merge(&self, bytes: u64, time_first: Option<Timestamp>, piece: &InputSegment) -> bool {
         bytes + piece.end <= self.options.segment_bytes
-            && !is_too_late(time_first, piece.time_max, self.options.segment_ms)
+            && !exceeds_segment_ms(time_first, piece.time_max, self.options.segment_ms)
     }
 
     /// Returns whether `piece` needs no rewrite: it loses no record, and is not worth merging.
-    fn stays(&self, piece: &Piece, next: Option<&Piece>) -> Result<bool, CompactionError> {
+    fn can_skip(&self, piece: &InputSegment, next: Option<&InputSegment>) -> Result<bool, CompactionError> {
         // The last input is always rewritten, because its header records the compaction point.
         if piece.holds(self.rule.through) && piece.made.is_none() {
             return Ok(false);
         }
         let is_small = piece.end <= self.options.segment_bytes / 2;
-        if is_small && next.is_some_and(|next| self.joins(piece.end, piece.time_first, next)) {
+        if is_small && next.is_some_and(|next| self.can_merge(piece.end, piece.time_first, next)) {
             return Ok(false);
         }
         let mut stays = true;
         let mut before: Option<Gap> = None;
-        self.reading.each(piece, |frame| {
-            match (self.filter.judge(frame), &frame.gap) {
-                (Fate::Stays, _) => before = None,
+        self.reading.for_each_frame(piece, |frame| {
+            match (self.filter.classify(frame), &frame.gap) {
+                (EntryAction::Keep, _) => before = None,
                 // Adjacent single-entry gaps, as sent by a leader, are worth merging: each is about as large as a long
                 // gap.
-                (Fate::Goes, Some(gap)) => {
+                (EntryAction::Remove, Some(gap)) => {
                     let is_one = frame.header.payload_bytes == 0;
-                    stays = !(is_one && before.as_mut().is_some_and(|before| before.take(&frame.header)));
+                    stays =
+                        !(is_one && before.as_mut().is_some_and(|before| before.try_extend(&frame.header)));
                     before = Some(gap.clone());
                 }
-                (Fate::Goes | Fate::Shrinks(_), _) => stays = false,
+                (EntryAction::Remove | EntryAction::Rewrite(_), _) => stays = false,
             }
             Ok(if stays { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
         Ok(stays)
     }
 
-    fn rewrite(&self, piece: &Piece, output: &mut CompactedFile<D>) -> Result<(), CompactionError> {
+    fn rewrite(&self, piece: &InputSegment, output: &mut CompactedFile<D>) -> Result<(), CompactionError> {
         if piece.holds(self.rule.through) {
             output.set_clean(self.rule.through, self.rule.tombstones_before);
         }
-        self.reading.each(piece, |frame| {
-            let written = match self.filter.judge(frame) {
-                Fate::Stays => output.keep(frame),
-                Fate::Shrinks(batch) => output.shrink(&frame.header, &batch),
-                Fate::Goes => output.drop_entries(frame),
+        self.reading.for_each_frame(piece, |frame| {
+            let written = match self.filter.classify(frame) {
+                EntryAction::Keep => output.keep(frame),
+                EntryAction::Rewrite(batch) => output.shrink(&frame.header, &batch),
+                EntryAction::Remove => output.drop_entries(frame),
             };
             written.map_err(|error| io_error((output.path().to_path_buf(), error)))?;
             Ok(ControlFlow::Continue(()))
         })?;
-        output.end_piece(piece);
+        output.end_input(piece);
         Ok(())
     }
 }
 
-fn finished<D: Disk>(output: CompactedFile<D>) -> Result<Piece, CompactionError> {
+fn finished<D: Disk>(output: CompactedFile<D>) -> Result<InputSegment, CompactionError> {
     let membership = output.membership();
     let (made, path) = output.finish().map_err(io_error)?;
-    let MadeSegment { segment, replaced } = made;
-    let piece = Piece::of(&segment, membership, path);
-    Ok(Piece { replaced, made: Some((segment.index, segment.dirty)), ..piece })
+    let OutputSegment { segment, replaced } = made;
+    let piece = InputSegment::of(&segment, membership, path);
+    Ok(InputSegment { replaced, made: Some((segment.index, segment.dirty)), ..piece })
 }
 
 fn io_error((file, source): (PathBuf, io::Error)) -> CompactionError {

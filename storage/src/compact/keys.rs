@@ -12,25 +12,25 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
 /// Computes the 128-bit hashes of record keys.
-pub(crate) struct Hashes(RandomState, RandomState);
+pub(crate) struct KeyHasher(RandomState, RandomState);
 
 /// A key's hash. The first half selects its share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hash(u64, u64);
+pub(crate) struct KeyHash(u64, u64);
 
-impl Hashes {
+impl KeyHasher {
     /// Creates a hasher with random seeds.
     pub(crate) fn new() -> Self {
         Self(RandomState::new(), RandomState::new())
     }
 
-    pub(crate) fn of(&self, key: &[u8]) -> Hash {
-        Hash(self.0.hash_one(key), self.1.hash_one(key))
+    pub(crate) fn of(&self, key: &[u8]) -> KeyHash {
+        KeyHash(self.0.hash_one(key), self.1.hash_one(key))
     }
 }
 
 /// The last offset of each key whose hash is in the share.
-pub(crate) struct Keys {
+pub(crate) struct KeyTable {
     /// An open-addressing table whose length is a power of two. Invariant: at least a quarter is free.
     slots: Vec<KeySlot>,
     used: usize,
@@ -42,17 +42,17 @@ pub(crate) struct Keys {
 
 #[derive(Clone, Copy)]
 struct KeySlot {
-    hash: Hash,
+    hash: KeyHash,
     /// `None` if the slot is free.
     offset: Option<Offset>,
 }
 
-const FREE: KeySlot = KeySlot { hash: Hash(0, 0), offset: None };
+const FREE: KeySlot = KeySlot { hash: KeyHash(0, 0), offset: None };
 
 /// The minimum table size, which applies whatever the memory limit.
 const SLOTS_MIN: usize = 8;
 
-impl Keys {
+impl KeyTable {
     /// Creates a table for as many hashes from `first` upwards as fit in `bytes_max`.
     pub(crate) fn from(first: u64, bytes_max: u64) -> Self {
         Self { slots: vec![FREE; SLOTS_MIN], used: 0, bytes_max, first, last: u64::MAX }
@@ -64,19 +64,19 @@ impl Keys {
     }
 
     /// Returns whether the hash is in this table's share.
-    pub(crate) fn covers(&self, hash: Hash) -> bool {
+    pub(crate) fn covers(&self, hash: KeyHash) -> bool {
         (self.first..=self.last).contains(&hash.0)
     }
 
     /// Records a key's offset. Records must be added in offset order.
-    pub(crate) fn note(&mut self, hash: Hash, offset: Offset) {
+    pub(crate) fn note(&mut self, hash: KeyHash, offset: Offset) {
         if !self.covers(hash) {
             return;
         }
         let at = self.find(hash);
         if self.slots[at].offset.is_none() {
             if (self.used + 1) * 4 > self.slots.len() * 3 {
-                self.make_room();
+                self.grow_or_halve_share();
                 return self.note(hash, offset);
             }
             self.used += 1;
@@ -85,12 +85,12 @@ impl Keys {
     }
 
     /// Returns the key's last recorded offset, or `None` if there is none or the key is outside the share.
-    pub(crate) fn last_of(&self, hash: Hash) -> Option<Offset> {
+    pub(crate) fn last_of(&self, hash: KeyHash) -> Option<Offset> {
         self.slots[self.find(hash)].offset
     }
 
     /// Returns the key's slot, or the free slot where it belongs.
-    fn find(&self, hash: Hash) -> usize {
+    fn find(&self, hash: KeyHash) -> usize {
         let mask = self.slots.len() - 1;
         // Use the second half, because the first halves within a share are similar.
         let mut at = usize::try_from(hash.1 & mask as u64).unwrap_or(0);
@@ -100,7 +100,7 @@ impl Keys {
         at
     }
 
-    fn make_room(&mut self) {
+    fn grow_or_halve_share(&mut self) {
         let doubled = self.slots.len() * 2;
         // A rebuild holds two tables at once, and the doubled table may later be rebuilt at the same size.
         let bytes = (2 * doubled * size_of::<KeySlot>()) as u64;
@@ -133,14 +133,14 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    /// Returns the last offsets that [`Keys`] finds over all shares, and the number of shares.
+    /// Returns the last offsets that [`KeyTable`] finds over all shares, and the number of shares.
     fn all_shares(records: &[(u64, Offset)], bytes_max: u64) -> (BTreeMap<u64, Offset>, u32) {
-        let hashes = Hashes::new();
+        let hashes = KeyHasher::new();
         let mut found = BTreeMap::new();
         let mut rounds = 0;
         let mut share = Some(0);
         while let Some(first) = share {
-            let mut keys = Keys::from(first, bytes_max);
+            let mut keys = KeyTable::from(first, bytes_max);
             for (key, offset) in records {
                 keys.note(hashes.of(&key.to_le_bytes()), *offset);
             }

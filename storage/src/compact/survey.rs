@@ -3,10 +3,10 @@
 //! Only the uncompacted part is scanned for keys. The compacted part has each key at most once, so its records are the
 //! latest unless the uncompacted part supersedes them.
 
-use super::filter::{Batch, opened};
-use super::job::Reading;
-use super::keys::{Hash, Hashes, Keys};
-use super::{CompactionRule, Piece};
+use super::filter::{Batch, open_batch};
+use super::job::InputReader;
+use super::keys::{KeyHash, KeyHasher, KeyTable};
+use super::{CompactionRule, InputSegment};
 use crate::disk::Disk;
 use crate::error::CompactionError;
 use crate::recover::Frame;
@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 
 /// The facts about the entries up to the compaction point that all passes share.
 pub(super) struct Survey {
-    pub(super) hashes: Hashes,
+    pub(super) hashes: KeyHasher,
     /// The last data entry.
     pub(super) last_batch: Option<Index>,
 }
@@ -24,13 +24,13 @@ pub(super) struct Survey {
 impl Survey {
     /// Finds the last batch, searching the inputs backwards.
     pub(super) fn of<D: Disk>(
-        reading: &Reading<'_, D>,
-        pieces: &[Piece],
+        reading: &InputReader<'_, D>,
+        pieces: &[InputSegment],
         rule: &CompactionRule,
     ) -> Result<Self, CompactionError> {
-        let mut survey = Self { hashes: Hashes::new(), last_batch: None };
+        let mut survey = Self { hashes: KeyHasher::new(), last_batch: None };
         for piece in pieces.iter().rev() {
-            reading.each(piece, |frame| {
+            reading.for_each_frame(piece, |frame| {
                 let header = &frame.header;
                 if header.kind == EntryKind::Data && header.id.index <= rule.through {
                     survey.last_batch = Some(header.id.index);
@@ -47,16 +47,16 @@ impl Survey {
     /// Builds the key table from the entries after `clean_through`, for as many hashes from `first` upwards as fit.
     pub(super) fn keys<D: Disk>(
         &self,
-        reading: &Reading<'_, D>,
-        pieces: &[Piece],
+        reading: &InputReader<'_, D>,
+        pieces: &[InputSegment],
         rule: &CompactionRule,
         clean_through: Index,
         first: u64,
-    ) -> Result<Keys, CompactionError> {
-        let mut keys = Keys::from(first, rule.memory_bytes_max);
+    ) -> Result<KeyTable, CompactionError> {
+        let mut keys = KeyTable::from(first, rule.memory_bytes_max);
         let mut noted = Vec::new();
         for piece in pieces.iter().filter(|piece| piece.up_to > clean_through.next()) {
-            reading.each(piece, |frame| {
+            reading.for_each_frame(piece, |frame| {
                 let index = frame.header.id.index;
                 if frame.header.kind == EntryKind::Data && index > clean_through && index <= rule.through {
                     noted.clear();
@@ -70,8 +70,8 @@ impl Survey {
     }
     /// Collects the key hashes of a batch, or none if any record is unreadable. `filter` keeps such a batch whole, so
     /// its records must not supersede others either.
-    fn hash_keys(&self, frame: &Frame<'_>, into: &mut Vec<(Hash, Offset)>) {
-        let Batch::Readable(view) = opened(frame.payload()) else { return };
+    fn hash_keys(&self, frame: &Frame<'_>, into: &mut Vec<(KeyHash, Offset)>) {
+        let Batch::Readable(view) = open_batch(frame.payload()) else { return };
         for record in view.records() {
             let Ok(record) = record else { return into.clear() };
             into.extend(record.key.map(|key| (self.hashes.of(key), record.offset)));

@@ -68,7 +68,7 @@ impl<D: Disk> JournalWrite<D> {
     fn write_behind(&self) {
         let is_due = |redo: &Redo| redo.at / WRITE_BEHIND_BYTES != redo.end() / WRITE_BEHIND_BYTES;
         let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
-        due.take(WRITE_BEHIND_FILES_MAX).for_each(|(_, segment)| segment.expect_sync());
+        due.take(WRITE_BEHIND_FILES_MAX).for_each(|(_, segment)| segment.start_write_back());
     }
 }
 
@@ -85,7 +85,7 @@ pub struct JournalJob<D: Disk> {
 }
 
 pub(super) enum JournalTask<D: Disk> {
-    Make { dir: PathBuf, headers: [LapHeader; 2] },
+    Create { dir: PathBuf, headers: [LapHeader; 2] },
     Checkpoint { file: Arc<D::File>, segments: Vec<Arc<D::File>>, next: LapHeader },
 }
 
@@ -93,8 +93,8 @@ pub(super) enum JournalTask<D: Disk> {
 pub struct JournalJobDone<D: Disk>(pub(super) io::Result<JobOutcome<D>>);
 
 pub(super) enum JobOutcome<D: Disk> {
-    Made(Arc<D::File>, [LapHeader; 2]),
-    NotMade,
+    Created(Arc<D::File>, [LapHeader; 2]),
+    NotCreated,
     Renewed(LapHeader),
     NotRenewed { half: usize },
 }
@@ -104,7 +104,7 @@ impl<D: Disk> JournalJob<D> {
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
-            JournalTask::Make { dir, headers } => make(&self.disk, &dir, headers),
+            JournalTask::Create { dir, headers } => create_journal(&self.disk, &dir, headers),
             JournalTask::Checkpoint { file, segments, next } => {
                 checkpoint(&self.disk, &file, &segments, next)
             }
@@ -130,13 +130,13 @@ fn checkpoint<D: Disk>(
 
 /// Creates the journal under a temporary name and renames it once complete. If that is not possible, logs continue
 /// without it.
-fn make<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io::Result<JobOutcome<D>> {
-    let (aside, len) = (aside(dir), headers[0].file_bytes());
+fn create_journal<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io::Result<JobOutcome<D>> {
+    let (aside, len) = (temporary_path(dir), headers[0].file_bytes());
     let refused = || {
         drop(disk.remove(&aside));
-        Ok(JobOutcome::NotMade)
+        Ok(JobOutcome::NotCreated)
     };
-    if !disk.free_bytes(dir).is_ok_and(|free| free / FREE_TIMES >= len) {
+    if !disk.free_bytes(dir).is_ok_and(|free| free / FREE_SPACE_DIVISOR >= len) {
         return refused();
     }
     let (Ok(_held), Ok(file)) = (disk.hold_dir(dir), disk.create(&aside)) else { return refused() };
@@ -155,16 +155,16 @@ fn make<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io::Result<Jo
     }
     disk.sync_dir(dir)?;
     // Reopen the file so that errors show its final name.
-    Ok(JobOutcome::Made(disk.open(&path(dir)).unwrap_or(file), headers))
+    Ok(JobOutcome::Created(disk.open(&path(dir)).unwrap_or(file), headers))
 }
 
 /// Returns the temporary path of a journal that is being created.
-pub(super) fn aside(dir: &Path) -> PathBuf {
+pub(super) fn temporary_path(dir: &Path) -> PathBuf {
     dir.join("journal.new")
 }
 
 /// The journal may take at most the free space divided by this, because records need the space more.
-const FREE_TIMES: u64 = 16;
+const FREE_SPACE_DIVISOR: u64 = 16;
 
 /// The zero-fill chunk size, which bounds how long the logs' fsyncs are delayed.
 const FILL_BYTES: usize = 1 << 20;

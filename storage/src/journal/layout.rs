@@ -72,7 +72,7 @@ impl LapHeader {
     /// Reads the header of `half`. Returns `None` if it is corrupt.
     fn read(file: &impl DiskFile, half: usize, path: &Path) -> io::Result<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
-        let is_read = unless_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();
+        let is_read = none_if_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();
         if !is_read || u32_at(&bytes, 4) != MAGIC || u32_at(&bytes, 0) != crc32(&bytes[4..]) {
             return Ok(None);
         }
@@ -245,10 +245,10 @@ impl<F: DiskFile> HalfReader<'_, F> {
         if read < up_to && up_to <= self.header.bytes {
             self.bytes.resize(place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes)), 0);
             let (new, from) = (&mut self.bytes[place(read)..], self.header.records_at() + read);
-            if unless_lost(self.file.read_at(new, from))?.is_none() {
+            if none_if_lost(self.file.read_at(new, from))?.is_none() {
                 self.is_readable = false;
                 for (page, at) in new.chunks_mut(PAGE_BYTES).zip((from..).step_by(PAGE_BYTES)) {
-                    unless_lost(self.file.read_at(page, at))?;
+                    none_if_lost(self.file.read_at(page, at))?;
                 }
             }
         }
@@ -258,35 +258,39 @@ impl<F: DiskFile> HalfReader<'_, F> {
 
 /// Returns whether these records belong to this segment file. A restored old journal may refer to a log that has since
 /// been recreated, so no record may change a byte of a valid entry.
-pub(super) fn are_of<F: DiskFile>(records: &[Redo], file: &F, header: SegmentHeader) -> io::Result<bool> {
+pub(super) fn records_belong_to<F: DiskFile>(
+    records: &[Redo],
+    file: &F,
+    header: SegmentHeader,
+) -> io::Result<bool> {
     if !records.iter().all(|redo| redo.belongs_to(&header)) {
         return Ok(false);
     }
     let (len, mut first_change) = (file.len()?, None::<u64>);
     for redo in records.iter().filter(|redo| redo.at < len) {
         let mut there = vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
-        unless_lost(file.read_at(&mut there, redo.at))?;
+        none_if_lost(file.read_at(&mut there, redo.at))?;
         // Zeros are not a conflict: a write that never reached the disk leaves them.
         let change = there.iter().zip(&redo.bytes).position(|(there, byte)| *there != 0 && there != byte);
         first_change = first_change.into_iter().chain(change.map(|nth| redo.at + nth as u64)).min();
     }
     let Some(at) = first_change else { return Ok(true) };
-    let sound = unless_lost(scan_entries(&mut Reader::new(file, len), header, None, |_| {}))?;
+    let sound = none_if_lost(scan_entries(&mut Reader::new(file, len), header, None, |_| {}))?;
     Ok(sound.is_some_and(|sound| sound.end <= at))
 }
 
 /// Opens a segment file and decodes its header if that is valid. Returns `None` if the file is missing.
 pub(super) fn open_segment<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<FoundSegment<D>>> {
-    let Some(file) = unless_lost(disk.open(path))? else { return Ok(None) };
+    let Some(file) = none_if_lost(disk.open(path))? else { return Ok(None) };
     let mut head = vec![0; usize::try_from(file.len()?.min(HEAD_BYTES_MAX)).map_err(io::Error::other)?];
-    let header = unless_lost(file.read_at(&mut head, 0))?.and_then(|()| SegmentHeader::decode(&head).ok());
+    let header = none_if_lost(file.read_at(&mut head, 0))?.and_then(|()| SegmentHeader::decode(&head).ok());
     Ok(Some((file, header)))
 }
 
 type FoundSegment<D> = (std::sync::Arc<<D as Disk>::File>, Option<SegmentHeader>);
 
 /// Maps errors that mean permanent data loss to `None`. The durable floors later reveal which logs are affected.
-pub(super) fn unless_lost<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn none_if_lost<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
     match result {
         Err(error) if is_bad_sector(&error) => Ok(None),

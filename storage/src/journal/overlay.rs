@@ -1,6 +1,6 @@
 //! A read-only view of a data directory in which segments appear as if the journals had been replayed.
 
-use super::layout::{JournalContent, Redo, are_of, open_segment, unless_lost};
+use super::layout::{JournalContent, Redo, none_if_lost, open_segment, records_belong_to};
 use super::path;
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
@@ -33,10 +33,10 @@ impl<D: Disk> Overlay<D> {
     /// A journal cannot be read, has a newer version, or belongs to another `owner` if one is given.
     pub fn of(disk: D, data_dir: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
         let (mut by_file, mut damaged) = (BTreeMap::<PathBuf, Vec<Redo>>::new(), Vec::new());
-        let names = unless_lost(disk.list(data_dir))?.unwrap_or_default();
+        let names = none_if_lost(disk.list(data_dir))?.unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with("shard-")) {
             let path = path(&data_dir.join(name));
-            let Some(file) = unless_lost(disk.open(&path))? else { continue };
+            let Some(file) = none_if_lost(disk.open(&path))? else { continue };
             let JournalContent { headers, records, .. } = JournalContent::read(&*file, &path, owner)?;
             damaged.extend(headers.is_none().then_some(path));
             records.into_iter().for_each(|redo| by_file.entry(redo.path(data_dir)).or_default().push(redo));
@@ -85,7 +85,7 @@ impl<D: Disk> Disk for Overlay<D> {
     fn open(&self, path: &Path) -> io::Result<Arc<Self::File>> {
         if let Some(records) = self.records.get(path)
             && let Some((file, Some(header))) = open_segment(&self.disk, path)?
-            && are_of(records, &*file, header)?
+            && records_belong_to(records, &*file, header)?
         {
             return Ok(Arc::new(OverlayFile { file, records: Arc::clone(records) }));
         }

@@ -1,7 +1,7 @@
 //! Replays the journal's records into their segments at startup, before any log is opened.
 
-use super::jobs::aside;
-use super::layout::{JournalContent, LapHeader, Redo, are_of, open_segment, unless_lost};
+use super::jobs::temporary_path;
+use super::layout::{JournalContent, LapHeader, Redo, none_if_lost, open_segment, records_belong_to};
 use super::path;
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
@@ -18,7 +18,7 @@ use std::thread;
 const THREADS_MAX: usize = 16;
 
 /// Fewer files than this are not worth another thread.
-const FILES_A_THREAD_MIN: usize = 128;
+const FILES_PER_THREAD_MIN: usize = 128;
 
 /// The name of the marker file. See [`mark_torn`].
 const TORN: &str = "torn";
@@ -35,7 +35,7 @@ pub struct Replayed {
     pub is_torn: bool,
     /// Groups that have records but no directory. They were deleted, or their directory may lack these entries if it is
     /// restored.
-    pub homeless: Vec<GroupId>,
+    pub missing_groups: Vec<GroupId>,
 }
 
 /// Writes the journal in `dir` durably into the logs of `data_dir`, and empties it. None of these logs may be open.
@@ -83,8 +83,8 @@ fn write_journal_back<D: Disk>(
     dir: &Path,
     owner: Incarnation,
 ) -> io::Result<(Replayed, Option<FoundJournal<D>>)> {
-    drop(disk.remove(&aside(dir)));
-    let is_marked = unless_lost(disk.open(&dir.join(TORN)))?.is_some();
+    drop(disk.remove(&temporary_path(dir)));
+    let is_marked = none_if_lost(disk.open(&dir.join(TORN)))?.is_some();
     let file = match disk.open(&path(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok((Replayed { is_torn: is_marked, ..Replayed::default() }, None));
@@ -101,7 +101,10 @@ fn write_journal_back<D: Disk>(
         // After a process crash, the page cache still holds the data of the lost records.
         sync_logs(disk, data_dir)?;
     }
-    Ok((Replayed { records: records.len(), was_damaged, is_torn, homeless }, Some((file, headers))))
+    Ok((
+        Replayed { records: records.len(), was_damaged, is_torn, missing_groups: homeless },
+        Some((file, headers)),
+    ))
 }
 
 pub(super) fn replay_and_renew<D: Disk>(
@@ -141,7 +144,7 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
         by_file.entry(redo.path(data_dir)).or_default().push(redo.clone());
     }
     let files: Vec<(PathBuf, Vec<Redo>)> = by_file.into_iter().collect();
-    let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_A_THREAD_MIN));
+    let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD_MIN));
     let Some(own) = shares.next() else { return Ok(true) };
     // Use threads because each file blocks on a read and an fsync, and concurrent fsyncs share the disk's flushes.
     let are_taken = thread::scope(|scope| {
@@ -164,10 +167,10 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<Redo>)]) -> io::Result<
         // Retention, compaction and truncation remove files.
         let Some((file, header)) = open_segment(disk, path)? else { continue };
         if let Some(header) = header
-            && are_of(records, &*file, header)?
+            && records_belong_to(records, &*file, header)?
         {
             for redo in records {
-                are_taken &= unless_lost(write_one(&*file, redo))?.is_some();
+                are_taken &= none_if_lost(write_one(&*file, redo))?.is_some();
             }
         } else {
             // Usually a compacted segment has taken the name. A power cut must not restore the old file, which lacks

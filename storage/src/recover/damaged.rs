@@ -10,7 +10,7 @@ use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position};
 use std::path::Path;
 
 /// A corrupt part that can be discarded from a log.
-pub(crate) enum Damaged {
+pub(crate) enum RedundantDamage {
     /// All entries before a snapshot.
     Before {
         /// The segment that starts with the snapshot.
@@ -40,7 +40,7 @@ pub(crate) fn find_damaged<D: Disk>(
     dir: &Path,
     group: GroupId,
     committed: Index,
-) -> Result<Option<Damaged>, OpenError> {
+) -> Result<Option<RedundantDamage>, OpenError> {
     let scans = scan_all(disk, dir, group, Footers::NONE)?;
     let live = chain(&scans);
     let behind = live.last().map_or(0, |last| last + 1);
@@ -49,7 +49,7 @@ pub(crate) fn find_damaged<D: Disk>(
         let is_committed = scanned.up_to <= committed.next();
         let stands = scanned.is_whole_snapshot && is_followed_whole(&scans[nth + 1..], scanned.up_to);
         if stands && is_committed {
-            return Ok(Some(Damaged::Before { snapshot: scanned.header }));
+            return Ok(Some(RedundantDamage::Before { snapshot: scanned.header }));
         }
         if let Some(damaged) = snapshot_before(&scans, &live, nth, scanned) {
             return Ok(Some(damaged));
@@ -69,7 +69,7 @@ fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
 }
 
 /// Returns the snapshot before a segment, if it is the only part missing between the log and that segment.
-fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned) -> Option<Damaged> {
+fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned) -> Option<RedundantDamage> {
     let next = scanned.header;
     let first = next.base_index().0.checked_sub(next.snapshot_before.into()).map(Index)?;
     if next.snapshot_before == 0 {
@@ -85,7 +85,7 @@ fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned
     let previous = EntryId::new(before.terms.last()?.term, first.previous()?);
     let own = scans[at + 1..nth].iter().find_map(|scan| scan.state.as_ref().ok());
     let is_damaged = own.is_none_or(|own| own.header.previous == previous && own.up_to < next.base_index());
-    (is_damaged && previous.term <= next.previous.term).then_some(Damaged::Snapshot {
+    (is_damaged && previous.term <= next.previous.term).then_some(RedundantDamage::Snapshot {
         sequence,
         previous,
         offset: before.next_offset,

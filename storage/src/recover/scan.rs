@@ -6,10 +6,10 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, HeaderError, OpenError};
 use crate::footer;
 use crate::index::{SparseIndex, batch_time_max};
-use crate::outline::Outline;
 use crate::segment::{
     Dirty, HEAD_BYTES_MAX, SEGMENT_VERSION, Segment, SegmentHeader, crc32, sequence_of, u32_at,
 };
+use crate::segment_summary::SegmentSummary;
 use bytes::Bytes;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::entry::{self, EntryError, EntryHeader, EntryKind};
@@ -50,7 +50,7 @@ pub(crate) struct Scanned {
     pub(crate) tail_used: u64,
     pub(crate) has_footer: bool,
     /// The segment summary. Empty unless the data came from a footer.
-    pub(crate) outline: Outline,
+    pub(crate) summary: SegmentSummary,
 }
 
 impl Scanned {
@@ -71,7 +71,7 @@ impl Scanned {
             stop: Damage::Entry(EntryError::Empty),
             tail_used: 0,
             has_footer: false,
-            outline: Outline::new(),
+            summary: SegmentSummary::new(),
         }
     }
 }
@@ -174,7 +174,7 @@ pub(crate) fn scan_entries<F: DiskFile>(
     mut seen: impl FnMut(&Frame<'_>),
 ) -> io::Result<Scanned> {
     let mut scanned = Scanned::empty(header, membership);
-    let mut expected = Expected::after(header.group, header.previous, header.base_offset);
+    let mut expected = ExpectedEntry::after(header.group, header.previous, header.base_offset);
     let mut begins = false;
     loop {
         match next_entry(reader, scanned.end, &expected)? {
@@ -255,7 +255,7 @@ pub(crate) fn gap_in(header: &EntryHeader, payload: &[u8]) -> Result<Option<Gap>
 pub(crate) fn next_entry<'r, F: DiskFile>(
     reader: &'r mut Reader<'_, F>,
     at: u64,
-    expected: &Expected,
+    expected: &ExpectedEntry,
 ) -> io::Result<Result<Frame<'r>, Damage>> {
     let available = reader.len.saturating_sub(at);
     let Some(head) = reader.bytes(at, entry::HEADER_BYTES as u64)? else {
@@ -286,14 +286,14 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
 }
 
 /// The group, index, offset and minimum term that the next entry must have.
-pub(crate) struct Expected {
+pub(crate) struct ExpectedEntry {
     group: GroupId,
     pub(crate) index: Index,
     pub(crate) offset: Offset,
     previous: EntryId,
 }
 
-impl Expected {
+impl ExpectedEntry {
     pub(crate) fn after(group: GroupId, previous: EntryId, offset: Offset) -> Self {
         Self { group, index: previous.index.next(), offset, previous }
     }
@@ -336,7 +336,7 @@ pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index
     let next_index = point.map_or(segment.base_index(), |point| point.index);
     let mut reader = Reader::new(file, segment.end);
     let previous = EntryId::new(segment.header.previous.term, Index(next_index.0 - 1));
-    let mut expected = Expected::after(segment.header.group, previous, next_offset);
+    let mut expected = ExpectedEntry::after(segment.header.group, previous, next_offset);
     let damaged = |damage| io::Error::new(io::ErrorKind::InvalidData, damage);
     while expected.index < from {
         let frame = next_entry(&mut reader, at, &expected)?.map_err(damaged)?;

@@ -13,7 +13,7 @@ const VERSIONS_MAX: usize = 4;
 
 /// A way in which data becomes corrupt while a process is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rot {
+pub enum LiveCorruption {
     /// A bit of this byte flips.
     Flip { at: u64, bit: u32 },
     /// The sector that holds this byte reads as zeros.
@@ -109,25 +109,28 @@ impl FileBytes {
 
     /// Corrupts the live bytes only, like a fault in the page cache. Unsynced sectors are spared. Returns whether the
     /// corruption was applied.
-    pub(super) fn rot(&mut self, rot: Rot) -> bool {
+    pub(super) fn corrupt_live(&mut self, rot: LiveCorruption) -> bool {
         let spared = |at: u64| self.unsynced.contains_key(&(at / SECTOR_BYTES));
         match rot {
-            Rot::Flip { at, bit } if at < self.len() && !spared(at) => {
+            LiveCorruption::Flip { at, bit } if at < self.len() && !spared(at) => {
                 Arc::make_mut(&mut self.live)[index(at)] ^= 1 << (bit % 8);
             }
-            Rot::Lost { at } if at < self.len() && !spared(at) => {
+            LiveCorruption::Lost { at } if at < self.len() && !spared(at) => {
                 let from = index(at / SECTOR_BYTES * SECTOR_BYTES);
                 let up_to = (from + index(SECTOR_BYTES)).min(self.live.len());
                 Arc::make_mut(&mut self.live)[from..up_to].fill(0);
             }
-            Rot::Misdirected { at, meant } if at < self.len() && !spared(at) => {
+            LiveCorruption::Misdirected { at, meant } if at < self.len() && !spared(at) => {
                 let stray = sector_of(&self.live, meant / SECTOR_BYTES);
                 put_sector(grown(&mut self.live, 0), at / SECTOR_BYTES, &stray);
             }
-            Rot::Shortened { len } if len < self.len() && self.unsynced.is_empty() => {
+            LiveCorruption::Shortened { len } if len < self.len() && self.unsynced.is_empty() => {
                 Arc::make_mut(&mut self.live).truncate(index(len));
             }
-            Rot::Flip { .. } | Rot::Lost { .. } | Rot::Misdirected { .. } | Rot::Shortened { .. } => {
+            LiveCorruption::Flip { .. }
+            | LiveCorruption::Lost { .. }
+            | LiveCorruption::Misdirected { .. }
+            | LiveCorruption::Shortened { .. } => {
                 return false;
             }
         }

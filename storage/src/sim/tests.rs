@@ -191,7 +191,7 @@ fn descriptor_limit_blocks_opens_but_not_existing_handles() {
     for refused in
         [disk.open(&path("a")).map(drop), disk.create(&path("b")).map(drop), disk.list(&path("")).map(drop)]
     {
-        assert!(crate::is_shortage(&refused.unwrap_err()));
+        assert!(crate::is_out_of_descriptors(&refused.unwrap_err()));
     }
     file.sync_data().unwrap();
     disk.sync_dir(Path::new("/data")).unwrap();

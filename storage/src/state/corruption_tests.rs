@@ -9,7 +9,7 @@ fn flipped_bit_in_the_last_synced_record_is_corruption_after_a_power_cut() {
     let mut state = open(&disk);
     for term in 1..=3 {
         state.set_hard_state(GroupId(7), vote(term, 1));
-        assert!(flush(&mut state, Lazy::Hold));
+        assert!(flush(&mut state, LazyWrites::Hold));
     }
     let file = dir().join("state");
     let bytes = disk.read(&file).unwrap();

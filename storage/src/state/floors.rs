@@ -24,7 +24,7 @@ pub(super) type Synced = (u64, u64);
 #[derive(Default)]
 pub(super) struct FloorsRead {
     pub(super) floors: BTreeMap<GroupId, Position>,
-    pub(super) journal: Option<Synced>,
+    pub(super) state_synced: Option<Synced>,
 }
 
 /// The condition of a shard's floors file.
@@ -41,7 +41,7 @@ pub enum FloorsFile {
 }
 
 /// Determines the file's condition without changing it.
-pub(super) fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
+pub(super) fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
     let file = match disk.open(&path(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FloorsFile::Missing),
         file => file?,
@@ -49,8 +49,8 @@ pub(super) fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
     let bytes = file.read(0, file.len()?.min(SLOT_BYTES as u64))?;
     let (slots, _) = bytes.as_chunks::<SLOT_BYTES>();
     Ok(match slots.first().and_then(FloorSlot::decode) {
-        Some(FloorSlot::Journal(_, birth)) if birth == 0 || birth == file.birth()? => FloorsFile::Own,
-        Some(FloorSlot::Journal(..)) => FloorsFile::Copied,
+        Some(FloorSlot::StateSynced(_, birth)) if birth == 0 || birth == file.birth()? => FloorsFile::Own,
+        Some(FloorSlot::StateSynced(..)) => FloorsFile::Copied,
         Some(FloorSlot::Floor(..)) | None => FloorsFile::Damaged,
     })
 }
@@ -78,7 +78,7 @@ pub(super) struct Floors<D: Disk> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FloorSlot {
-    Journal(Synced, u64),
+    StateSynced(Synced, u64),
     Floor(GroupId, Position),
 }
 
@@ -88,7 +88,7 @@ const STALE_MAX: usize = 4096;
 const SLOTS_WORTH_A_WRITE: usize = 64;
 const SLOT_BYTES: usize = 32;
 const MAGIC: u16 = 0x4c46;
-const KIND_JOURNAL: u8 = 1;
+const KIND_STATE_SYNCED: u8 = 1;
 const KIND_FLOOR: u8 = 2;
 
 fn path(dir: &Path) -> PathBuf {
@@ -106,7 +106,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
     let (slots, _) = bytes.as_chunks::<SLOT_BYTES>();
     for slot in slots.iter().filter_map(FloorSlot::decode) {
         match slot {
-            FloorSlot::Journal(synced, _) => found.journal = Some(synced),
+            FloorSlot::StateSynced(synced, _) => found.state_synced = Some(synced),
             FloorSlot::Floor(group, floor) => {
                 let known = found.floors.entry(group).or_default();
                 *known = floor.max(*known);
@@ -130,7 +130,7 @@ impl<D: Disk> Floors<D> {
             dir: dir.to_path_buf(),
             file: None,
             birth: 0,
-            slots: vec![Some(FloorSlot::Journal(journal, 0))],
+            slots: vec![Some(FloorSlot::StateSynced(journal, 0))],
             places: BTreeMap::new(),
             free: Vec::new(),
             changed: BTreeSet::new(),
@@ -152,7 +152,7 @@ impl<D: Disk> Floors<D> {
     }
 
     fn has_file(&self) -> io::Result<bool> {
-        look(&self.disk, &self.dir).map(|found| found != FloorsFile::Missing)
+        inspect(&self.disk, &self.dir).map(|found| found != FloorsFile::Missing)
     }
 
     fn rewrite(&mut self, journal: Synced) -> io::Result<Arc<D::File>> {
@@ -163,7 +163,7 @@ impl<D: Disk> Floors<D> {
         }
         let file = self.disk.create(&aside)?;
         let birth = file.birth()?;
-        let first = FloorSlot::Journal(journal, birth);
+        let first = FloorSlot::StateSynced(journal, birth);
         file.write_at(&[IoSlice::new(&first.encode()), IoSlice::new(&self.encode(1, self.slots.len()))], 0)?;
         file.sync_data()?;
         self.disk.rename(&aside, &path(&self.dir))?;
@@ -208,8 +208,8 @@ impl<D: Disk> Floors<D> {
     }
 
     /// Sets the state file's fsynced position, for the next write.
-    pub(super) fn note_journal(&mut self, journal: Synced) {
-        self.put(0, Some(FloorSlot::Journal(journal, self.birth)));
+    pub(super) fn note_state_synced(&mut self, journal: Synced) {
+        self.put(0, Some(FloorSlot::StateSynced(journal, self.birth)));
     }
 
     fn put(&mut self, place: usize, slot: Option<FloorSlot>) {
@@ -232,7 +232,7 @@ impl<D: Disk> Floors<D> {
             }
             self.is_outdated = false;
         }
-        self.note_journal(journal);
+        self.note_state_synced(journal);
         let Some(file) = &self.file else { return Ok(()) };
         let mut changed = self.changed.iter().copied().peekable();
         while let Some(first) = changed.next() {
@@ -255,8 +255,8 @@ impl<D: Disk> Floors<D> {
 impl FloorSlot {
     fn encode(self) -> [u8; SLOT_BYTES] {
         let (kind, first, second, third) = match self {
-            Self::Journal((generation, synced_through), birth) => {
-                (KIND_JOURNAL, generation, synced_through, birth)
+            Self::StateSynced((generation, synced_through), birth) => {
+                (KIND_STATE_SYNCED, generation, synced_through, birth)
             }
             Self::Floor(group, floor) => (KIND_FLOOR, group.0, floor.0, 0),
         };
@@ -278,7 +278,7 @@ impl FloorSlot {
         }
         let (first, second) = (u64_at(slot, 8), u64_at(slot, 16));
         match slot[6] {
-            KIND_JOURNAL => Some(Self::Journal((first, second), u64_at(slot, 24))),
+            KIND_STATE_SYNCED => Some(Self::StateSynced((first, second), u64_at(slot, 24))),
             KIND_FLOOR => Some(Self::Floor(GroupId(first), Position(second))),
             _ => None,
         }

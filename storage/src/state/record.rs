@@ -46,7 +46,7 @@ pub(super) struct Header {
 }
 
 /// Returns the low half of a generation, which suffices to detect a record from another file.
-pub(super) const fn short(generation: u64) -> u32 {
+pub(super) const fn low_half(generation: u64) -> u32 {
     let bytes = generation.to_le_bytes();
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
@@ -71,7 +71,7 @@ pub(super) enum StateChange {
     /// No change. The record only marks earlier records as fsynced.
     Mark,
     /// Group deletions are applied through this index of the metadata log.
-    Followed(Index),
+    DeletionsThrough(Index),
 }
 
 /// The reason why a slot is invalid.
@@ -173,8 +173,8 @@ impl SlotRecord {
                 slot[24..32].copy_from_slice(&group.0.to_le_bytes());
             }
             StateChange::Mark => slot[6] = KIND_MARK,
-            StateChange::Followed(through) => {
-                slot[6] = KIND_FOLLOWED;
+            StateChange::DeletionsThrough(through) => {
+                slot[6] = KIND_DELETIONS_THROUGH;
                 slot[40..48].copy_from_slice(&through.0.to_le_bytes());
             }
         }
@@ -212,7 +212,7 @@ impl SlotRecord {
             ),
             KIND_REMOVED => StateChange::Removed(group),
             KIND_MARK => StateChange::Mark,
-            KIND_FOLLOWED => StateChange::Followed(Index(u64_at(slot, 40))),
+            KIND_DELETIONS_THROUGH => StateChange::DeletionsThrough(Index(u64_at(slot, 40))),
             found => return Err(SlotError::Kind { found }),
         };
         Ok(Self { generation, sequence, synced_through: u64_at(slot, 16), body })
@@ -235,7 +235,7 @@ pub(super) fn is_corrupted(slot: &[u8; SLOT_BYTES], generation: u32, sequence: u
 const KIND_STATE: u8 = 1;
 const KIND_REMOVED: u8 = 2;
 const KIND_MARK: u8 = 3;
-const KIND_FOLLOWED: u8 = 4;
+const KIND_DELETIONS_THROUGH: u8 = 4;
 
 fn seal(mut slot: [u8; SLOT_BYTES]) -> [u8; SLOT_BYTES] {
     let crc = crc32(&slot[4..]);
@@ -273,7 +273,7 @@ mod tests {
             StateChange::State(GroupId(0), unvoted),
             StateChange::Removed(GroupId(5)),
             StateChange::Mark,
-            StateChange::Followed(Index(12)),
+            StateChange::DeletionsThrough(Index(12)),
         ];
         for body in bodies {
             let record = SlotRecord { generation: 3, sequence: 17, synced_through: 12, body };

@@ -1,8 +1,8 @@
 //! Rewrites the state file: writes a temporary file, fsyncs it, and renames it over the old one. This blocks on the
 //! disk, so it runs as part of a sync round.
 
-use super::journal::{encode, path};
 use super::record::{Header, StateChange};
+use super::slot_file::{encode, path};
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use std::io::{self, IoSlice};
@@ -16,7 +16,7 @@ pub(crate) struct Rewrite<D: Disk> {
     pub(super) header: Header,
     pub(super) bodies: Vec<StateChange>,
     /// The number of bytes to allocate for the new file.
-    pub(super) room: u64,
+    pub(super) capacity_bytes: u64,
     /// The current file. It also holds the whole state, and stays in use if the new file cannot be created.
     pub(super) old: Option<Arc<D::File>>,
     /// Set once the job has run.
@@ -81,7 +81,7 @@ impl<D: Disk> Rewrite<D> {
     fn write(&self, aside: &Path) -> Result<Outcome<D>, Failure> {
         let Header { generation, first, synced_through, .. } = self.header;
         let slots = encode(&self.bodies, generation, first, synced_through);
-        let allocated = whole_pages(self.room);
+        let allocated = whole_pages(self.capacity_bytes);
         let file = self.disk.create(aside)?;
         file.allocate(0, allocated)?;
         file.write_at(&[IoSlice::new(&self.header.encode()), IoSlice::new(&slots)], 0)?;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::sim::{Rng, Rot, SimDisk};
+use crate::sim::{LiveCorruption, Rng, SimDisk};
 use raftline_proto::ids::{NodeId, Term};
 
 pub(super) const SHARD: u32 = 3;
@@ -23,7 +23,7 @@ pub(super) fn vote(term: u64, node: u32) -> HardState {
     HardState { term: Term(term), voted_for: Some(NodeId(node)), ..HardState::default() }
 }
 
-pub(super) fn flush(state: &mut StateFile<SimDisk>, lazy: Lazy) -> bool {
+pub(super) fn flush(state: &mut StateFile<SimDisk>, lazy: LazyWrites) -> bool {
     let Some(ticket) = state.begin_sync(lazy).unwrap() else { return false };
     ticket.run().unwrap();
     state.done(ticket);
@@ -43,7 +43,7 @@ fn an_election_storm_costs_one_sync() {
     for group in 0..1000 {
         state.set_hard_state(GroupId(group), vote(5, 2));
     }
-    let ticket = state.begin_sync(Lazy::Hold).unwrap().unwrap();
+    let ticket = state.begin_sync(LazyWrites::Hold).unwrap().unwrap();
     assert_eq!(ticket.hard_states().len(), 1000);
     assert_eq!(StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap().len(), 0);
     ticket.run().unwrap();
@@ -64,21 +64,21 @@ fn hints_and_floors_are_written_with_a_hard_state_or_a_flush() {
     state.note_commit(GroupId(1), Index(10));
     state.note_floor(GroupId(1), Position(500));
     state.note_floor(GroupId(2), Position(700));
-    assert!(!flush(&mut state, Lazy::Hold));
+    assert!(!flush(&mut state, LazyWrites::Hold));
     state.set_hard_state(GroupId(1), vote(1, 1));
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     let kept = open(&disk.durable());
     assert_eq!(
         kept.get(GroupId(1)),
         GroupState { hard_state: vote(1, 1), commit_hint: Index(10), floor: Position(500) }
     );
     assert_eq!(kept.get(GroupId(2)), GroupState::default());
-    assert!(flush(&mut state, Lazy::Flush));
+    assert!(flush(&mut state, LazyWrites::Flush));
     assert_eq!(open(&disk.durable()).get(GroupId(2)).floor, Position(700));
     // Floors and hints never decrease.
     state.note_floor(GroupId(2), Position(600));
     state.note_commit(GroupId(1), Index(9));
-    assert!(!flush(&mut state, Lazy::Flush));
+    assert!(!flush(&mut state, LazyWrites::Flush));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn floors_in_adjacent_and_distant_slots_are_all_written() {
     let (disk, raised) = (disk(), [1, 2, 66, 131, 400]);
     let mut state = open(&disk);
     (1..=400).for_each(|group| state.note_floor(GroupId(group), Position(1)));
-    flush(&mut state, Lazy::Flush);
+    flush(&mut state, LazyWrites::Flush);
     state.write_floors().unwrap();
     raised.iter().for_each(|group| state.note_floor(GroupId(*group), Position(2)));
     state.write_floors().unwrap();
@@ -98,18 +98,18 @@ fn floors_in_adjacent_and_distant_slots_are_all_written() {
 fn idle_shard_stops_writing() {
     let disk = disk();
     let mut state = open(&disk);
-    assert!(!flush(&mut state, Lazy::Flush), "a new file needs nothing");
+    assert!(!flush(&mut state, LazyWrites::Flush), "a new file needs nothing");
     state.set_hard_state(GroupId(1), vote(1, 1));
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     // One more record marks the vote as fsynced, and then writes stop.
-    assert!(flush(&mut state, Lazy::Flush));
-    assert!(!flush(&mut state, Lazy::Flush) && !state.is_due(Lazy::Flush));
+    assert!(flush(&mut state, LazyWrites::Flush));
+    assert!(!flush(&mut state, LazyWrites::Flush) && !state.is_due(LazyWrites::Flush));
     // A floor written after the vote's fsync serves as that mark too.
     state.set_hard_state(GroupId(1), vote(2, 1));
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     state.note_floor(GroupId(1), Position(5));
-    assert!(flush(&mut state, Lazy::Flush));
-    assert!(!flush(&mut state, Lazy::Flush));
+    assert!(flush(&mut state, LazyWrites::Flush));
+    assert!(!flush(&mut state, LazyWrites::Flush));
 }
 
 #[test]
@@ -118,9 +118,9 @@ fn corruption_of_a_synced_record_is_rejected_with_its_location() {
     let mut state = open(&disk);
     for term in 1..=5 {
         state.set_hard_state(GroupId(7), vote(term, 1));
-        assert!(flush(&mut state, Lazy::Hold));
+        assert!(flush(&mut state, LazyWrites::Hold));
     }
-    assert!(flush(&mut state, Lazy::Flush));
+    assert!(flush(&mut state, LazyWrites::Flush));
     // Slot 0 is the header, slots 1 to 5 are the votes, and slot 6 marks the last vote as fsynced.
     for slot in 0..6 {
         for damage in [&[0xff; 8][..], &[0; 64]] {
@@ -148,12 +148,12 @@ fn torn_tail_is_truncated() {
         let mut state = open(&disk);
         let mut rng = Rng::new(seed);
         state.set_hard_state(GroupId(1), vote(1, 1));
-        assert!(flush(&mut state, Lazy::Hold));
+        assert!(flush(&mut state, LazyWrites::Hold));
         let durable = groups(&state);
         // These records are not fsynced, so each may or may not survive.
         for term in 2..2 + rng.below(20) {
             state.set_hard_state(GroupId(rng.below(9)), vote(term, 2));
-            drop(state.begin_sync(Lazy::Hold).unwrap());
+            drop(state.begin_sync(LazyWrites::Hold).unwrap());
         }
         let disk = disk.crash(seed);
         let found = open(&disk);
@@ -191,12 +191,12 @@ fn random_life(seed: u64) {
                 }
             }
             22..36 => {
-                let lazy = if rng.coin() { Lazy::Flush } else { Lazy::Hold };
+                let lazy = if rng.coin() { LazyWrites::Flush } else { LazyWrites::Hold };
                 if flush(&mut state, lazy) {
                     for (group, now) in state.groups() {
                         let kept = confirmed.entry(group).or_default();
                         kept.hard_state = now.hard_state;
-                        if lazy == Lazy::Flush {
+                        if lazy == LazyWrites::Flush {
                             *kept = now;
                         }
                     }
@@ -204,7 +204,7 @@ fn random_life(seed: u64) {
             }
             36 => {
                 // The ticket is never confirmed.
-                let ticket = state.begin_sync(Lazy::Flush).unwrap();
+                let ticket = state.begin_sync(LazyWrites::Flush).unwrap();
                 if rng.coin() {
                     drop(ticket.map(|ticket| ticket.run()));
                 }
@@ -213,7 +213,7 @@ fn random_life(seed: u64) {
                 let now: BTreeMap<GroupId, GroupState> = state.groups().collect();
                 if fate == 37 {
                     disk.fail_next_sync();
-                    drop(state.begin_sync(Lazy::Flush).ok().flatten().map(|ticket| ticket.run()));
+                    drop(state.begin_sync(LazyWrites::Flush).ok().flatten().map(|ticket| ticket.run()));
                 }
                 disk = if fate == 39 { disk.crash(seed) } else { disk.kill() };
                 state = open(&disk);
@@ -243,7 +243,7 @@ fn file_is_rewritten_when_most_records_are_obsolete() {
     let mut largest = 0;
     for term in 1..=5000 {
         state.set_hard_state(GroupId(term % 3), vote(term, 1));
-        assert!(flush(&mut state, Lazy::Hold));
+        assert!(flush(&mut state, LazyWrites::Hold));
         largest = largest.max(disk.read(&dir().join("state")).unwrap().len());
     }
     assert!(largest <= 160 << 10, "{largest} bytes for three groups");
@@ -260,19 +260,22 @@ fn writing_votes_never_fsyncs_on_the_calling_thread() {
         term += 1;
         state.set_hard_state(GroupId(term % 3), vote(term, 1));
         let before = disk.counters();
-        let ticket = state.begin_sync(Lazy::Hold).unwrap().expect("a vote is due");
+        let ticket = state.begin_sync(LazyWrites::Hold).unwrap().expect("a vote is due");
         let after = disk.counters();
         assert_eq!((after.file_syncs, after.dir_syncs), (before.file_syncs, before.dir_syncs));
         assert_eq!(disk.list(&dir()).unwrap(), ["floors", "state"]);
         if matches!(ticket.work, StateWork::Rewrite(_)) {
             written_anew += 1;
             state.set_hard_state(GroupId(0), vote(term + 1, 2));
-            assert!(state.begin_sync(Lazy::Hold).unwrap().is_none(), "a write to the old file would be lost");
+            assert!(
+                state.begin_sync(LazyWrites::Hold).unwrap().is_none(),
+                "a write to the old file would be lost"
+            );
             ticket.run().unwrap();
             assert_eq!(open(&disk.durable()).get(GroupId(term % 3)).hard_state, vote(term, 1));
             assert!(state.done(ticket).is_some(), "the old file is to be closed");
             term += 1;
-            assert!(flush(&mut state, Lazy::Hold), "the vote that waited");
+            assert!(flush(&mut state, LazyWrites::Hold), "the vote that waited");
         } else {
             ticket.run().unwrap();
             assert!(state.done(ticket).is_none());
@@ -288,19 +291,19 @@ fn a_removed_group_is_forgotten() {
     let mut state = open(&disk);
     state.set_hard_state(GroupId(1), vote(1, 1));
     state.note_floor(GroupId(2), Position(5));
-    assert!(flush(&mut state, Lazy::Flush));
+    assert!(flush(&mut state, LazyWrites::Flush));
     state.remove(GroupId(1), Index(7));
     state.remove(GroupId(9), Index(6));
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     let disk = disk.durable();
     let mut next = open(&disk);
-    assert_eq!((groups(&next).len(), next.followed()), (1, Index(7)));
+    assert_eq!((groups(&next).len(), next.deletions_through()), (1, Index(7)));
     // A known removal is not written again. Removing an unknown group still records the metadata index.
     next.remove(GroupId(1), Index(7));
-    assert!(!next.is_due(Lazy::Hold));
+    assert!(!next.is_due(LazyWrites::Hold));
     next.remove(GroupId(5), Index(8));
-    assert!(flush(&mut next, Lazy::Hold));
-    assert_eq!(open(&disk.durable()).followed(), Index(8));
+    assert!(flush(&mut next, LazyWrites::Hold));
+    assert_eq!(open(&disk.durable()).deletions_through(), Index(8));
 }
 
 /// Regression test for simulator seed 712316: a recreated replica was checked against its predecessor's floor.
@@ -311,17 +314,17 @@ fn recreated_group_does_not_inherit_the_old_floor() {
         let mut state = open(&disk);
         state.set_hard_state(GroupId(1), vote(1, 1));
         state.note_floor(GroupId(1), Position(500));
-        assert!(flush(&mut state, Lazy::Flush));
+        assert!(flush(&mut state, LazyWrites::Flush));
         // Reopening makes the known floors durable in the floors file.
         let mut state = open(&disk);
         state.remove(GroupId(1), Index(7));
-        assert!(flush(&mut state, Lazy::Hold));
+        assert!(flush(&mut state, LazyWrites::Hold));
         if is_told {
-            state.begin_anew(Index(8));
+            state.prepare_recreate(Index(8));
         }
         state.write_floors().unwrap();
         state.set_hard_state(GroupId(1), vote(2, 1));
-        assert!(flush(&mut state, Lazy::Hold));
+        assert!(flush(&mut state, LazyWrites::Hold));
         let floor = open(&disk.durable()).get(GroupId(1)).floor;
         assert_eq!(floor == Position::ZERO, is_told, "{floor:?}");
     }
@@ -335,16 +338,16 @@ fn old_floor_is_erased_even_if_no_file_can_be_created() {
         let (disk, group) = (disk(), GroupId(1));
         let mut state = open(&disk);
         state.note_floor(group, Position(500));
-        flush(&mut state, Lazy::Flush);
+        flush(&mut state, LazyWrites::Flush);
         let mut state = open(&disk);
         state.remove(group, Index(7));
-        flush(&mut state, Lazy::Hold);
+        flush(&mut state, LazyWrites::Hold);
         shortage(&disk);
-        state.begin_anew(Index(8));
+        state.prepare_recreate(Index(8));
         // The broker continues whatever the result.
         drop(state.write_floors());
         state.set_hard_state(group, vote(2, 1));
-        flush(&mut state, Lazy::Hold);
+        flush(&mut state, LazyWrites::Hold);
         let after = disk.durable();
         after.set_capacity(None);
         assert_eq!(StateFile::floors_file(&disk.kill(), &dir()).unwrap(), FloorsFile::Own);
@@ -361,7 +364,7 @@ fn full_disk_keeps_all_records_pending() {
     let error = loop {
         term += 1;
         state.set_hard_state(GroupId(1), vote(term, 1));
-        match state.begin_sync(Lazy::Hold) {
+        match state.begin_sync(LazyWrites::Hold) {
             Ok(ticket) => drop(state.done(ticket.inspect(|ticket| ticket.run().unwrap()).unwrap())),
             Err(error) => break error,
         }
@@ -369,7 +372,7 @@ fn full_disk_keeps_all_records_pending() {
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     assert!(term > 500, "space for votes is preallocated");
     disk.set_capacity(None);
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     assert_eq!(open(&disk.durable()).get(GroupId(1)).hard_state, vote(term, 1));
 }
 
@@ -415,10 +418,10 @@ fn leftovers_of_a_failed_write_never_override_a_later_vote() {
     state.set_hard_state(second, vote(5, 2));
     // The write fails before its last byte, which is zero, so both records are complete. The second holds term 5.
     disk.fail_next_write(2 * 64 - 1);
-    assert!(state.begin_sync(Lazy::Flush).is_err());
+    assert!(state.begin_sync(LazyWrites::Flush).is_err());
     // The retry holds one record, with a newer vote.
     state.set_hard_state(second, vote(6, 3));
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     let kept = StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap();
     assert_eq!(kept[&second].hard_state, vote(6, 3));
 }
@@ -429,7 +432,7 @@ fn voted(count: u64) -> SimDisk {
     let mut state = open(&disk);
     for term in 1..=count {
         state.set_hard_state(GroupId(7), vote(term, 1));
-        assert!(flush(&mut state, Lazy::Hold));
+        assert!(flush(&mut state, LazyWrites::Hold));
         state.write_floors().unwrap();
     }
     disk
@@ -450,7 +453,10 @@ fn loss_of_the_last_records_is_detected_without_a_mark() {
     }
     for used in [1, 2, 3] {
         let disk = disk.kill();
-        assert!(disk.rot(&dir().join("state"), Rot::Shortened { len: 21 * 64 * used / 4 }).unwrap());
+        assert!(
+            disk.corrupt_live(&dir().join("state"), LiveCorruption::Shortened { len: 21 * 64 * used / 4 })
+                .unwrap()
+        );
         let error = StateFile::open(disk, &dir(), SHARD).err().expect("votes are gone");
         assert!(matches!(error, StateError::Shortened { .. }), "{error}");
     }
@@ -463,7 +469,7 @@ fn record_from_an_older_generation_is_rejected() {
     let old = disk.read(&dir().join("state")).unwrap();
     let mut state = open(&disk);
     state.set_hard_state(GroupId(7), vote(6, 2));
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     state.write_floors().unwrap();
     // Simulate a lost write of the last vote, with the sector still holding record 2 of the previous file.
     disk.damage(&dir().join("state"), 128, &old[128..192]).unwrap();
@@ -478,7 +484,7 @@ fn latest_floors_survive_a_kill_and_are_never_too_high_after_a_power_cut() {
     for group in 0..50 {
         state.set_hard_state(GroupId(group), vote(1, 1));
     }
-    assert!(flush(&mut state, Lazy::Hold));
+    assert!(flush(&mut state, LazyWrites::Hold));
     for round in 1..20 {
         for group in 0..50 {
             state.note_floor(GroupId(group), Position(round * 1000 + group));
@@ -511,14 +517,14 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
                 term += 1;
                 state.set_hard_state(GroupId(rng.below(9)), vote(term, 1));
                 let before = state.recorded();
-                let ticket = state.begin_sync(Lazy::Hold).unwrap().expect("a vote is due");
+                let ticket = state.begin_sync(LazyWrites::Hold).unwrap().expect("a vote is due");
                 assert_eq!(state.recorded(), before, "only what is synced counts");
                 ticket.run().unwrap();
                 state.done(ticket);
                 assert!(state.recorded() > before);
             }
             told = state.recorded();
-            drop(state.begin_sync(Lazy::Flush).unwrap());
+            drop(state.begin_sync(LazyWrites::Flush).unwrap());
             disk = if rng.coin() { disk.crash(seed) } else { disk.kill() };
         }
         // An old copy of a directory must not catch up through repeated restarts.
@@ -536,14 +542,14 @@ fn power_cut_does_not_restore_the_floor_of_a_removed_group() {
     let disk = disk();
     let mut state = open(&disk);
     state.note_floor(gone, Position(1562));
-    flush(&mut state, Lazy::Flush);
+    flush(&mut state, LazyWrites::Flush);
     // Opening the state file fsyncs the floors.
     let disk = disk.kill();
     let mut state = open(&disk).rewritten_from(4);
     state.remove(gone, Index(24));
     for term in 1..40 {
         state.set_hard_state(other, vote(term, 1));
-        flush(&mut state, Lazy::Hold);
+        flush(&mut state, LazyWrites::Hold);
         state.write_floors().unwrap();
         assert_eq!(open(&disk.durable()).get(gone), GroupState::default(), "after term {term}");
     }

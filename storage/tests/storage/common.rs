@@ -191,7 +191,7 @@ pub fn retain<D: Disk>(
     up_to: Index,
 ) -> Option<(EntryId, Offset)> {
     let before = log.start();
-    let outlived = log.outlived(older_than, bytes_max, up_to)?;
+    let outlived = log.expired_prefix(older_than, bytes_max, up_to)?;
     log.trim(outlived.below, up_to).unwrap();
     sync(log);
     (log.start() != before).then(|| log.start())

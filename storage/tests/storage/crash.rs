@@ -45,7 +45,7 @@ fn crashes_lose_no_durable_entry_and_invent_none() {
             let mut world = World::new(seed);
             for _ in 0..LIVES {
                 world.live();
-                world.die_and_return();
+                world.crash_and_recover();
             }
         });
         assert!(passed.is_ok(), "seed {seed}");
@@ -80,7 +80,7 @@ impl World {
         for _ in 0..self.rng.random_range(0..15) {
             match self.rng.random_range(0..23) {
                 20..22 => self.compact(),
-                22 => self.make_room(),
+                22 => self.free_disk(),
                 0..10 => self.append(),
                 10..12 => self.truncate(),
                 12..17 => self.sync(),
@@ -134,7 +134,7 @@ impl World {
         }
         let from = state.start.index + 1 + self.rng.random_range(0..state.entries.len() as u64);
         // Compacted entries are committed, so they are never truncated.
-        let from = from.max(self.log.compaction_facts().clean_through.next());
+        let from = from.max(self.log.compaction_extent().clean_through.next());
         // The same holds for the first entry of a trimmed log.
         let from = if state.start.index == Index::ZERO { from } else { from.max(state.start.index + 2) };
         if from > self.log.last().index {
@@ -148,10 +148,10 @@ impl World {
     }
 
     fn sync(&mut self) {
-        if self.log.owes_segment() {
+        if self.log.has_pending_segment() {
             // A truncation cannot become durable until its segment exists.
-            self.make_room();
-            while self.log.pay().is_err() {}
+            self.free_disk();
+            while self.log.create_pending_segment().is_err() {}
         }
         let last = sync(&mut self.log);
         let state = self.now();
@@ -169,7 +169,7 @@ impl World {
         self.disk.set_capacity(Some(self.disk.used_bytes() + self.rng.random_range(0..3000)));
     }
 
-    fn make_room(&mut self) {
+    fn free_disk(&mut self) {
         self.full = false;
         self.disk.set_capacity(None);
     }
@@ -179,8 +179,8 @@ impl World {
         self.sync();
         let bytes_max = self.rng.random_range(0..self.log.bytes() + 1);
         let up_to = self.kept_up_to.previous().unwrap_or(self.kept_up_to);
-        let Some(outlived) = self.log.outlived(None, Some(bytes_max), up_to) else { return };
-        let Some(first_left) = self.log.first_left(outlived.below, up_to) else { return };
+        let Some(outlived) = self.log.expired_prefix(None, Some(bytes_max), up_to) else { return };
+        let Some(first_left) = self.log.first_retained(outlived.below, up_to) else { return };
         assert!(self.log.trim(outlived.below, up_to).unwrap());
         let mut state = self.now();
         state.start =
@@ -220,7 +220,7 @@ impl World {
             0 => return,
             // Leave the job's files behind, as a killed process would.
             1 => std::mem::forget(done),
-            _ => drop(self.log.adopt(done).unwrap()),
+            _ => drop(self.log.install_all(done).unwrap()),
         }
         let now: Vec<Entry> = contents(&self.log);
         assert_eq!(now, self.now().entries);
@@ -238,7 +238,7 @@ impl World {
         self.term += 1;
     }
 
-    fn die_and_return(&mut self) {
+    fn crash_and_recover(&mut self) {
         let seed = self.rng.random();
         self.disk = match self.rng.random_range(0..5) {
             0 => self.disk.kill(),

@@ -7,7 +7,7 @@ use raftline_storage::{Log, SimDisk};
 use rand::Rng;
 
 /// Returns a log with several terms, a truncation, a membership entry, and a footer on every eligible segment.
-fn footed() -> (SimDisk, Log<SimDisk>) {
+fn log_with_footers() -> (SimDisk, Log<SimDisk>) {
     let (disk, mut log) = fresh(40_000);
     fill(&mut log, 1, 100, 900);
     log.truncate(Index(60)).unwrap();
@@ -35,13 +35,13 @@ fn answers(log: &Log<SimDisk>) -> impl PartialEq + std::fmt::Debug + use<> {
 
 #[test]
 fn footers_give_the_same_log_as_a_scan() {
-    let (disk, log) = footed();
+    let (disk, log) = log_with_footers();
     let (before, floor) = (answers(&log), log.durable_position());
     let mut again = open(&disk.kill(), 40_000, floor).unwrap();
     assert_eq!(answers(&again), before);
     assert!(again.footer_wanted(again.last().index, 0).is_none());
     let mut outlined = Vec::new();
-    while let Some(outline) = again.take_outline(Index(outlined.last().unwrap_or(&0) + 1)) {
+    while let Some(outline) = again.take_summary(Index(outlined.last().unwrap_or(&0) + 1)) {
         outlined.extend(outline.iter().map(|(header, _)| header.id.index.0));
     }
     assert_eq!(outlined, [1, 42, 43, 59, 60, 70, 102, 103, 142], "the ends of each, and the membership");
@@ -49,7 +49,7 @@ fn footers_give_the_same_log_as_a_scan() {
 
 #[test]
 fn open_does_not_scan_a_segment_with_a_footer() {
-    let (disk, log) = footed();
+    let (disk, log) = log_with_footers();
     let (floor, disk) = (log.durable_position(), disk.kill());
     disk.damage(&segment_files(&disk)[0], 5000, b"rot").unwrap();
     let again = open(&disk, 40_000, floor).unwrap();
@@ -60,7 +60,7 @@ fn open_does_not_scan_a_segment_with_a_footer() {
 #[test]
 fn torn_or_corrupt_footer_is_ignored() {
     for seed in 0..20 {
-        let (disk, log) = footed();
+        let (disk, log) = log_with_footers();
         let (before, floor) = (answers(&log), log.durable_position());
         if seed % 2 == 0 {
             let file = &segment_files(&disk)[0];
@@ -81,7 +81,7 @@ fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
     for _ in 0..2500 {
         let mut writer = Writer::of(&log);
         match random.random_range(0..1000) {
-            0 => log.rest(),
+            0 => log.close_idle(),
             1 if log.last().index > Index(9) => log.truncate(Index(log.last().index.0 - 5)).unwrap(),
             2..6 => term += 1,
             6..10 => drop(writer.membership(&mut log, term)),
@@ -93,7 +93,7 @@ fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
     }
     sync(&mut log);
     if !keeps_drafts {
-        log.rest();
+        log.close_idle();
     }
     while let Some(job) = log.footer_wanted(log.last().index, 0) {
         job.run().unwrap();

@@ -6,7 +6,7 @@ use crate::common::{Random, contents, random};
 use raftline_proto::ids::{GroupId, Incarnation, Index};
 use raftline_storage::journal::replay;
 use raftline_storage::segment::file_name;
-use raftline_storage::sim::Rot;
+use raftline_storage::sim::LiveCorruption;
 use raftline_storage::{Disk, DiskFile, LapLimits, Log, Overlay, SimDisk};
 use rand::Rng;
 use rig::{LIMITS, LOGS, OWNER, RECORD_HEAD_BYTES, RECORDS_AT, Rig, data, dir, file, flip, shard};
@@ -104,7 +104,7 @@ fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     rig.append_to_all(100);
     rig.sync();
-    rig.logs.iter_mut().for_each(Log::rest);
+    rig.logs.iter_mut().for_each(Log::close_idle);
     assert_eq!((rig.disk.descriptors(), rig.journal.deadline()), (1 + LOGS, Some(rig.now + LIMITS.age)));
     rig.now = rig.now + LIMITS.age;
     rig.work().unwrap();
@@ -213,7 +213,7 @@ fn missing_journal_and_missing_log_directory_are_both_detected() {
     assert_eq!(rig.damaged(&cut).1, [0, 1, 2, 3]);
     let cut = rig.disk.durable();
     cut.remove_dir_all(&dir(2)).unwrap();
-    assert_eq!(rig.damaged(&cut).0.homeless, [GroupId(2)]);
+    assert_eq!(rig.damaged(&cut).0.missing_groups, [GroupId(2)]);
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn remaining_records_of_a_shortened_journal_are_replayed() {
     let (rig, record) = two_rounds();
     let cut = rig.disk.durable();
     assert!(
-        cut.rot(&file(), Rot::Shortened { len: RECORDS_AT + 4096 }).unwrap()
+        cut.corrupt_live(&file(), LiveCorruption::Shortened { len: RECORDS_AT + 4096 }).unwrap()
             && 2 * LOGS as u64 * record < 4096
     );
     let (replayed, damaged) = rig.damaged(&cut);

@@ -269,6 +269,6 @@ pub fn is_empty(batch: &[u8]) -> bool {
 pub fn compact<D: Disk>(log: &mut Log<D>, rule: CompactionRule) {
     let Some(job) = log.compaction(rule).unwrap() else { return };
     let done = job.run().unwrap();
-    let facts = log.adopt(done).unwrap();
+    let facts = log.install_all(done).unwrap();
     assert_eq!((facts.clean_through, facts.tombstones_before), (rule.through, rule.tombstones_before));
 }

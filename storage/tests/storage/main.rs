@@ -5,21 +5,21 @@
 )]
 
 mod common;
-mod compacting;
-mod compacting_crash;
+mod compaction;
+mod compaction_crash;
 mod crash;
+mod durability;
 mod footers;
-mod full;
+mod full_disk;
 mod journal;
 mod keyed;
-mod mending;
 mod model;
-mod power;
-mod reading;
+mod power_disk;
+mod reads;
 mod real;
 mod recovery;
-mod repairing;
-mod scrubbing;
+mod repair;
+mod scrub;
 mod shipping;
 mod smoke;
-mod syncing;
+mod snapshot_repair;

@@ -103,7 +103,7 @@ fn round(seed: u64) {
                     reset(&mut rng, &mut log, &mut model);
                 }
             }
-            18 => log.rest(),
+            18 => log.close_idle(),
             _ => {
                 making = match making.take() {
                     None => log.allocation_wanted().map(|allocation| (allocation, None)),
@@ -140,7 +140,7 @@ fn append(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
 
 fn truncate(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     // Compacted entries are committed, so they are never truncated.
-    let committed = log.compaction_facts().clean_through.max(model.to_begin_with);
+    let committed = log.compaction_extent().clean_through.max(model.to_begin_with);
     let from = model.index(rng).max(committed.next());
     log.truncate(from).unwrap();
     model.entries.retain(|(header, _)| header.id.index < from);
@@ -151,7 +151,7 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     let up_to = model.index(rng);
     let bytes_max = rng.random_range(0..log.bytes() + 1);
     let before = log.start();
-    let Some(outlived) = log.outlived(None, Some(bytes_max), up_to) else { return };
+    let Some(outlived) = log.expired_prefix(None, Some(bytes_max), up_to) else { return };
     let stays = |header: &EntryHeader| header.base_offset >= outlived.below;
     let left_bytes: u64 =
         model.entries.iter().filter(|entry| stays(&entry.0)).map(|entry| entry.0.entry_bytes()).sum();
@@ -159,7 +159,7 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
         left_bytes + log.segment_count() as u64 * HEAD_BYTES_MAX >= bytes_max,
         "retention removes too much"
     );
-    let first_left = log.first_left(outlived.below, up_to);
+    let first_left = log.first_retained(outlived.below, up_to);
     assert!(first_left.is_none_or(|first| first <= up_to), "an entry at or above {up_to} would be trimmed");
     if log.trim(outlived.below, up_to).unwrap() {
         assert_eq!(log.start(), before, "not before it is durable");
@@ -183,7 +183,7 @@ fn compact(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     if rng.random() {
         append(rng, log, model);
     }
-    let facts = log.adopt(done).unwrap();
+    let facts = log.install_all(done).unwrap();
     assert_eq!(facts.clean_through, through);
     for entry in model.entries.iter_mut().filter(|(header, _)| header.id.index <= through) {
         if let EntryKind::NoOp | EntryKind::Command = entry.0.kind {

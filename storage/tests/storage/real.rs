@@ -36,7 +36,7 @@ fn an_idle_partition_is_small_and_holds_nothing_open() {
     assert_eq!(contents(&log), entries);
     assert_eq!(segment_sizes(root.path()), [16 << 10]);
     assert_ne!(held(root.path()), 0);
-    log.rest();
+    log.close_idle();
     assert_eq!(held(root.path()), 0);
     assert_eq!(contents(&log), entries);
     drop(log);
@@ -55,7 +55,7 @@ fn only_followers_evict_the_page_cache_and_keep_the_tail() {
         round.add(&ticket);
         round.run().unwrap();
         log.durable_through(ticket.through());
-        ticket.unread_bytes().map(|bytes| bytes >> 20)
+        ticket.evictable_bytes().map(|bytes| bytes >> 20)
     };
     for expected in [None, None, None, None, None, Some(1), None, Some(2), None] {
         let (header, _) = fill(&mut leader, 1, 1, 512 << 10).remove(0);
@@ -94,7 +94,7 @@ fn slices_stay_valid_after_truncation_and_closing_the_log() {
     fill(&mut log, 2, 100, 1000);
     sync(&mut log);
     assert_eq!(segment_sizes(root.path()).len(), 1, "the old segment is gone");
-    log.rest();
+    log.close_idle();
     drop(log);
     assert_eq!(slices, entries);
 }
@@ -113,7 +113,7 @@ fn reading_a_shortened_file_is_an_error() {
     assert!(error.is_damage() && error.to_string().contains("4096 bytes long"), "{error}");
     assert!(log.replay(Index(1)).any(|next| next.is_err()));
     std::fs::remove_file(&file).unwrap();
-    log.rest();
+    log.close_idle();
     let error = log.read_entries(Index(1), Index(2), 1).unwrap_err();
     assert!(error.is_damage() && error.to_string().contains("0000000000000001.segment"), "{error}");
 }

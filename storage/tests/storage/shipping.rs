@@ -57,7 +57,7 @@ fn installed_segments_survive_a_power_cut() {
     let floor = staging(&disk).install(range, &manifest(&segments), Position::ZERO).unwrap();
     let mut copy = open(&disk.durable(), SEGMENT_BYTES, floor).unwrap();
     assert_eq!(contents(&copy), contents(&log)[..35]);
-    assert_eq!(copy.next_outline(), Some(Index(1)), "it is opened by its footers");
+    assert_eq!(copy.next_summary(), Some(Index(1)), "it is opened by its footers");
     assert!(!copy.recovery().torn && !copy.recovery().has_staged);
     fill(&mut copy, 3, 1, 900);
     assert_eq!(sync(&mut copy).index, Index(36));

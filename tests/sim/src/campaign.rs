@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::marks::{Mark, Marks};
 use super::plan::{Fault, Plan};
-use super::run::{self, Outcome, Story, Verdict};
+use super::run::{self, Outcome, TraceDetail, Verdict};
 use super::trace::mix;
 use super::world::Counts;
 
@@ -30,7 +30,7 @@ pub struct Summary {
     /// The total virtual time.
     pub elapsed: Duration,
     /// The part of `elapsed` in runs that combine corruption with reassignments or joining brokers.
-    pub elapsed_moving_rotten: Duration,
+    pub elapsed_moving_corrupt: Duration,
     /// The longest time that a cluster took to recover after the faults stopped.
     pub recovery_max: Duration,
     /// The seed with the longest recovery.
@@ -53,7 +53,7 @@ impl Summary {
         self.elapsed += outcome.elapsed;
         let plan = Plan::draw(outcome.seed);
         if plan.has(Fault::Rot) && (plan.upkeep.moving.is_some() || plan.founders < plan.nodes) {
-            self.elapsed_moving_rotten += outcome.elapsed;
+            self.elapsed_moving_corrupt += outcome.elapsed;
         }
         if outcome.recovery > self.recovery_max {
             (self.recovery_max, self.slowest) = (outcome.recovery, outcome.seed);
@@ -84,9 +84,9 @@ impl Summary {
 
     /// Returns why the campaign fails: a violation, too many void seeds, or a missed mark. Returns `None` if it passes.
     #[must_use]
-    pub fn complaint(&self) -> Option<String> {
+    pub fn failure_reason(&self) -> Option<String> {
         if let Some((seed, text)) = self.bad.iter().min() {
-            return Some(format!("seed {seed}: {text}\nreplay: {}", replay(*seed)));
+            return Some(format!("seed {seed}: {text}\nreplay: {}", replay_command(*seed)));
         }
         if self.void.len() as u64 * 4 > self.seeds() {
             return Some(format!(
@@ -102,7 +102,7 @@ impl Summary {
 
 /// Returns the shell command that reruns `seed` and prints its trace.
 #[must_use]
-pub fn replay(seed: u64) -> String {
+pub fn replay_command(seed: u64) -> String {
     format!("cargo run --release -p raftline-sim -- --seed {seed}")
 }
 
@@ -140,7 +140,7 @@ impl fmt::Display for Summary {
         writeln!(
             formatter,
             "with changes of membership and rot together: {} virtual seconds",
-            self.elapsed_moving_rotten.as_secs()
+            self.elapsed_moving_corrupt.as_secs()
         )?;
         writeln!(formatter, "trace hash of all: {:016x}", self.hash)?;
         write!(formatter, "marks:\n{}", self.marks)
@@ -153,7 +153,7 @@ pub enum OnBad {
     /// End the campaign.
     Stop,
     /// Run the remaining seeds.
-    GoOn,
+    Continue,
 }
 
 /// Runs `seeds` on `threads` threads, each seed on one thread. Calls `progress` after every seed.
@@ -171,7 +171,7 @@ pub fn campaign(
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
                 while let Some(seed) = next() {
-                    let outcome = run_guarded(Plan::draw(seed));
+                    let outcome = run_catching_panics(Plan::draw(seed));
                     let mut summary = summary.lock().expect("no holder of this lock panics");
                     summary.add(&outcome);
                     progress(&outcome, &summary);
@@ -187,9 +187,9 @@ pub fn campaign(
 
 /// Runs a plan, and reports a panic in the code under test as a violation.
 #[must_use]
-pub fn run_guarded(plan: Plan) -> Outcome {
+pub fn run_catching_panics(plan: Plan) -> Outcome {
     let seed = plan.seed;
-    match std::panic::catch_unwind(|| run::run_plan(plan, Story::Hash)) {
+    match std::panic::catch_unwind(|| run::run_plan(plan, TraceDetail::Hash)) {
         Ok(outcome) => outcome,
         Err(panic) => {
             let text = panic

@@ -2,30 +2,30 @@
 
 mod acked;
 mod append_durable;
-mod bounded;
 mod commit_kept;
 mod compaction;
 mod current_term;
 mod deletion;
 mod election;
-mod fit;
-mod groups;
 #[cfg(test)]
-mod hand_made;
+mod fixtures;
+mod groups;
 mod idempotence;
 mod identical;
-mod ids;
 mod leader_complete;
+mod liveness;
 mod log_matching;
+mod majority_votes;
 mod metadata;
+mod no_alarms;
+mod offset_queries;
 mod offsets;
+mod producer_ids;
+mod queue_bounds;
 mod quorum_durable;
-mod rest;
 mod retention;
 mod schemas;
-mod told;
 mod vote_durable;
-mod voted;
 mod watermark;
 
 use std::fmt;
@@ -71,31 +71,31 @@ impl Default for Checks {
     fn default() -> Self {
         Self {
             checks: vec![
-                Box::new(fit::Fit),
+                Box::new(no_alarms::NoAlarms),
                 Box::<election::ElectionSafety>::default(),
-                Box::<voted::VotedFor>::default(),
+                Box::<majority_votes::MajorityVotes>::default(),
                 Box::<log_matching::LogMatching>::default(),
                 Box::<leader_complete::LeaderComplete>::default(),
                 Box::<commit_kept::CommitKept>::default(),
-                Box::<identical::Identical>::default(),
+                Box::<identical::IdenticalReplicas>::default(),
                 Box::new(quorum_durable::QuorumDurable),
                 Box::new(current_term::CurrentTerm),
                 Box::new(vote_durable::VoteDurable),
                 Box::<append_durable::AppendDurable>::default(),
                 Box::<offsets::OffsetsDense>::default(),
                 Box::<watermark::HighWatermark>::default(),
-                Box::<told::Told>::default(),
-                Box::<acked::AckedKept>::default(),
-                Box::<idempotence::OncePerProducer>::default(),
-                Box::new(compaction::KeyedKept),
-                Box::<deletion::DeletedGone>::default(),
-                Box::<ids::GivenOnce>::default(),
+                Box::<offset_queries::MonotonicOffsets>::default(),
+                Box::<acked::AckedRecordsKept>::default(),
+                Box::<idempotence::Idempotence>::default(),
+                Box::new(compaction::CompactionSafety),
+                Box::<deletion::DeletionPermanence>::default(),
+                Box::<producer_ids::UniqueProducerIds>::default(),
                 Box::<metadata::SameMetadata>::default(),
-                Box::<schemas::OneSchema>::default(),
-                Box::<retention::KeptLongEnough>::default(),
-                Box::<groups::GroupsKept>::default(),
-                Box::new(bounded::Bounded),
-                Box::<rest::Rest>::default(),
+                Box::<schemas::SchemaIds>::default(),
+                Box::<retention::RetentionSafety>::default(),
+                Box::<groups::ConsumerGroupSafety>::default(),
+                Box::new(queue_bounds::QueueBounds),
+                Box::<liveness::Liveness>::default(),
             ],
             ledger: Ledger::default(),
             facts: 0,

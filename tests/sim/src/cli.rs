@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::campaign::{self, OnBad, Summary};
 use crate::plan::{Fault, Plan};
-use crate::run::{self, Outcome, Story, Verdict};
+use crate::run::{self, Outcome, TraceDetail, Verdict};
 use crate::shrink::shrink;
 
 /// Options of a simulation run.
@@ -48,15 +48,15 @@ const DEFAULT_SEEDS: u64 = 1000;
 #[must_use]
 pub fn run(sim: &SimArgs) -> ExitCode {
     match sim.seed {
-        Some(seed) if sim.shrink => story(shrunk(seed), sim.lines),
-        Some(seed) => story(Plan::draw(seed), sim.lines),
-        None => many(sim),
+        Some(seed) if sim.shrink => print_trace(shrunk_plan(seed), sim.lines),
+        Some(seed) => print_trace(Plan::draw(seed), sim.lines),
+        None => run_campaign(sim),
     }
 }
 
 /// Returns the smallest plan found that violates the same property as `seed`.
-fn shrunk(seed: u64) -> Plan {
-    let broken = |plan: &Plan| match campaign::run_guarded(plan.clone()).verdict {
+fn shrunk_plan(seed: u64) -> Plan {
+    let broken = |plan: &Plan| match campaign::run_catching_panics(plan.clone()).verdict {
         Verdict::Bad(violation) => Some(violation.check),
         Verdict::Good | Verdict::Void => None,
     };
@@ -67,10 +67,10 @@ fn shrunk(seed: u64) -> Plan {
     least
 }
 
-fn story(plan: Plan, lines: usize) -> ExitCode {
+fn print_trace(plan: Plan, lines: usize) -> ExitCode {
     let seed = plan.seed;
     name_seed_on_panic(seed);
-    let outcome = run::run_plan(plan, Story::Lines(lines));
+    let outcome = run::run_plan(plan, TraceDetail::Lines(lines));
     println!("   seconds  node group what           detail");
     for line in &outcome.lines {
         println!("{line}");
@@ -93,9 +93,9 @@ fn story(plan: Plan, lines: usize) -> ExitCode {
     }
 }
 
-fn many(sim: &SimArgs) -> ExitCode {
+fn run_campaign(sim: &SimArgs) -> ExitCode {
     let threads = sim.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZero::get));
-    let on_bad = if sim.all { OnBad::GoOn } else { OnBad::Stop };
+    let on_bad = if sim.all { OnBad::Continue } else { OnBad::Stop };
     let begun = wall_clock();
     let shown = std::sync::Mutex::new(begun);
     let seeds = sim.seeds;
@@ -111,7 +111,7 @@ fn many(sim: &SimArgs) -> ExitCode {
     let spent = begun.elapsed().as_secs_f64();
     println!("took {spent:.1} s, {:.1} seeds per second", f64_of(summary.seeds()) / spent);
     // A filtered set of seeds need not reach every mark.
-    match summary.complaint().filter(|_| sim.with.is_none() && !sim.moving || !summary.bad.is_empty()) {
+    match summary.failure_reason().filter(|_| sim.with.is_none() && !sim.moving || !summary.bad.is_empty()) {
         Some(complaint) => {
             println!("RED: {complaint}");
             ExitCode::FAILURE
@@ -150,7 +150,7 @@ fn progress(
 fn name_seed_on_panic(seed: u64) {
     let earlier = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        eprintln!("seed {seed} panics; replay: {}", campaign::replay(seed));
+        eprintln!("seed {seed} panics; replay: {}", campaign::replay_command(seed));
         earlier(info);
     }));
 }

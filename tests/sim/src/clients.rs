@@ -2,14 +2,14 @@
 
 pub mod admin;
 pub mod consumer;
-pub mod eraser;
-pub mod inquirer;
-pub mod meddler;
-pub mod member;
-pub mod mover;
+pub mod group_member;
+pub mod offset_prober;
+pub mod operator;
 pub mod producer;
-pub mod registrar;
-pub mod replacer;
+pub mod reassigner;
+pub mod record_deleter;
+pub mod schema_registrar;
+pub mod topic_admin;
 
 use std::time::Duration;
 
@@ -20,13 +20,13 @@ use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::Schemas;
-use raftline_shard::types::{CoordinatorCommand, DeleteUpTo, Durability, OffsetQuery};
+use raftline_shard::types::{ControllerCommand, DeleteUpTo, Durability, OffsetQuery};
 
 use super::random::Random;
 
 /// The body of a client's request.
 #[derive(Clone, Debug)]
-pub enum Ask {
+pub enum Request {
     /// Append a batch to a partition.
     Produce {
         group: GroupId,
@@ -51,7 +51,7 @@ pub enum Ask {
     /// Look up an offset of a partition.
     Offset { group: GroupId, query: OffsetQuery },
     /// Send a command to the controller.
-    Coordinate(CoordinatorCommand),
+    Controller(ControllerCommand),
     /// Delete the oldest records of a partition.
     Delete { group: GroupId, up_to: DeleteUpTo },
     /// Transfer the leadership of a group.
@@ -66,7 +66,7 @@ pub struct Call {
     /// A number chosen by the client and echoed with the response.
     pub tag: u64,
     pub to: NodeId,
-    pub ask: Ask,
+    pub ask: Request,
 }
 
 /// A node's reply to a client.
@@ -80,15 +80,15 @@ pub enum Response {
 
 /// The actions that a client requests after a wake-up or a response.
 #[derive(Debug, Default)]
-pub struct Wishes {
+pub struct ClientOutput {
     /// The requests to send now, in order.
     pub calls: Vec<Call>,
     pub wake: Option<Monotonic>,
     /// A description of a response that no correct cluster would send. It fails the run.
-    pub outrage: Option<String>,
+    pub violation: Option<String>,
 }
 
-impl Wishes {
+impl ClientOutput {
     /// Requests a wake-up at `at`, unless an earlier one is already requested.
     pub fn wake_at(&mut self, at: Monotonic) {
         self.wake = Some(self.wake.map_or(at, |known| known.min(at)));
@@ -97,7 +97,7 @@ impl Wishes {
 
 /// The inputs that all clients share, such as the time, the random generator and the node list.
 #[derive(Debug)]
-pub struct Around<'a> {
+pub struct ClientEnv<'a> {
     /// The current virtual time.
     pub now: Monotonic,
     /// The random generator shared by all clients.
@@ -105,14 +105,14 @@ pub struct Around<'a> {
     /// All nodes of the cluster.
     pub nodes: &'a [NodeId],
     /// The timeout of a request.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// True once the faults have stopped, so that clients finish their work.
-    pub calm: bool,
+    pub faults_ended: bool,
     /// The latest schemas that any node has published.
     pub schemas: Schemas,
 }
 
-impl Around<'_> {
+impl ClientEnv<'_> {
     /// Picks a random node.
     pub fn any_node(&mut self) -> NodeId {
         *self.rng.pick(self.nodes).expect("a cluster has nodes")
@@ -139,45 +139,45 @@ pub enum Client {
     /// Creates topics and registers brokers.
     Admin(admin::Admin),
     /// Deletes the oldest records of one partition.
-    Eraser(eraser::Eraser),
+    RecordDeleter(record_deleter::RecordDeleter),
     /// Queries the offsets of one partition.
-    Inquirer(inquirer::Inquirer),
+    OffsetProber(offset_prober::OffsetProber),
     /// Creates, alters and deletes topics.
-    Meddler(meddler::Meddler),
+    TopicAdmin(topic_admin::TopicAdmin),
     /// Reassigns partitions.
-    Mover(mover::Mover),
+    Reassigner(reassigner::Reassigner),
     /// Registers schemas.
-    Registrar(registrar::Registrar),
+    Registrar(schema_registrar::Registrar),
     /// Sends the commands that replace disks and recover partitions.
-    Replacer(replacer::Replacer),
+    Operator(operator::Operator),
     /// Takes part in a consumer group.
-    Member(Box<member::Member>),
+    Member(Box<group_member::Member>),
 }
 
 impl Client {
     /// Runs the client when its timer fires.
-    pub fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
+    pub fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         match self {
             Self::Producer(producer) => producer.wake(around, wishes),
             Self::Consumer(consumer) => consumer.wake(around, wishes),
             Self::Admin(admin) => admin.wake(around, wishes),
-            Self::Eraser(eraser) => eraser.wake(around, wishes),
-            Self::Inquirer(inquirer) => inquirer.wake(around, wishes),
-            Self::Meddler(meddler) => meddler.wake(around, wishes),
-            Self::Mover(mover) => mover.wake(around, wishes),
+            Self::RecordDeleter(eraser) => eraser.wake(around, wishes),
+            Self::OffsetProber(inquirer) => inquirer.wake(around, wishes),
+            Self::TopicAdmin(meddler) => meddler.wake(around, wishes),
+            Self::Reassigner(mover) => mover.wake(around, wishes),
             Self::Registrar(registrar) => registrar.wake(around, wishes),
-            Self::Replacer(replacer) => replacer.wake(around, wishes),
+            Self::Operator(replacer) => replacer.wake(around, wishes),
             Self::Member(member) => member.wake(around, wishes),
         }
     }
 
     /// Delivers a response, or `None` if the connection broke.
-    pub fn answered(
+    pub fn on_response(
         &mut self,
         tag: u64,
         response: Option<Response>,
-        around: &mut Around<'_>,
-        wishes: &mut Wishes,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
     ) {
         let (reply, answer) = match response {
             Some(Response::Shard(reply)) => (Some(reply), None),
@@ -185,16 +185,16 @@ impl Client {
             None => (None, None),
         };
         match self {
-            Self::Member(member) => member.answered(tag, answer, around, wishes),
-            Self::Producer(producer) => producer.answered(tag, reply, around, wishes),
-            Self::Consumer(consumer) => consumer.answered(tag, reply, around, wishes),
-            Self::Admin(admin) => admin.answered(tag, reply, around, wishes),
-            Self::Eraser(eraser) => eraser.answered(reply),
-            Self::Inquirer(inquirer) => inquirer.answered(reply),
-            Self::Meddler(meddler) => meddler.answered(tag, reply, around, wishes),
-            Self::Mover(mover) => mover.answered(reply, around, wishes),
-            Self::Registrar(registrar) => registrar.answered(tag, reply, around, wishes),
-            Self::Replacer(replacer) => replacer.answered(tag, reply, around, wishes),
+            Self::Member(member) => member.on_response(tag, answer, around, wishes),
+            Self::Producer(producer) => producer.on_response(tag, reply, around, wishes),
+            Self::Consumer(consumer) => consumer.on_response(tag, reply, around, wishes),
+            Self::Admin(admin) => admin.on_response(tag, reply, around, wishes),
+            Self::RecordDeleter(eraser) => eraser.on_response(reply),
+            Self::OffsetProber(inquirer) => inquirer.on_response(reply),
+            Self::TopicAdmin(meddler) => meddler.on_response(tag, reply, around, wishes),
+            Self::Reassigner(mover) => mover.on_response(reply, around, wishes),
+            Self::Registrar(registrar) => registrar.on_response(tag, reply, around, wishes),
+            Self::Operator(replacer) => replacer.on_response(tag, reply, around, wishes),
         }
     }
 }

@@ -64,7 +64,7 @@ impl Digest {
 
     /// Returns whether the entry is as its leader wrote it, with nothing removed by compaction.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_uncompacted(&self) -> bool {
         match self.header.kind {
             EntryKind::Gap => false,
             EntryKind::Data => self.records == self.header.record_count,
@@ -112,7 +112,7 @@ pub struct ServedBatch {
 
 /// The kind of offset that a client looks up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Queried {
+pub enum QueryKind {
     /// The log start offset.
     Start,
     /// The high watermark.
@@ -123,7 +123,7 @@ pub enum Queried {
 
 /// The result of an offset query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answered {
+pub enum QueryResult {
     /// The log start offset.
     Start(Offset),
     /// The high watermark.
@@ -220,7 +220,7 @@ pub enum Fact<'a> {
         holders: &'a [Vec<NodeId>],
     },
     /// A replica sent a message that requires durable state.
-    Spoke {
+    Sent {
         life: Life,
         group: GroupId,
         to: NodeId,
@@ -249,19 +249,19 @@ pub enum Fact<'a> {
         batches: &'a [ServedBatch],
     },
     /// An offset query arrived at a node.
-    Asked {
+    OffsetQueried {
         /// A unique id of the query.
         question: u64,
         group: GroupId,
-        query: Queried,
+        query: QueryKind,
     },
     /// An offset query was answered.
-    Told {
-        /// The id of the matching `Asked` fact.
+    OffsetReturned {
+        /// The id of the matching `OffsetQueried` fact.
         question: u64,
         life: Life,
         group: GroupId,
-        answer: Answered,
+        answer: QueryResult,
     },
     /// A batch was acknowledged to its producer.
     Acked {
@@ -301,7 +301,7 @@ pub enum Fact<'a> {
         hard_state: HardState,
     },
     /// A power cut corrupted the last entry of a log. All other replicas have that entry.
-    TailRotted { node: NodeId, group: GroupId, last: Index },
+    TailCorrupted { node: NodeId, group: GroupId, last: Index },
     /// A log could not be opened, or failed later, and no injected fault explains it.
     Failed {
         life: Life,
@@ -343,7 +343,7 @@ pub enum Fact<'a> {
         records: &'a [GroupRecord],
     },
     /// The size of a bounded queue or resource was measured.
-    Filled {
+    QueueLevel {
         life: Life,
         what: &'static str,
         /// The current size, in the resource's own unit.
@@ -371,7 +371,7 @@ pub enum Fact<'a> {
         records: &'a [RecordFact],
     },
     /// All records of a replica, observed after a compaction, after a restart, and at the end.
-    Held {
+    Contents {
         life: Life,
         group: GroupId,
         /// The log start offset.
@@ -384,7 +384,7 @@ pub enum Fact<'a> {
         records: &'a BTreeMap<Offset, RecordFact>,
     },
     /// A block of producer ids was allocated to a client.
-    IdGiven { life: Life, id: ProducerId },
+    IdsAllocated { life: Life, id: ProducerId },
     /// A deletion of records was acknowledged.
     Deleted {
         group: GroupId,
@@ -392,7 +392,7 @@ pub enum Fact<'a> {
         start_offset: Offset,
     },
     /// A partition's retention settings, reported once if its topic has any.
-    Keeps {
+    RetentionSet {
         group: GroupId,
         /// The `retention.bytes`: segments are deleted only while this much remains.
         bytes: Option<u64>,
@@ -400,7 +400,7 @@ pub enum Fact<'a> {
         age_ms: Option<i64>,
     },
     /// A leader proposed to trim the log for retention.
-    Decided {
+    TrimProposed {
         life: Life,
         group: GroupId,
         /// The proposed start offset.
@@ -412,7 +412,7 @@ pub enum Fact<'a> {
         newest_age_ms: Option<i64>,
     },
     /// A replica trimmed the start of its log.
-    LetGo {
+    Trimmed {
         life: Life,
         group: GroupId,
         /// The last entry removed.
@@ -421,7 +421,7 @@ pub enum Fact<'a> {
         start_offset: Offset,
     },
     /// The start of a log that was just reopened.
-    Begins {
+    OpenedAt {
         life: Life,
         group: GroupId,
         /// The entry before the log's first entry.
@@ -430,7 +430,7 @@ pub enum Fact<'a> {
         start_offset: Offset,
     },
     /// A fetch failed because its offset is below the log start.
-    SentOn {
+    BelowStart {
         life: Life,
         group: GroupId,
         /// The log start offset in the response.

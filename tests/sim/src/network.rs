@@ -11,7 +11,7 @@ use super::random::{Odds, Random};
 
 /// One of the two streams of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Class {
+pub enum StreamClass {
     /// Votes, heartbeats and replies.
     Control,
     /// Appends with entries.
@@ -75,15 +75,15 @@ struct Link {
     /// The arrival time of the last message in each stream.
     last_arrival: [Monotonic; 2],
     /// The bytes in flight in each stream.
-    under_way: [u64; 2],
+    in_flight: [u64; 2],
 }
 
 /// The addressing and size of a message in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Flight {
+pub struct Transit {
     pub from: NodeId,
     pub to: NodeId,
-    pub class: Class,
+    pub class: StreamClass,
     pub bytes: u64,
     /// The generation of the connection on which it was sent.
     pub generation: u64,
@@ -91,7 +91,7 @@ pub struct Flight {
 
 /// The outcome of sending a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// Rejected, because there is no connection or the stream is full.
     Busy,
     /// Accepted, but never delivered.
@@ -101,7 +101,7 @@ pub enum Fate {
         /// The arrival times. A second one means that the message is duplicated.
         at: Vec<Monotonic>,
         /// The value to pass to `Network::arrive` at each of those times.
-        flight: Flight,
+        flight: Transit,
         /// Whether the message may overtake earlier ones.
         overtakes: bool,
     },
@@ -115,7 +115,7 @@ pub enum Arrival {
     /// Delivered although its connection has closed.
     Stale,
     /// Dropped, because its connection closed or the network is partitioned.
-    Dead,
+    Dropped,
 }
 
 impl Network {
@@ -137,17 +137,24 @@ impl Network {
     }
 
     /// Decides the outcome of a message of size `bytes` that is sent at `now`.
-    pub fn send(&mut self, now: Monotonic, from: NodeId, to: NodeId, class: Class, bytes: u64) -> Fate {
+    pub fn send(
+        &mut self,
+        now: Monotonic,
+        from: NodeId,
+        to: NodeId,
+        class: StreamClass,
+        bytes: u64,
+    ) -> Delivery {
         let rules = self.rules;
         let Some(link) = self.links.get_mut(&(from, to)).filter(|link| link.connected) else {
-            return Fate::Busy;
+            return Delivery::Busy;
         };
         let lane = class as usize;
-        if link.under_way[lane] > 0 && link.under_way[lane] + bytes > rules.stream_bytes_max {
-            return Fate::Busy;
+        if link.in_flight[lane] > 0 && link.in_flight[lane] + bytes > rules.stream_bytes_max {
+            return Delivery::Busy;
         }
         if link.cuts > 0 || self.rng.hit(rules.loss) {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         let spike = self.rng.hit(rules.spike);
         let longest = if spike { rules.spike_max } else { rules.delay_max };
@@ -161,30 +168,30 @@ impl Network {
         if self.rng.hit(rules.duplicate) {
             at.push(arrival + self.rng.span(Duration::ZERO, rules.delay_max * 20));
         }
-        link.under_way[lane] += bytes * at.len() as u64;
-        Fate::Arrives {
+        link.in_flight[lane] += bytes * at.len() as u64;
+        Delivery::Arrives {
             at,
-            flight: Flight { from, to, class, bytes, generation: link.generation },
+            flight: Transit { from, to, class, bytes, generation: link.generation },
             overtakes,
         }
     }
 
     /// Removes one copy of a message from its stream, and decides whether it is delivered.
-    pub fn arrive(&mut self, flight: Flight) -> Arrival {
+    pub fn arrive(&mut self, flight: Transit) -> Arrival {
         let Some(link) = self.links.get_mut(&(flight.from, flight.to)) else {
-            return Arrival::Dead;
+            return Arrival::Dropped;
         };
         if link.generation == flight.generation {
-            let under_way = &mut link.under_way[flight.class as usize];
+            let under_way = &mut link.in_flight[flight.class as usize];
             *under_way = under_way.saturating_sub(flight.bytes);
         }
         if link.cuts > 0 {
-            return Arrival::Dead;
+            return Arrival::Dropped;
         }
         if link.connected && link.generation == flight.generation {
             return Arrival::Good;
         }
-        if self.rng.hit(self.rules.stale) { Arrival::Stale } else { Arrival::Dead }
+        if self.rng.hit(self.rules.stale) { Arrival::Stale } else { Arrival::Dropped }
     }
 
     /// Returns the generation of the connection from `from` to `to`, or `None` if it is down.
@@ -229,7 +236,7 @@ impl Network {
     }
 
     /// Undoes one [`Network::cut`].
-    pub fn mend(&mut self, directions: &[(NodeId, NodeId)]) {
+    pub fn heal(&mut self, directions: &[(NodeId, NodeId)]) {
         for pair in directions {
             if let Some(link) = self.links.get_mut(pair) {
                 link.cuts = link.cuts.saturating_sub(1);
@@ -238,7 +245,7 @@ impl Network {
     }
 
     /// Removes every network partition.
-    pub fn mend_all(&mut self) {
+    pub fn heal_all(&mut self) {
         for link in self.links.values_mut() {
             link.cuts = 0;
         }
@@ -252,8 +259,8 @@ impl Network {
 
     /// Returns the largest number of bytes in flight on any stream.
     #[must_use]
-    pub fn fullest(&self) -> u64 {
-        self.links.values().flat_map(|link| link.under_way).max().unwrap_or(0)
+    pub fn max_bytes_in_flight(&self) -> u64 {
+        self.links.values().flat_map(|link| link.in_flight).max().unwrap_or(0)
     }
 }
 
@@ -284,9 +291,9 @@ mod tests {
         network
     }
 
-    fn arrivals(fate: Fate) -> (Vec<Monotonic>, Flight) {
+    fn arrivals(fate: Delivery) -> (Vec<Monotonic>, Transit) {
         match fate {
-            Fate::Arrives { at, flight, .. } => (at, flight),
+            Delivery::Arrives { at, flight, .. } => (at, flight),
             other => panic!("not under way: {other:?}"),
         }
     }
@@ -296,23 +303,26 @@ mod tests {
         let mut network = network(rules());
         let mut last = Monotonic::ZERO;
         for _ in 0..10 {
-            let (at, _) = arrivals(network.send(Monotonic::ZERO, A, B, Class::Bulk, 100));
+            let (at, _) = arrivals(network.send(Monotonic::ZERO, A, B, StreamClass::Bulk, 100));
             assert!(at[0] > last);
             last = at[0];
         }
-        assert_eq!(network.send(Monotonic::ZERO, A, B, Class::Bulk, 100), Fate::Busy);
-        assert!(matches!(network.send(Monotonic::ZERO, A, B, Class::Control, 100), Fate::Arrives { .. }));
-        assert_eq!(network.fullest(), 1000);
+        assert_eq!(network.send(Monotonic::ZERO, A, B, StreamClass::Bulk, 100), Delivery::Busy);
+        assert!(matches!(
+            network.send(Monotonic::ZERO, A, B, StreamClass::Control, 100),
+            Delivery::Arrives { .. }
+        ));
+        assert_eq!(network.max_bytes_in_flight(), 1000);
     }
 
     #[test]
     fn messages_in_flight_are_dropped_with_their_connection() {
         let mut network = network(rules());
-        let (_, flight) = arrivals(network.send(Monotonic::ZERO, A, B, Class::Control, 1));
+        let (_, flight) = arrivals(network.send(Monotonic::ZERO, A, B, StreamClass::Control, 1));
         assert!(network.hang_up(A, B));
-        assert_eq!(network.send(Monotonic::ZERO, A, B, Class::Control, 1), Fate::Busy);
+        assert_eq!(network.send(Monotonic::ZERO, A, B, StreamClass::Control, 1), Delivery::Busy);
         assert!(network.dial(A, B));
-        assert_eq!(network.arrive(flight), Arrival::Dead);
+        assert_eq!(network.arrive(flight), Arrival::Dropped);
         network.set_rules(Rules { stale: Odds::percent(100), ..rules() });
         assert_eq!(network.arrive(flight), Arrival::Stale);
     }
@@ -321,18 +331,21 @@ mod tests {
     fn a_one_way_cut_allows_reverse_traffic_but_blocks_reconnecting() {
         let mut network = network(rules());
         network.cut(&[(B, A)]);
-        assert!(matches!(network.send(Monotonic::ZERO, A, B, Class::Control, 1), Fate::Arrives { .. }));
+        assert!(matches!(
+            network.send(Monotonic::ZERO, A, B, StreamClass::Control, 1),
+            Delivery::Arrives { .. }
+        ));
         assert!(network.hang_up(A, B));
         assert!(!network.dial(A, B));
-        network.mend(&[(B, A)]);
+        network.heal(&[(B, A)]);
         assert!(network.dial(A, B));
     }
 
     #[test]
     fn loss_and_duplication_follow_the_rules() {
         let mut lossy = network(Rules { loss: Odds::percent(100), ..rules() });
-        assert_eq!(lossy.send(Monotonic::ZERO, A, B, Class::Control, 1), Fate::Lost);
+        assert_eq!(lossy.send(Monotonic::ZERO, A, B, StreamClass::Control, 1), Delivery::Lost);
         let mut twice = network(Rules { duplicate: Odds::percent(100), ..rules() });
-        assert_eq!(arrivals(twice.send(Monotonic::ZERO, A, B, Class::Control, 1)).0.len(), 2);
+        assert_eq!(arrivals(twice.send(Monotonic::ZERO, A, B, StreamClass::Control, 1)).0.len(), 2);
     }
 }

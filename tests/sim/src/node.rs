@@ -8,18 +8,18 @@ use std::time::Duration;
 use raftline_executor::payload::Payload;
 use raftline_executor::shard_dirs;
 use raftline_executor::{Executor, SyncRound};
-use raftline_identity::{Copies, Start};
+use raftline_identity::{CopyPolicy, StartStamp};
 use raftline_proto::ids::{BootId, GroupId, Incarnation, NodeId};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::Shard;
 use raftline_shard::config::{Joined, ShardConfig, TopicDefaults};
-use raftline_shard::pulse::{Pulse, ShardVitals};
+use raftline_shard::heartbeat::{HeartbeatMonitor, ShardVitals};
 use raftline_shard::types::{Effect, Event};
 use raftline_storage::{Disk, SimDisk, SyncPart};
 
 use super::facts::Life;
 use super::plan::Plan;
-use super::world::{Coordinators, new_pulse};
+use super::world::{Coordinators, new_monitor};
 
 /// A simulated machine with its disk, its process and its current faults.
 pub struct Node {
@@ -47,12 +47,12 @@ pub struct Node {
     /// Whether an fsync is set to fail, or has just failed.
     pub sync_fails: bool,
     /// A scheduled crash: the number of effects to perform first, and the kind of crash.
-    pub dies_after: Option<(usize, Death)>,
+    pub dies_after: Option<(usize, CrashKind)>,
     /// The current limit on open descriptors, if any. It applies only to the process, not to the checkers that read its
     /// logs.
     pub descriptors_max: Option<usize>,
     /// The contents of the directory's identity file.
-    pub papers: Papers,
+    pub identity: IdentityFile,
     /// An earlier state of the disk, to which it can be rolled back.
     pub snapshot: Option<Snapshot>,
     /// Whether the next start uses a rolled-back or incomplete disk.
@@ -71,32 +71,32 @@ pub struct Node {
 
 /// The simulated identity file of a data directory. Every change is durable immediately.
 #[derive(Clone, Debug, Default)]
-pub struct Papers {
+pub struct IdentityFile {
     /// The number of times that a broker started on this directory.
     pub starts: u64,
     /// For each shard, the generation of its state file when it was last opened.
     pub promised: Vec<u64>,
     /// The count of recorded state changes at the first start since a peer last accepted this node.
-    pub alone_with: Option<u64>,
+    pub recorded_at_start: Option<u64>,
     /// The latest known start of each peer.
-    pub peers: BTreeMap<NodeId, Start>,
+    pub peers: BTreeMap<NodeId, StartStamp>,
 }
 
 /// The durable state of a disk at one moment.
 pub struct Snapshot {
     pub disk: SimDisk,
     /// The identity file at that moment.
-    pub papers: Papers,
+    pub identity: IdentityFile,
 }
 
 /// The defect of a disk, with the data needed to undo it.
 pub enum WrongDisk {
     /// The disk was rolled back to a snapshot.
-    SetBack {
+    RolledBack {
         /// The correct disk, to be put back later.
         right: SimDisk,
         /// The correct disk's identity file.
-        papers: Papers,
+        identity: IdentityFile,
     },
     /// These directories are missing.
     Lost(Vec<PathBuf>),
@@ -105,7 +105,7 @@ pub enum WrongDisk {
 impl std::fmt::Debug for WrongDisk {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::SetBack { .. } => formatter.write_str("set back"),
+            Self::RolledBack { .. } => formatter.write_str("set back"),
             Self::Lost(paths) => write!(formatter, "without {paths:?}"),
         }
     }
@@ -113,7 +113,7 @@ impl std::fmt::Debug for WrongDisk {
 
 /// The way in which a process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum CrashKind {
     /// The process is killed, and its writes survive in the page cache.
     Kill,
     /// The machine lost power.
@@ -129,12 +129,12 @@ pub struct Process {
     /// The virtual time of the start.
     pub born: Monotonic,
     /// The heartbeat monitor, which runs independently of the shards.
-    pub pulse: Pulse,
+    pub heartbeat: HeartbeatMonitor,
     /// The time of the next scheduled heartbeat tick.
-    pub beat_at: Option<Monotonic>,
+    pub heartbeat_at: Option<Monotonic>,
     /// Whether this node's replica of the metadata group is closed.
     pub metadata_closed: bool,
-    pub shards: Vec<Unit>,
+    pub shards: Vec<ShardRunner>,
     /// The highest count of recorded state changes that each peer has reported.
     pub heard: BTreeMap<NodeId, u64>,
     /// The time at which an fsync last completed.
@@ -144,7 +144,7 @@ pub struct Process {
 }
 
 /// One shard with its executor, inbox and scheduling state.
-pub struct Unit {
+pub struct ShardRunner {
     /// The pure state machine.
     pub shard: Shard,
     /// The component that performs the shard's effects.
@@ -207,7 +207,7 @@ impl Node {
             sync_fails: false,
             dies_after: None,
             descriptors_max: None,
-            papers: Papers::default(),
+            identity: IdentityFile::default(),
             snapshot: None,
             is_due_a_wrong_disk: false,
             wrong: None,
@@ -241,8 +241,8 @@ impl Node {
         let life = Life { node: self.id, start: self.starts };
         self.starts += 1;
         self.clock_rate = 100 + seed % 2 * u64::from(plan.timings.clock_drift_percent.unwrap_or(0));
-        self.papers.starts += 1;
-        shard_dirs::check_promised(&self.disk, &dir, &self.papers.promised, Copies::Refused)
+        self.identity.starts += 1;
+        shard_dirs::check_promised(&self.disk, &dir, &self.identity.promised, CopyPolicy::Refused)
             .map_err(|error| error.to_string())?;
         shard_dirs::check(&self.disk, &dir, plan.shards as usize).map_err(|error| error.to_string())?;
         let mut promised = Vec::new();
@@ -252,11 +252,11 @@ impl Node {
             let executor = Executor::new(self.disk.clone(), &dir, number, self.incarnation)
                 .map_err(|error| error.to_string())?;
             let executor = executor
-                .holding(plan.files_open_max)
-                .rewriting_state_from(STATE_RECORDS)
+                .with_files_max(plan.files_open_max)
+                .with_state_rewrite_from(STATE_RECORDS)
                 .with_footers_from(0)
                 .with_laps_of(LAP_BYTES << (plan.seed % 5), Duration::from_millis(LAP_MILLIS << (seed % 5)))
-                .shipping_from(if plan.seed.is_multiple_of(3) { u64::MAX } else { 1 });
+                .with_shipping_from(if plan.seed.is_multiple_of(3) { u64::MAX } else { 1 });
             promised.push(executor.state_generation());
             let config = ShardConfig {
                 shard: number,
@@ -274,7 +274,7 @@ impl Node {
                 snapshot_after: plan.snapshot_after,
                 defaults: TopicDefaults::default(),
             };
-            pulse.get_or_insert_with(|| new_pulse(&config, self.clocks_since(now, now)));
+            pulse.get_or_insert_with(|| new_monitor(&config, self.clocks_since(now, now)));
             let found = executor.groups_found().map_err(|error| format!("the logs' directory: {error}"))?;
             let mut shard = Shard::new(config);
             let is_own = |group: &GroupId| group.0 % u64::from(plan.shards) == u64::from(number);
@@ -282,7 +282,7 @@ impl Node {
             let mut started = Vec::new();
             shard.start(&mut started);
             effects.push(started);
-            shards.push(Unit::new(shard, executor));
+            shards.push(ShardRunner::new(shard, executor));
         }
         let pulse = pulse.expect("at least one shard");
         let (heard, synced, beat_at) = (BTreeMap::new(), None, None);
@@ -291,38 +291,38 @@ impl Node {
             life,
             boot,
             born,
-            pulse,
-            beat_at,
+            heartbeat: pulse,
+            heartbeat_at: beat_at,
             metadata_closed,
             shards,
             heard,
             synced,
             coordinators,
         };
-        self.papers.promised = promised;
-        self.papers.alone_with.get_or_insert(process.recorded());
+        self.identity.promised = promised;
+        self.identity.recorded_at_start.get_or_insert(process.recorded());
         self.process = Some(process);
         Ok(effects)
     }
 
     /// Returns whether the node is using a rolled-back disk.
     #[must_use]
-    pub fn is_set_back(&self) -> bool {
-        matches!(self.wrong, Some(WrongDisk::SetBack { .. }))
+    pub fn is_rolled_back(&self) -> bool {
+        matches!(self.wrong, Some(WrongDisk::RolledBack { .. }))
     }
 
     /// Returns the start record that the running process sends in a peer handshake.
     #[must_use]
-    pub fn introduces(&self) -> Option<Start> {
+    pub fn start_record(&self) -> Option<StartStamp> {
         let process = self.process.as_ref()?;
-        let recorded = self.papers.alone_with.unwrap_or_else(|| process.recorded());
-        Some(Start { number: self.papers.starts, boot: process.boot, recorded })
+        let recorded = self.identity.recorded_at_start.unwrap_or_else(|| process.recorded());
+        Some(StartStamp { number: self.identity.starts, boot: process.boot, recorded })
     }
 
     /// Saves a peer's reported count of state changes in the identity file.
-    pub fn keep_heard(&mut self, peer: NodeId) {
+    pub fn save_peer_record(&mut self, peer: NodeId) {
         let heard = self.process.as_ref().and_then(|process| process.heard.get(&peer)).copied();
-        if let Some(start) = self.papers.peers.get_mut(&peer) {
+        if let Some(start) = self.identity.peers.get_mut(&peer) {
             start.recorded = start.recorded.max(heard.unwrap_or(0));
         }
     }
@@ -354,7 +354,7 @@ impl Node {
     }
 
     /// Returns a shard of the process `life`, or `None` if that process has died.
-    pub fn unit(&mut self, life: Life, shard: usize) -> Option<&mut Unit> {
+    pub fn unit(&mut self, life: Life, shard: usize) -> Option<&mut ShardRunner> {
         self.process.as_mut().filter(|process| process.life == life)?.shards.get_mut(shard)
     }
 }
@@ -367,7 +367,7 @@ impl Process {
     }
 }
 
-impl Unit {
+impl ShardRunner {
     /// Returns the shard's health for the heartbeat monitor, with times converted by `local`. Simulated turns take no
     /// time, so a thread hangs only between turns, like a parked thread that is not scheduled.
     #[must_use]

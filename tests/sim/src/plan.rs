@@ -1,7 +1,7 @@
 //! The configuration that a seed determines before a run: the cluster, its timings, the workload and the faults. Each
 //! kind of fault is randomly enabled, and then given a random intensity.
 
-mod places;
+mod topology;
 
 use std::time::Duration;
 
@@ -201,7 +201,7 @@ pub struct Meddling {
 impl Upkeep {
     /// Returns whether records can be removed by compaction, retention or request.
     #[must_use]
-    pub fn is_any(&self) -> bool {
+    pub fn removes_records(&self) -> bool {
         self.erasures.is_some() || self.configs.iter().any(|configs| !configs.is_empty())
     }
 
@@ -245,19 +245,19 @@ impl Plan {
         plan.draw_age(&mut Random::from_seed(seed ^ 0xa9e5));
         plan.draw_network(&mut rng);
         plan.draw_faults(&mut rng);
-        plan.draw_rot(&mut Random::from_seed(seed ^ 0x6017));
+        plan.draw_corruption(&mut Random::from_seed(seed ^ 0x6017));
         if plan.family == Family::Adversarial && nodes > 1 && rng.hit(Odds::percent(25)) {
-            plan.shorten_reigns(&mut rng);
+            plan.shorten_terms(&mut rng);
         }
         plan.draw_wrong_disks(&mut Random::from_seed(seed ^ 0xd15c));
         plan.draw_descriptors(&mut Random::from_seed(seed ^ 0xde5c));
-        plan.draw_meddling(&mut Random::from_seed(seed ^ 0x3edd));
-        plan.draw_registering(&mut Random::from_seed(seed ^ 0x5c4e));
-        plan.draw_grouping(&mut Random::from_seed(seed ^ 0x6209));
+        plan.draw_topic_changes(&mut Random::from_seed(seed ^ 0x3edd));
+        plan.draw_schema_changes(&mut Random::from_seed(seed ^ 0x5c4e));
+        plan.draw_consumer_groups(&mut Random::from_seed(seed ^ 0x6209));
         plan.snapshot_after = usize::try_from(Random::from_seed(seed ^ 0x5a9a).between(1, 40)).expect("few");
         plan.draw_length(&mut Random::from_seed(seed ^ 0x1096));
-        plan.draw_moving(&mut Random::from_seed(seed ^ 0x304e));
-        plan.draw_preference(&mut Random::from_seed(seed ^ 0x9efe));
+        plan.draw_reassignments(&mut Random::from_seed(seed ^ 0x304e));
+        plan.draw_preferred_leaders(&mut Random::from_seed(seed ^ 0x9efe));
         plan.draw_joining(&mut Random::from_seed(seed ^ 0x7014));
         plan.draw_lost_disks(&mut Random::from_seed(seed ^ 0x1057));
         plan.draw_leases(&mut Random::from_seed(seed ^ 0x1ea5));
@@ -268,7 +268,7 @@ impl Plan {
 
     /// Aims at losing an old term's entry that is on a majority, which takes several short terms that each leave
     /// entries on a minority. Leaders fail right after election, entries are sent one by one, and other faults are few.
-    fn shorten_reigns(&mut self, rng: &mut Random) {
+    fn shorten_terms(&mut self, rng: &mut Random) {
         self.short_reigns = Odds::percent(u32::try_from(rng.between(30, 80)).expect("small"));
         self.in_flight_bytes_max = rng.between(1, 400);
         self.faults.truncate(2);
@@ -333,8 +333,8 @@ impl Plan {
         Self {
             family: Family::Adversarial,
             timings: Timings {
-                alive_interval: millis(20),
-                alive_lapse: millis(120),
+                heartbeat_interval: millis(20),
+                heartbeat_timeout: millis(120),
                 stuck: millis(250),
                 clock_off_max: millis(60_000),
                 clock_settle: millis(500),
@@ -342,7 +342,7 @@ impl Plan {
                 election_min: millis(40),
                 election_max: millis(140),
                 resend: millis(15),
-                note_interval: millis(150),
+                commit_hint_interval: millis(150),
                 retention_interval: Duration::from_secs(2),
                 drain_limit: millis(500),
                 preferred_after: None,
@@ -421,7 +421,7 @@ impl Plan {
         if self.upkeep.retention_ms_max().is_some() {
             self.timings.clock_off_max = Duration::from_millis(300);
             // A node without peers checks its clock only every ten heartbeat intervals.
-            self.timings.clock_settle = Duration::from_millis(500).max(self.timings.alive_interval * 15);
+            self.timings.clock_settle = Duration::from_millis(500).max(self.timings.heartbeat_interval * 15);
             self.timings.retention_interval = self
                 .timings
                 .retention_interval
@@ -430,7 +430,7 @@ impl Plan {
     }
 
     /// In some runs, adds a client that creates, alters and grows extra topics. In half of those it also deletes them.
-    fn draw_meddling(&mut self, rng: &mut Random) {
+    fn draw_topic_changes(&mut self, rng: &mut Random) {
         if !rng.hit(Odds::percent(25)) {
             return;
         }
@@ -443,19 +443,19 @@ impl Plan {
     }
 
     /// In some runs, adds clients that register schemas.
-    fn draw_registering(&mut self, rng: &mut Random) {
+    fn draw_schema_changes(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(20)) {
             self.upkeep.registering = Some(rng.span(Duration::from_millis(20), Duration::from_millis(400)));
         }
     }
 
     /// In some runs, adds consumer groups that read the first topic.
-    fn draw_grouping(&mut self, rng: &mut Random) {
+    fn draw_consumer_groups(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(25)) {
             self.grouping = Some(Grouping {
                 members: u32::try_from(rng.between(1, 3)).expect("few"),
                 partitions: self.topics.first().map_or(1, |count| i32::try_from(*count).expect("few")),
-                session: (self.timings.alive_lapse + self.timings.election_max) * 3,
+                session: (self.timings.heartbeat_timeout + self.timings.election_max) * 3,
                 heartbeats: self.load.pause,
                 snapshot_after: rng.between(5, 60),
             });
@@ -484,7 +484,7 @@ impl Plan {
     }
 
     /// In some runs with more than one node, enables log corruption.
-    fn draw_rot(&mut self, rng: &mut Random) {
+    fn draw_corruption(&mut self, rng: &mut Random) {
         if self.nodes > 1 && rng.hit(Odds::percent(25)) {
             let mean = rng.span(Duration::from_millis(300), Duration::from_millis(1500));
             self.faults.push((Fault::Rot, mean));

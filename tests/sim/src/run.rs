@@ -46,7 +46,7 @@ pub enum Verdict {
 
 /// The amount of detail to keep about a run's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Story {
+pub enum TraceDetail {
     /// Only the trace's hash.
     Hash,
     /// The hash, and this many lines from the end.
@@ -55,26 +55,26 @@ pub enum Story {
 
 /// Generates the plan for `seed` and simulates it.
 #[must_use]
-pub fn run(seed: u64, story: Story) -> Outcome {
+pub fn run(seed: u64, story: TraceDetail) -> Outcome {
     run_plan(Plan::draw(seed), story)
 }
 
 /// Simulates `plan`. The result does not depend on `story`.
 #[must_use]
-pub fn run_plan(plan: Plan, story: Story) -> Outcome {
+pub fn run_plan(plan: Plan, story: TraceDetail) -> Outcome {
     let seed = plan.seed;
     let limit = recovery_limit(&plan);
     let safety = Monotonic::ZERO + plan.safety;
     let trace = match story {
-        Story::Hash => Trace::hash_only(),
-        Story::Lines(bound) => Trace::with_lines(bound),
+        TraceDetail::Hash => Trace::hash_only(),
+        TraceDetail::Lines(bound) => Trace::with_lines(bound),
     };
     let mut world = World::new(plan, trace);
     world.run(safety);
     let mut recovery = Duration::ZERO;
     if world.judge.violation.is_none() {
-        world.calm_down();
-        recovery = world.settle(limit);
+        world.stop_faults();
+        recovery = world.await_recovery(limit);
     }
     let verdict = match world.judge.violation.take() {
         Some(violation) => Verdict::Bad(violation),
@@ -98,7 +98,7 @@ pub fn run_plan(plan: Plan, story: Story) -> Outcome {
 /// Returns the time allowed for recovery. A leader must be elected within five election timeouts. The remainder covers
 /// client timeouts and retransmissions.
 fn recovery_limit(plan: &Plan) -> Duration {
-    let elections = plan.timings.alive_lapse + plan.timings.election_max * 5;
+    let elections = plan.timings.heartbeat_timeout + plan.timings.election_max * 5;
     let rest = match plan.family {
         Family::Plain => Duration::from_secs(14),
         Family::Adversarial => Duration::from_secs(8),

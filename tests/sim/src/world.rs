@@ -4,31 +4,31 @@
 //! `faults` and `disks`. Each of the other modules extends `World` with one subject: peer or client traffic, a
 //! multi-step fault and its repair, a source of facts for the checkers, or the end of the run.
 
-mod compacting;
-mod coordinating;
+mod backup_restore;
+mod broker_removal;
+mod client_traffic;
+mod compaction;
+mod convergence;
+mod corruption;
+mod disk_replacement;
 mod disks;
-mod ending;
 mod faults;
-mod founding;
-mod growing;
-mod inquiries;
+mod group_coordinators;
+mod growth_bounds;
+mod heartbeat;
 mod links;
+pub mod log_view;
+mod lost_founder;
+mod metadata_recovery;
+mod offset_queries;
 mod port;
-mod pulse;
-mod readmitting;
-mod recovering;
-mod replacing;
-mod report;
+mod readmission;
 mod requests;
-mod restoring;
-mod retaining;
-mod retiring;
-mod rotting;
-mod surviving;
-mod swapping;
+mod retention;
 mod turn;
-mod users;
-pub mod watch;
+mod turn_facts;
+mod unsafe_recovery;
+mod wrong_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,17 +45,17 @@ use super::clients::{Call, Client, Response};
 use super::facts::{Fact, Life};
 use super::heap::EventHeap;
 use super::marks::{Mark, Marks};
-use super::network::{Flight, Network};
+use super::network::{Network, Transit};
 use super::node::Node;
 use super::plan::{Fault, Plan};
 use super::random::Random;
 use super::trace::{Place, Trace};
-use coordinating::Brought;
-pub use coordinating::Coordinators;
+use client_traffic::ClientPool;
 use disks::DurableLogs;
-pub use pulse::{News, new_pulse};
-use users::Users;
-use watch::Views;
+use group_coordinators::CoordinatorInput;
+pub use group_coordinators::Coordinators;
+pub use heartbeat::{HeartbeatInput, new_monitor};
+use log_view::Views;
 
 /// The complete state of one simulated cluster.
 pub struct World {
@@ -63,7 +63,7 @@ pub struct World {
     pub(super) heap: EventHeap<Step>,
     pub(super) network: Network,
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    pub(super) users: Users,
+    pub(super) users: ClientPool,
     pub(super) judge: Judge,
     pub(super) counts: Counts,
     pub(super) views: Views,
@@ -71,7 +71,7 @@ pub struct World {
     /// For each log whose last entry was corrupted in a power cut, the most recent such entry.
     torn: BTreeMap<(NodeId, GroupId), EntryId>,
     /// The replicas whose logs are currently corrupt. Usually a group has at most one.
-    rotten: BTreeSet<(GroupId, NodeId)>,
+    corrupt: BTreeSet<(GroupId, NodeId)>,
     /// The time of the most recent power loss.
     power_lost: Option<Monotonic>,
     /// The node that lost its disk, until it has rejoined with a new one.
@@ -79,18 +79,18 @@ pub struct World {
     /// The node that is being drained, until it is removed.
     retiring: Option<NodeId>,
     /// The node whose state file is corrupt, until it is readmitted.
-    voteless: Option<(NodeId, readmitting::Loss)>,
+    voteless: Option<(NodeId, readmission::Loss)>,
     /// A founder that lost its log and the partition's other replica, until the operator starts the recovery.
-    stranded: Option<(NodeId, NodeId)>,
+    lost_founder: Option<(NodeId, NodeId)>,
     /// The node and shard whose replicas may still be waiting for their terms after a readmission.
-    unknown: Option<(NodeId, u32)>,
-    recovering: Option<recovering::Recovering>,
-    survivor: Option<surviving::Survivor>,
+    awaiting_terms: Option<(NodeId, u32)>,
+    recovering: Option<unsafe_recovery::UnsafeRecovery>,
+    survivor: Option<metadata_recovery::Survivor>,
     former_survivor: Option<NodeId>,
     /// The pairs of nodes with a scheduled connection attempt.
     dialling: BTreeSet<(NodeId, NodeId)>,
     /// The time at which the faults stopped, or `None` while they continue.
-    calm_since: Option<Monotonic>,
+    faults_ended_at: Option<Monotonic>,
     rng: Random,
 }
 
@@ -152,11 +152,11 @@ pub(super) enum Step {
     /// A compaction job runs, or its result is installed.
     Compact { life: Life, shard: usize, work: Box<CompactionWork> },
     /// A node's heartbeat timer fires. The time identifies the timer.
-    Beat(Life, Monotonic),
+    HeartbeatTick(Life, Monotonic),
     /// An input reaches a node's heartbeat monitor after a pause.
-    News(Life, Box<News>),
+    HeartbeatInput(Life, Box<HeartbeatInput>),
     /// A peer message arrives.
-    Arrive { flight: Flight, boot: BootId, message: Box<PeerMessage>, nth: usize },
+    Arrive { flight: Transit, boot: BootId, message: Box<PeerMessage>, nth: usize },
     /// A node tries to connect to another.
     Dial(NodeId, NodeId),
     /// A node notices that its connection broke.
@@ -166,27 +166,27 @@ pub(super) enum Step {
     /// A response reaches a client.
     Response { client: usize, tag: u64, reply: Option<Box<Response>> },
     /// An input reaches a group coordinator.
-    Bring { life: Life, group: GroupId, number: u64, brought: Brought },
+    CoordinatorInput { life: Life, group: GroupId, number: u64, brought: CoordinatorInput },
     /// A node starts or stops group coordinators to match its leaderships.
-    Arrange(Life),
+    UpdateCoordinators(Life),
     /// A client's timer fires.
     Client { client: usize, at: Monotonic },
     /// The fault at this index of the plan is injected.
     Fault(usize),
     /// A newly elected leader is isolated or killed.
-    Fall(Life, GroupId),
+    FailLeader(Life, GroupId),
     /// A network partition ends.
-    Mend(Vec<(NodeId, NodeId)>),
+    HealPartition(Vec<(NodeId, NodeId)>),
     /// A node's scrubber makes a full pass.
     Scrub(NodeId),
     /// A full disk is freed.
-    Roomy(NodeId),
+    FreeDisk(NodeId),
     /// A node's descriptor limit is lifted. The number is its count of shortages before the limit was set.
     Descriptors(NodeId, u64),
     /// Resource usage is checked against its bounds.
     Growth,
     /// An operator puts a node's correct disk back.
-    RightDisk(NodeId),
+    RestoreDisk(NodeId),
     /// An operator checks on the replacement of a lost disk.
     Replace,
     /// An operator checks on the removal of a running node.
@@ -194,9 +194,9 @@ pub(super) enum Step {
     /// An operator checks on an unsafe recovery.
     Recover,
     /// An operator takes the next step in rebuilding the cluster from one node.
-    Regrow,
+    RecoverCluster,
     /// An operator checks on a partition whose founder has lost its log.
-    Rescue,
+    RecoverFounder,
     /// A readmitted node asks for the terms that it still lacks.
     Readmit,
     /// A process starts.
@@ -218,7 +218,7 @@ impl World {
         let network = Network::new(&ids, plan.network, rng.fork());
         let heap = EventHeap::new(rng.fork());
         let nodes = ids.iter().map(|id| (*id, disks::new_node(*id, &mut rng))).collect();
-        let users = Users::new(&plan, rng.fork());
+        let users = ClientPool::new(&plan, rng.fork());
         let mut world = Self {
             heap,
             network,
@@ -229,20 +229,20 @@ impl World {
             views: Views::new(),
             durable: DurableLogs::default(),
             torn: BTreeMap::new(),
-            rotten: BTreeSet::new(),
+            corrupt: BTreeSet::new(),
             power_lost: None,
             replacing: None,
             retiring: None,
             dialling: BTreeSet::new(),
-            calm_since: None,
+            faults_ended_at: None,
             rng,
             plan,
             recovering: None,
             survivor: None,
             former_survivor: None,
             voteless: None,
-            stranded: None,
-            unknown: None,
+            lost_founder: None,
+            awaiting_terms: None,
         };
         for id in ids {
             let at = Monotonic::ZERO + world.rng.span(Duration::ZERO, Duration::from_millis(50));
@@ -259,7 +259,7 @@ impl World {
             world.heap.push(at, Step::Fault(fault));
         }
         world.start_users();
-        world.watch_growth();
+        world.schedule_growth_check();
         world
     }
 
@@ -281,48 +281,52 @@ impl World {
     fn step(&mut self, step: Step) {
         match step {
             Step::Turn(life, shard) => self.turn(life, shard),
-            Step::Wake(life, shard, at) => self.woken(life, shard, at),
+            Step::Wake(life, shard, at) => self.on_wake(life, shard, at),
             Step::SyncPart { life, shard, round, part, early } => {
                 self.sync_part(life, shard, round, part, early)
             }
             Step::Allocate { life, shard, group, allocation } => {
-                self.bounded(life.node, |world| world.allocate(life, shard, group, *allocation));
+                self.with_descriptor_limit(life.node, |world| {
+                    world.allocate(life, shard, group, *allocation)
+                });
             }
             Step::Free(life, trash) => self.free(life, trash),
-            Step::Read { life, shard, job } => self.read_elsewhere(life, shard, job),
+            Step::Read { life, shard, job } => self.read_in_background(life, shard, job),
             Step::Files { life, shard, work } => {
-                self.bounded(life.node, |world| world.work_on_files(life, shard, *work));
+                self.with_descriptor_limit(life.node, |world| world.work_on_files(life, shard, *work));
             }
             Step::Compact { life, shard, work } => {
-                self.bounded(life.node, |world| world.compact(life, shard, *work));
+                self.with_descriptor_limit(life.node, |world| world.compact(life, shard, *work));
             }
-            Step::Beat(life, at) => self.beat(life, at),
-            Step::News(life, news) => self.hear(life, *news),
+            Step::HeartbeatTick(life, at) => self.tick_heartbeat(life, at),
+            Step::HeartbeatInput(life, news) => self.deliver_to_monitor(life, *news),
             Step::Arrive { flight, boot, message, nth } => self.arrive(flight, boot, *message, nth),
             Step::Dial(from, to) => self.dial(from, to),
-            Step::Broken { from, to, generation } => self.broken(from, to, generation),
+            Step::Broken { from, to, generation } => self.on_disconnected(from, to, generation),
             // Drop long-delayed requests once the faults have stopped, so that the cluster can become idle.
-            Step::Request { straggles: true, .. } if self.calm_since.is_some() => {}
+            Step::Request { straggles: true, .. } if self.faults_ended_at.is_some() => {}
             Step::Request { client, call, .. } => self.request(client, *call),
             Step::Response { client, tag, reply } => self.response(client, tag, reply.map(|reply| *reply)),
-            Step::Bring { life, group, number, brought } => self.bring(life, group, number, brought),
-            Step::Arrange(life) => self.arrange(life),
+            Step::CoordinatorInput { life, group, number, brought } => {
+                self.deliver_to_coordinator(life, group, number, brought)
+            }
+            Step::UpdateCoordinators(life) => self.update_coordinators(life),
             Step::Client { client, at } => self.wake_client(client, at),
-            Step::Fault(fault) => self.fault(fault),
-            Step::Fall(life, group) => self.fall(life, group),
-            Step::Mend(_) if self.calm_since.is_some() => {}
-            Step::Mend(pairs) => self.mend(&pairs),
+            Step::Fault(fault) => self.inject_fault(fault),
+            Step::FailLeader(life, group) => self.fail_leader(life, group),
+            Step::HealPartition(_) if self.faults_ended_at.is_some() => {}
+            Step::HealPartition(pairs) => self.heal_partition(&pairs),
             Step::Scrub(node) => self.scrub(node),
-            Step::Roomy(node) => self.roomy(node),
-            Step::Descriptors(node, shortages) => self.lift_bound(node, shortages),
-            Step::Growth => self.look_at_growth(),
-            Step::RightDisk(node) => self.right_disk(node),
+            Step::FreeDisk(node) => self.end_disk_full(node),
+            Step::Descriptors(node, shortages) => self.lift_descriptor_limit(node, shortages),
+            Step::Growth => self.check_growth(),
+            Step::RestoreDisk(node) => self.restore_disk(node),
             Step::Replace => self.replace(),
             Step::Retire => self.retire(),
             Step::Recover => self.recover(),
-            Step::Rescue => self.rescue(),
-            Step::Regrow => self.regrow(),
-            Step::Readmit => self.readmit_the_rest(),
+            Step::RecoverFounder => self.recover_founder(),
+            Step::RecoverCluster => self.recover_cluster(),
+            Step::Readmit => self.readmit_remaining(),
             Step::Start(node) => self.start(node),
         }
     }
@@ -363,7 +367,7 @@ impl World {
                 for (shard, effects) in effects.into_iter().enumerate() {
                     self.perform(life, shard, effects);
                 }
-                self.plan_beat(life);
+                self.schedule_heartbeat(life);
             }
             // Exiting on a full or failing disk is correct, so restart the node later.
             Err(reason) if self.nodes.get(&id).is_some_and(|node| node.is_full || node.sync_fails) => {
@@ -372,7 +376,7 @@ impl World {
                     node.sync_fails = false;
                     node.disk = node.disk.kill();
                 });
-                let at = now + self.spell();
+                let at = now + self.fault_duration();
                 self.heap.push(at, Step::Start(id));
             }
             Err(reason) if self.refuses_wrong_disk(id, &reason) => return,

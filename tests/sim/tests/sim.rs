@@ -3,7 +3,7 @@
 use std::num::NonZero;
 
 use raftline_sim::campaign::{self, OnBad};
-use raftline_sim::run::{self, Story};
+use raftline_sim::run::{self, TraceDetail};
 
 /// The number of seeds that one core runs in about half a minute in the dev profile.
 const SMOKE_SEEDS: u64 = 200;
@@ -13,7 +13,7 @@ fn a_short_campaign_upholds_every_property() {
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
     let summary = campaign::campaign(0..SMOKE_SEEDS, threads, OnBad::Stop, |_, _| {});
     println!("{summary}");
-    if let Some(complaint) = summary.complaint() {
+    if let Some(complaint) = summary.failure_reason() {
         panic!("{complaint}");
     }
 }
@@ -21,7 +21,7 @@ fn a_short_campaign_upholds_every_property() {
 #[test]
 fn the_same_seed_produces_the_same_trace() {
     for seed in 0..12 {
-        let (first, second) = (run::run(seed, Story::Hash), run::run(seed, Story::Lines(10)));
+        let (first, second) = (run::run(seed, TraceDetail::Hash), run::run(seed, TraceDetail::Lines(10)));
         assert_eq!(first.hash, second.hash, "seed {seed}: keeping lines, or a second run, changes the trace");
         assert_eq!(first.events, second.events, "seed {seed}");
         assert_eq!(first.verdict, second.verdict, "seed {seed}");

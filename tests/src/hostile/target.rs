@@ -55,24 +55,23 @@ impl HostileTarget {
         })
     }
 
-    pub(super) fn connect_well(&self) -> io::Result<TargetConnection> {
+    pub(super) fn connect(&self) -> io::Result<TargetConnection> {
         let mut connection = self.dial(1)?;
         if self.has_sasl {
-            connection.ask(&handshake("PLAIN"))?;
-            connection.ask(&authenticate(format!("\0{USER}\0{PASSWORD}").as_bytes()))?;
+            connection.round_trip(&handshake("PLAIN"))?;
+            connection.round_trip(&authenticate(format!("\0{USER}\0{PASSWORD}").as_bytes()))?;
         }
         Ok(connection)
     }
 
     /// Opens a connection that may misbehave. With SASL, half skip or corrupt the login, from other loopback addresses.
     /// A few write plain bytes on a TLS connection.
-    pub(super) fn connect_somehow(&self, rng: &mut Random) -> io::Result<TargetConnection> {
+    pub(super) fn connect_misbehaving(&self, rng: &mut Random) -> io::Result<TargetConnection> {
         let logs_in = !self.has_sasl || rng.one_in(2);
-        let mut connection =
-            if logs_in { self.connect_well()? } else { self.dial(rng.bytes::<1>()[0] | 0xf0)? };
+        let mut connection = if logs_in { self.connect()? } else { self.dial(rng.bytes::<1>()[0] | 0xf0)? };
         if !logs_in && rng.one_in(2) {
             let (mechanism, messages) = LOGINS[rng.below(LOGINS.len())];
-            connection.ask(&handshake(mechanism))?;
+            connection.round_trip(&handshake(mechanism))?;
             for message in messages.iter().map(|message| message.as_bytes()) {
                 let message = if rng.one_in(4) { message.into() } else { mutate(message, rng) };
                 connection.stream.write_all(&authenticate(&message))?;
@@ -107,7 +106,7 @@ impl HostileTarget {
 
 impl TargetConnection {
     /// Sends a request, waits for the response, and discards it.
-    pub(super) fn ask(&mut self, request: &[u8]) -> io::Result<()> {
+    pub(super) fn round_trip(&mut self, request: &[u8]) -> io::Result<()> {
         self.stream.write_all(request)?;
         let mut size = [0; 4];
         self.stream.read_exact(&mut size)?;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use raftline_client::{GroupConsumerConfig, NewTopic, ProducerConfig, Record};
 use raftline_proto::ids::{NodeId, PartitionIndex};
-use raftline_tests::cluster::{Cluster, PATIENCE};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
 use tempfile::TempDir;
 
 use crate::PROGRAM;
@@ -33,7 +33,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     let more = client.admin().create_topic(&topic("more", 13)).await.expect_err("one too many").to_string();
     assert!(more.contains("has 100, keeps 16 for consumer groups, and would get 13"), "{more}");
     client.admin().create_topic(&topic("rest", 12)).await.expect("that fits");
-    let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     let mut idle = Vec::new();
     for round in 0..4 {
         if round == 1 {
@@ -54,7 +54,8 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     }
     // A consumer group can start even though the brokers are at their replica limit.
     let mut member = client.group_consumer("late", ["some"], GroupConsumerConfig::default());
-    let first = tokio::time::timeout(PATIENCE, member.next()).await.expect("it is let in").expect("a record");
+    let first =
+        tokio::time::timeout(TEST_TIMEOUT, member.next()).await.expect("it is let in").expect("a record");
     assert_eq!(first.value.as_deref(), Some(&b"x"[..]));
     member.close().await.expect("its offsets are committed");
     for node in cluster.nodes() {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
 use raftline_proto::ids::NodeId;
-use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
 
 use crate::PROGRAM;
 
@@ -33,7 +33,7 @@ async fn produce(client: &Client, count: usize) {
 }
 
 /// Asserts that the broker exits with an error at startup, and that its log contains all of `words`.
-async fn refused(cluster: &mut Cluster, node: NodeId, words: &[&str]) {
+async fn assert_start_fails(cluster: &mut Cluster, node: NodeId, words: &[&str]) {
     let said_before = cluster.log(node).len();
     cluster.start_broker(node);
     let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
@@ -56,7 +56,7 @@ async fn a_directory_without_its_logs_and_votes_is_rejected() {
     let dir = cluster.data_dir(node).to_path_buf();
     std::fs::remove_dir_all(dir.join("groups")).expect("it is there");
     std::fs::remove_dir_all(dir.join("shard-0")).expect("it is there");
-    refused(&mut cluster, node, &["shard-0/state is missing"]).await;
+    assert_start_fails(&mut cluster, node, &["shard-0/state is missing"]).await;
     produce(&client, 50).await;
 }
 
@@ -69,7 +69,7 @@ async fn a_directory_without_its_logs_and_floors_is_rejected() {
     let dir = cluster.data_dir(node).to_path_buf();
     std::fs::remove_dir_all(dir.join("groups")).expect("it is there");
     std::fs::remove_file(dir.join("shard-0/floors")).expect("it is there");
-    refused(&mut cluster, node, &["shard-0/floors is missing"]).await;
+    assert_start_fails(&mut cluster, node, &["shard-0/floors is missing"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,7 +88,7 @@ async fn a_partly_restored_directory_is_rejected() {
         std::fs::remove_dir_all(part).expect("it is there");
         copy(backup, part);
     }
-    refused(&mut cluster, node, &["shard-0/floors is a copy", "--adopt-copy"]).await;
+    assert_start_fails(&mut cluster, node, &["shard-0/floors is a copy", "--adopt-copy"]).await;
 }
 
 /// Copying over existing files keeps their inodes and creation times, so they do not look like copies.
@@ -113,14 +113,14 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let (note, right_note) = (dir.join("recorded"), dir.join("right-note"));
     std::fs::rename(&note, &right_note).expect("it is there");
     copy(&backup.join("."), &dir);
-    refused(&mut cluster, node, &["is not as its broker left it", "`recorded` is a copy"]).await;
+    assert_start_fails(&mut cluster, node, &["is not as its broker left it", "`recorded` is a copy"]).await;
     std::fs::remove_file(&note).expect("it is there");
-    refused(&mut cluster, node, &["`recorded` is missing"]).await;
+    assert_start_fails(&mut cluster, node, &["`recorded` is missing"]).await;
     std::fs::rename(&right_note, &note).expect("it is there");
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
         let words = ["a part of the data directory", "is an old copy", "state changes"];
-        refused(&mut cluster, node, &words).await;
+        assert_start_fails(&mut cluster, node, &words).await;
     }
 }
 
@@ -139,25 +139,25 @@ async fn an_old_copy_of_a_directory_is_rejected() {
     // Replace the directory with the backup.
     std::fs::remove_dir_all(&dir).expect("it is there");
     copy(&backup, &dir);
-    refused(&mut cluster, node, &["is a copy", "--adopt-copy"]).await;
+    assert_start_fails(&mut cluster, node, &["is a copy", "--adopt-copy"]).await;
     // With `--adopt-copy` the broker starts, but peers that have seen its later state reject it.
     cluster.start_with(node, &["--adopt-copy"]);
     let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
     let log = cluster.log(node);
     assert!(!status.success() && log.contains("old copy"), "{log}");
-    refused(&mut cluster, node, &["was refused by a peer, and is not started again"]).await;
+    assert_start_fails(&mut cluster, node, &["was refused by a peer, and is not started again"]).await;
     produce(&client, 50).await;
 }
 
 /// A point-in-time copy of a running broker's disk. Like a block device snapshot, it preserves the inodes that matter.
 struct Snapshot {
     files: PathBuf,
-    /// Hard links to the files in `WHOLE`, which are never modified in place.
-    whole: PathBuf,
+    /// Hard links to the files in `SELF_IDENTIFYING_FILES`, which are never modified in place.
+    links: PathBuf,
 }
 
 /// The files that record their own identity, and so would be recognised as copies.
-const WHOLE: [&str; 2] = ["identity", "recorded"];
+const SELF_IDENTIFYING_FILES: [&str; 2] = ["identity", "recorded"];
 
 impl Snapshot {
     fn take(cluster: &Cluster, node: NodeId) -> Self {
@@ -167,18 +167,18 @@ impl Snapshot {
         std::fs::create_dir(&whole).expect("a new folder");
         cluster.pause(node);
         copy(cluster.data_dir(node), &files);
-        for file in WHOLE {
+        for file in SELF_IDENTIFYING_FILES {
             std::fs::hard_link(cluster.data_dir(node).join(file), whole.join(file)).expect("one file system");
         }
         cluster.resume(node);
-        Self { files, whole }
+        Self { files, links: whole }
     }
 
     fn state(&self) -> Vec<u8> {
         state(&self.files)
     }
 
-    fn put_back(self, dir: &Path) {
+    fn restore(self, dir: &Path) {
         // This file is modified in place, so write the old contents into the same inode.
         let (floors, kept) = ("shard-0/floors", self.files.join("floors"));
         std::fs::rename(dir.join(floors), &kept).expect("it is there");
@@ -187,8 +187,8 @@ impl Snapshot {
         std::fs::remove_dir_all(dir).expect("it is there");
         copy(&self.files, dir);
         std::fs::rename(kept, dir.join(floors)).expect("one file system");
-        for file in WHOLE {
-            std::fs::rename(self.whole.join(file), dir.join(file)).expect("one file system");
+        for file in SELF_IDENTIFYING_FILES {
+            std::fs::rename(self.links.join(file), dir.join(file)).expect("one file system");
         }
     }
 }
@@ -216,19 +216,19 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
                 .await;
     }
     cluster.kill(node);
-    snapshot.put_back(&dir);
+    snapshot.restore(&dir);
     cluster.start_broker(absent);
-    refused(
+    assert_start_fails(
         &mut cluster,
         node,
         &["changes of its state", "its disk was rolled back", "restore the original"],
     )
     .await;
-    refused(&mut cluster, node, &["was refused by a peer, and is not started again"]).await;
+    assert_start_fails(&mut cluster, node, &["was refused by a peer, and is not started again"]).await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
     for number in 0..acknowledged {
-        let record = tokio::time::timeout(PATIENCE, consumer.next()).await;
+        let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await;
         let record = record.unwrap_or_else(|_| panic!("no record {number} of {acknowledged}"));
         let value = record.expect("a record").value.expect("it has one");
         assert_eq!(value, (number % 100).to_string(), "record {number}");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftline_client::Durability;
 use raftline_client::{Client, ConsumerConfig, NewTopic, Producer, ProducerConfig, Record, StartAt, Ticket};
-use raftline_tests::cluster::{Cluster, PATIENCE};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
 use raftline_tests::inputs::{self, FOLDER_VARIABLE, Input};
 use raftline_tests::skipped;
 
@@ -98,7 +98,7 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
     let mut last_line: BTreeMap<_, usize> = BTreeMap::new();
     let mut lines: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
     while lines.len() < input.lines.len() {
-        let record = match tokio::time::timeout(PATIENCE, consumer.next()).await {
+        let record = match tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await {
             Ok(record) => record.expect("records follow each other"),
             Err(_) => panic!("{}: {} of {} lines came back", input.name, lines.len(), input.lines.len()),
         };

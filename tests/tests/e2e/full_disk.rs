@@ -11,7 +11,7 @@ use raftline_client::{
     StartAt, TopicPartition,
 };
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
 use raftline_tests::skipped;
 use tempfile::TempDir;
 
@@ -26,16 +26,16 @@ async fn a_full_disk_rejects_writes_but_serves_reads() {
         skipped("this user may not mount a tmpfs; the simulator fills its disks in any case");
         return;
     };
-    let (_cluster, client) = on(&disk, "full-disk", "16MiB").await;
-    write(&client, "before", PATIENCE).await.expect("there is room");
+    let (_cluster, client) = cluster_on(&disk, "full-disk", "16MiB").await;
+    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
 
     let filler = disk.fill();
-    let refusal = refused(&client).await;
+    let refusal = write_until_rejected(&client).await;
     assert!(refusal.to_lowercase().contains("disk"), "the refusal says why: {refusal}");
     assert_eq!(read(&client).await.first().map(String::as_str), Some("before"), "reads go on");
 
     std::fs::remove_file(&filler).expect("the filler goes");
-    write(&client, "after", PATIENCE).await.expect("there is room again");
+    write(&client, "after", TEST_TIMEOUT).await.expect("there is room again");
     let found = read(&client).await;
     assert_eq!(found.last().map(String::as_str), Some("after"));
     assert_eq!(found.iter().filter(|value| *value == "before").count(), 1);
@@ -48,19 +48,19 @@ async fn brokers_start_on_a_completely_full_disk() {
         skipped("this user may not mount a tmpfs");
         return;
     };
-    start_without_room(&disk, "no-room", Starts::Together).await;
+    restart_on_full_disk(&disk, "no-room", Starts::Together).await;
 }
 
 /// On such a file system, root can still write after it reports that no space is available.
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_start_on_a_full_disk_with_blocks_reserved_for_root() {
     let dir = TempDir::with_prefix("raftline-last-part-").expect("a temporary directory");
-    let Some(disk) = SmallDisk::mount_with_a_last_part(dir.path(), 160) else {
+    let Some(disk) = SmallDisk::mount_with_root_reserve(dir.path(), 160) else {
         skipped("this user may not mount a file system");
         return;
     };
     // A broker briefly allocates all reserved blocks to measure them. These three share a disk, so start them in turn.
-    start_without_room(&disk, "last-part", Starts::InTurn).await;
+    restart_on_full_disk(&disk, "last-part", Starts::InTurn).await;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,17 +69,17 @@ enum Starts {
     InTurn,
 }
 
-async fn start_without_room(disk: &SmallDisk, name: &str, starts: Starts) {
-    let (mut cluster, client) = on(disk, name, "8MiB").await;
-    write(&client, "before", PATIENCE).await.expect("there is room");
+async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
+    let (mut cluster, client) = cluster_on(disk, name, "8MiB").await;
+    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
 
     // Repeat, to check that the spare space used by one start is reserved again for the next.
     let filler = disk.path().join("filler");
     for _ in 0..3 {
-        brim(&filler);
+        fill_completely(&filler);
         // Brokers may free some space in the meantime.
         while disk.free_bytes() > 0 {
-            brim(&filler);
+            fill_completely(&filler);
         }
         cluster.kill_all();
         for node in cluster.nodes() {
@@ -95,7 +95,7 @@ async fn start_without_room(disk: &SmallDisk, name: &str, starts: Starts) {
         assert_eq!(read(&client).await, ["before"]);
     }
     std::fs::remove_file(&filler).expect("the filler goes");
-    write(&client, "after", PATIENCE).await.expect("there is room again");
+    write(&client, "after", TEST_TIMEOUT).await.expect("there is room again");
     assert_eq!(read(&client).await.last().map(String::as_str), Some("after"));
 }
 
@@ -111,7 +111,7 @@ async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
     let client = cluster.client().await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
-    write(&client, "unheard", PATIENCE).await.expect("it is taken");
+    write(&client, "unheard", TEST_TIMEOUT).await.expect("it is taken");
     assert_eq!(read(&client).await, ["unheard"]);
     for node in cluster.nodes() {
         assert!(cluster.stop(node).success(), "a clean stop of node {node}");
@@ -134,9 +134,9 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
-    write(&client, "before", PATIENCE).await.expect("there is room");
+    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
     while disk.free_bytes() > 0 {
-        brim(&disk.path().join("filler"));
+        fill_completely(&disk.path().join("filler"));
     }
     cluster.kill(second);
     cluster.start_broker(second);
@@ -158,11 +158,11 @@ async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
         skipped("this user may not mount a tmpfs");
         return;
     };
-    let (mut cluster, client) = on(&disk, "last-byte", "8MiB").await;
-    write(&client, "before", PATIENCE).await.expect("there is room");
+    let (mut cluster, client) = cluster_on(&disk, "last-byte", "8MiB").await;
+    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
     let filler = disk.path().join("filler");
     while disk.free_bytes() > 0 {
-        brim(&filler);
+        fill_completely(&filler);
     }
     // Make more changes than fit into the metadata log's preallocated space.
     for change in 0..400 {
@@ -180,7 +180,7 @@ async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
 }
 
 /// Starts a cluster on `disk`, and creates the topic.
-async fn on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Client) {
+async fn cluster_on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Client) {
     let extra = ["--disk-reserve", reserve, "--default-segment-bytes", "1MiB"];
     let mut cluster = Cluster::prepare(PROGRAM, name, 3, disk.path(), &extra);
     cluster.start_all();
@@ -193,7 +193,7 @@ async fn on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Client) {
 }
 
 /// Appends to `path` until the disk has no free byte.
-fn brim(path: &Path) {
+fn fill_completely(path: &Path) {
     use std::io::Write;
     let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path).expect("a file");
     for bytes in [1 << 20, 4096, 1] {
@@ -209,21 +209,21 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
         skipped("this user may not mount a tmpfs; the simulator fills its disks in any case");
         return;
     };
-    let (cluster, client) = on(&disk, "full-disk-group", "16MiB").await;
+    let (cluster, client) = cluster_on(&disk, "full-disk-group", "16MiB").await;
     for number in 0..RECORDS {
-        write(&client, &number.to_string(), PATIENCE).await.expect("there is room");
+        write(&client, &number.to_string(), TEST_TIMEOUT).await.expect("there is room");
     }
     let config = GroupConsumerConfig::default()
         .auto_commit(AutoCommit::Every(Duration::from_millis(500)))
         .heartbeat_interval_max(Duration::from_millis(500));
     let mut consumer = client.group_consumer("readers", [TOPIC], config);
     let first = RECORDS / 4;
-    read_on(&mut consumer, 0..first).await;
+    assert_reads(&mut consumer, 0..first).await;
     consumer.commit().await.expect("there is room");
     let before = members_now(&client).await;
 
     let filler = disk.fill();
-    refused(&client).await;
+    write_until_rejected(&client).await;
     // Each broker checks its free space once a second, and the coordinator's broker may be the last to notice.
     for node in cluster.nodes() {
         wait_for("the broker to see that its disk is full", async || {
@@ -232,9 +232,9 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
         })
         .await;
     }
-    read_on(&mut consumer, first..2 * first).await;
+    assert_reads(&mut consumer, first..2 * first).await;
     consumer.commit().await.expect_err("the coordinator cannot write");
-    read_on(&mut consumer, 2 * first..3 * first).await;
+    assert_reads(&mut consumer, 2 * first..3 * first).await;
     assert_eq!(committed(&client).await, Some(Offset(first)), "the last successful commit is returned");
     assert_eq!(members_now(&client).await, before, "the members and assignments are unchanged");
     for node in cluster.nodes() {
@@ -246,17 +246,17 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
     }
 
     std::fs::remove_file(&filler).expect("the filler goes");
-    read_on(&mut consumer, 3 * first..RECORDS).await;
+    assert_reads(&mut consumer, 3 * first..RECORDS).await;
     let committing = async { while consumer.commit().await.is_err() {} };
-    tokio::time::timeout(PATIENCE, committing).await.expect("there is room again");
+    tokio::time::timeout(TEST_TIMEOUT, committing).await.expect("there is room again");
     assert_eq!(committed(&client).await, Some(Offset(RECORDS)));
     assert_eq!(members_now(&client).await, before, "it is still the same member");
 }
 
 /// Asserts that the next records are exactly `numbers`.
-async fn read_on(consumer: &mut GroupConsumer, numbers: std::ops::Range<u64>) {
+async fn assert_reads(consumer: &mut GroupConsumer, numbers: std::ops::Range<u64>) {
     for number in numbers {
-        let next = tokio::time::timeout(PATIENCE, consumer.next());
+        let next = tokio::time::timeout(TEST_TIMEOUT, consumer.next());
         let record = next.await.expect("it reads on").expect("a record");
         assert_eq!(record.value.as_deref(), Some(number.to_string().as_bytes()));
     }
@@ -282,7 +282,7 @@ const LEFT_BYTES: u64 = 4 << 20;
 
 /// Produces until a write is rejected, and returns the error. Brokers check their free space about once a second. A
 /// timeout on a busy machine does not count as a rejection.
-async fn refused(client: &Client) -> String {
+async fn write_until_rejected(client: &Client) -> String {
     let writing = async {
         loop {
             match write(client, "meanwhile", Duration::from_secs(2)).await {
@@ -291,7 +291,7 @@ async fn refused(client: &Client) -> String {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, writing).await.expect("a full disk refuses writes")
+    tokio::time::timeout(TEST_TIMEOUT, writing).await.expect("a full disk refuses writes")
 }
 
 async fn write(client: &Client, value: &str, patience: Duration) -> Result<(), String> {
@@ -312,8 +312,10 @@ async fn read(client: &Client) -> Vec<String> {
     consumer.assign(TOPIC, PartitionIndex(0), StartAt::Start);
     let mut values = Vec::new();
     while (values.len() as u64) < end.0 {
-        let record =
-            tokio::time::timeout(PATIENCE, consumer.next()).await.expect("reads go on").expect("a record");
+        let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next())
+            .await
+            .expect("reads go on")
+            .expect("a record");
         values.push(String::from_utf8(record.value.expect("a value").to_vec()).expect("text"));
     }
     values
@@ -334,7 +336,7 @@ impl SmallDisk {
     }
 
     /// Mounts an ext4 image in which a tenth of the blocks is reserved for root.
-    fn mount_with_a_last_part(root: &Path, mebibytes: u64) -> Option<Self> {
+    fn mount_with_root_reserve(root: &Path, mebibytes: u64) -> Option<Self> {
         let (image, path) = (root.join("image"), root.join("disk"));
         std::fs::create_dir(&path).expect("a mount point");
         let file = std::fs::File::create(&image).expect("an image");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use raftline_client::{Client, NewTopic, ProducerConfig, Record};
 use raftline_proto::ids::{NodeId, PartitionIndex};
-use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
 use raftline_tests::skipped;
 use tempfile::TempDir;
 
@@ -19,7 +19,7 @@ const VICTIM: NodeId = NodeId(1);
 #[tokio::test(flavor = "multi_thread")]
 async fn all_partitions_stay_writable_while_one_disk_hangs() {
     let root = TempDir::with_prefix("raftline-hung-disk-").expect("a temporary directory");
-    let Some(disk) = OwnDisk::mount(root.path(), "node-1") else {
+    let Some(disk) = LoopDisk::mount(root.path(), "node-1") else {
         skipped("this user may not mount a file system; the simulator hangs its disks in any case");
         return;
     };
@@ -48,7 +48,7 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
     // A graceful shutdown waits for the disk, and then succeeds.
     let frozen = disk.freeze();
     write_everywhere(&client).await;
-    cluster.ask_to_stop(VICTIM);
+    cluster.request_stop(VICTIM);
     write_everywhere(&client).await;
     assert_eq!(cluster.exit_status(VICTIM), None);
     drop(frozen);
@@ -61,7 +61,7 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
 
 /// Produces one record to each partition, and waits for all acknowledgements.
 async fn write_everywhere(client: &Client) {
-    let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     let mut tickets = Vec::new();
     for partition in 0..PARTITIONS {
         let record = Record::to(TOPIC).partition(PartitionIndex(partition)).value("x");
@@ -74,14 +74,14 @@ async fn write_everywhere(client: &Client) {
 }
 
 /// A loop-mounted ext4 image that is unmounted on drop.
-struct OwnDisk {
+struct LoopDisk {
     path: PathBuf,
 }
 
 /// A guard that blocks all writes to the disk until it is dropped.
-struct Frozen<'a>(&'a OwnDisk);
+struct Frozen<'a>(&'a LoopDisk);
 
-impl OwnDisk {
+impl LoopDisk {
     /// Creates and mounts the image, or returns `None` if this user may not mount.
     fn mount(root: &Path, name: &str) -> Option<Self> {
         let (image, path) = (root.join("image"), root.join(name));
@@ -113,7 +113,7 @@ impl Drop for Frozen<'_> {
     }
 }
 
-impl Drop for OwnDisk {
+impl Drop for LoopDisk {
     fn drop(&mut self) {
         // A process that was killed on a frozen disk exits only shortly after the thaw.
         let unmounted = |path: &Path| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftline_client::{Client, ConsumerConfig, Delivery, NewTopic, ProducerConfig, Record, StartAt};
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_tests::cluster::{Cluster, PATIENCE};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
 
 use crate::PROGRAM;
 
@@ -101,7 +101,7 @@ async fn read_all(client: &Client) -> BTreeMap<(PartitionIndex, Offset), u64> {
     }
     let mut found = BTreeMap::new();
     while left > 0 {
-        let next = tokio::time::timeout(PATIENCE, consumer.next()).await;
+        let next = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await;
         let record = next.unwrap_or_else(|_| panic!("{left} records did not come")).expect("a record");
         let value = record.value.expect("a number");
         let number = std::str::from_utf8(&value).expect("digits").parse().expect("a number");

@@ -1,16 +1,16 @@
 //! End-to-end tests with broker processes, real sockets, real disks and the Rust client.
 
-mod bystanders;
+mod corruption;
 mod descriptors;
 mod directories;
-mod elsewhere;
 mod examples;
 mod files;
+mod foreign_brokers;
 mod full_disk;
 mod hung_disk;
+mod leader_discovery;
 mod leader_killed;
-mod moving;
-mod rotten;
+mod reassignment;
 mod slow_follower;
 
 /// The broker executable. It is this package's own binary, so that `cargo test` builds it.

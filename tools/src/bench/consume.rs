@@ -1,10 +1,10 @@
 //! `raftline bench consume`: measures how fast a topic is read, by one consumer or by consumer groups.
 
 use super::partitions_of;
-use super::produce::show;
-use super::report::{Measured, print_result};
+use super::produce::show_progress;
+use super::report::{BenchResult, print_result};
 use crate::clock;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use anyhow::bail;
 use clap::Args;
 use raftline_client::{Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt};
@@ -41,7 +41,7 @@ pub struct ConsumeBenchArgs {
 }
 
 /// The read target, and the totals across all consumers.
-struct Reading {
+struct ReadTotals {
     /// Each partition's end offset at the start. Later records are not counted.
     ends: Vec<Offset>,
     /// The number of records that each group must read.
@@ -58,7 +58,7 @@ struct GroupProgress {
     is_done: watch::Sender<bool>,
 }
 
-impl Reading {
+impl ReadTotals {
     fn progress(&self) -> Arc<GroupProgress> {
         let next = self.ends.iter().map(|_| AtomicU64::new(0)).collect();
         Arc::new(GroupProgress { next, records: AtomicU64::new(0), is_done: watch::Sender::new(false) })
@@ -83,7 +83,7 @@ impl Reading {
 ///
 /// # Errors
 /// The topic is empty or cannot be read.
-pub async fn run(common: &Common, args: &ConsumeBenchArgs) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
     let admin = client.admin();
     let partitions = partitions_of(&client, &args.topic).await?;
@@ -104,10 +104,10 @@ pub async fn run(common: &Common, args: &ConsumeBenchArgs) -> anyhow::Result<()>
         );
     }
     let ends = ranges.iter().map(|(.., end)| *end).collect();
-    let reading = Arc::new(Reading { ends, wanted, records: Arc::default(), bytes: AtomicU64::new(0) });
+    let reading = Arc::new(ReadTotals { ends, wanted, records: Arc::default(), bytes: AtomicU64::new(0) });
     let config = ConsumerConfig::default().prefetch_bytes(args.prefetch_bytes);
     let time = Duration::from_secs_f64(args.duration);
-    let bar = tokio::spawn(show(time, Arc::clone(&reading.records)));
+    let bar = tokio::spawn(show_progress(time, Arc::clone(&reading.records)));
     let time = if let Some(groups) = args.groups {
         let config = GroupConsumerConfig::default()
             .consumer(config)
@@ -136,7 +136,7 @@ pub async fn run(common: &Common, args: &ConsumeBenchArgs) -> anyhow::Result<()>
         "members": args.groups.map(|_| args.members),
     });
     let (records, bytes) = (reading.records.load(Ordering::Relaxed), reading.bytes.load(Ordering::Relaxed));
-    print_result(common, "consume", settings, &Measured { records, bytes, time, ..Measured::default() })
+    print_result(common, "consume", settings, &BenchResult { records, bytes, time, ..BenchResult::default() })
 }
 
 /// Reads the topic with several groups, and returns the time until the last one finished.
@@ -145,7 +145,7 @@ async fn read_in_groups(
     args: &ConsumeBenchArgs,
     groups: u16,
     config: &GroupConsumerConfig,
-    reading: &Arc<Reading>,
+    reading: &Arc<ReadTotals>,
 ) -> anyhow::Result<Duration> {
     let run: u32 = rand::random();
     let names: Vec<_> = (1..=groups).map(|nth| format!("bench-{run:08x}-{nth}")).collect();
@@ -174,7 +174,7 @@ async fn read_in_groups(
 
 async fn read_as_member(
     mut member: GroupConsumer,
-    reading: Arc<Reading>,
+    reading: Arc<ReadTotals>,
     progress: Arc<GroupProgress>,
     time: Duration,
 ) -> anyhow::Result<GroupConsumer> {

@@ -2,12 +2,12 @@
 //! the consumer runs in the same process, so both use one clock.
 
 use super::latency_log::LatencyLog;
-use super::load::{self, Schedule, Settled};
-use super::produce::{schedule, settings, show};
-use super::report::{Latencies, Measured, print_result};
+use super::load::{self, LoadResult, Schedule};
+use super::produce::{schedule, settings, show_progress};
+use super::report::{BenchResult, Latencies, print_result};
 use super::{LoadArgs, costs, ensure_topics};
 use crate::clock;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
 use raftline_client::{Consumer, ConsumerConfig, StartAt};
@@ -27,7 +27,7 @@ const MARK_BYTES: usize = 16;
 ///
 /// # Errors
 /// The cluster is unreachable, or records did not arrive.
-pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     if args.size < MARK_BYTES {
         bail!("--size has to be at least {MARK_BYTES} for e2e: every record carries a mark of that size");
     }
@@ -47,7 +47,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     let run: u64 = rand::random();
     let (schedule, time) = schedule(&args, rate);
     let arrived = Arc::new(AtomicU64::new(0));
-    let bar = tokio::spawn(show(time, arrived.clone()));
+    let bar = tokio::spawn(show_progress(time, arrived.clone()));
     let (total, expected) = watch::channel(None);
     let reader = tokio::spawn(read(consumer, run, schedule, arrived, expected, log.clone()));
     let costs = tokio::spawn(costs::measure(client.clone(), schedule));
@@ -62,7 +62,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
             load.await.map(|settled| (settled, acknowledged.load(Ordering::Relaxed)))
         }));
     }
-    let mut settled = Settled::default();
+    let mut settled = LoadResult::default();
     let mut acknowledged = 0;
     for task in tasks {
         let (of_one, acknowledged_one) = task.await??;
@@ -77,7 +77,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     })???;
     bar.abort();
     let records = latencies.count();
-    let measured = Measured {
+    let measured = BenchResult {
         records,
         bytes,
         timeline: settled.timeline(&schedule),

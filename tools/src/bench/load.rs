@@ -1,6 +1,6 @@
 //! The load generator: sends records at a fixed rate or as fast as possible, and collects their results.
 
-use super::Filling;
+use super::ValueContent;
 use super::latency_log::LatencyLog;
 use super::report::{Latencies, Span, rounded};
 use super::timer::Timer;
@@ -56,7 +56,7 @@ pub struct Targets {
 
 /// The results of one producer's load.
 #[derive(Debug, Default)]
-pub struct Settled {
+pub struct LoadResult {
     /// Latencies of the measured records.
     pub latencies: Latencies,
     /// Measured records.
@@ -75,7 +75,7 @@ pub struct Settled {
     log: LatencyLog,
 }
 
-impl Settled {
+impl LoadResult {
     /// Merges another producer's results into these.
     pub fn add(&mut self, other: Self) {
         self.latencies.add(&other.latencies);
@@ -95,7 +95,7 @@ impl Settled {
         let seconds = schedule.span().as_secs_f64();
         let span = |(nth, (records, latencies)): (u32, &(u64, Latencies))| Span {
             from_second: f64::from(nth) * seconds,
-            records_per_second: whole(*records) / seconds,
+            records_per_second: to_f64(*records) / seconds,
             p99_us: latencies.summary().p99,
         };
         (0..).zip(&self.spans).map(span).collect()
@@ -107,7 +107,7 @@ impl Settled {
     }
 
     /// Accounts for the unsent records of a producer that stops at `now`, behind schedule, after `sent` records.
-    fn give_up(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
+    fn count_unsent(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
         let Some(rate) = schedule.rate else { return };
         let due_before = |at: Instant| rounded(((at - schedule.start).as_secs_f64() * rate).ceil());
         let (mut next, all) = (sent.max(due_before(schedule.measure_from)), due_before(schedule.end));
@@ -116,7 +116,7 @@ impl Settled {
         while next < all {
             let count = self.unsent.div_ceil(10_000).min(all - next);
             next += count;
-            let due = schedule.start + Duration::from_secs_f64(whole(next - 1) / rate);
+            let due = schedule.start + Duration::from_secs_f64(to_f64(next - 1) / rate);
             self.latencies.note_many(now.saturating_duration_since(due), count);
         }
     }
@@ -147,15 +147,15 @@ pub struct Values {
 
 impl Values {
     /// Creates a generator of values whose sizes in bytes are uniformly distributed over `sizes`.
-    pub fn new(sizes: RangeInclusive<usize>, filling: Filling) -> Self {
+    pub fn new(sizes: RangeInclusive<usize>, filling: ValueContent) -> Self {
         const POOL: usize = 4 << 20;
         let (mut bytes, mut rng) = (Vec::new(), rand::rng());
         match filling {
-            Filling::Random => {
+            ValueContent::Random => {
                 bytes.resize(POOL + sizes.end(), 0);
                 rng.fill_bytes(&mut bytes);
             }
-            Filling::Text => {
+            ValueContent::Text => {
                 while bytes.len() < POOL + sizes.end() {
                     let (host, item, sent): (u8, u16, u16) = rng.random();
                     let line = format!(
@@ -190,19 +190,19 @@ pub async fn run(
     mut value: impl FnMut(Instant) -> Bytes,
     acknowledged: Arc<AtomicU64>,
     log: LatencyLog,
-) -> anyhow::Result<Settled> {
+) -> anyhow::Result<LoadResult> {
     let (mut settlers, settled) =
-        (HashMap::new(), Arc::new(Mutex::new(Settled { log, ..Settled::default() })));
+        (HashMap::new(), Arc::new(Mutex::new(LoadResult { log, ..LoadResult::default() })));
     let (mut sent, mut timer) = (0_u64, Timer::new()?);
     for (nth, topic) in targets.topics.iter().enumerate().cycle() {
         let now = clock::monotonic();
         let due = match schedule.rate {
             None => now,
-            Some(rate) => schedule.start + Duration::from_secs_f64(whole(sent) / rate),
+            Some(rate) => schedule.start + Duration::from_secs_f64(to_f64(sent) / rate),
         };
         if due.max(now) >= schedule.end {
             if due < schedule.end {
-                settled.lock().unwrap_or_else(PoisonError::into_inner).give_up(&schedule, sent, now);
+                settled.lock().unwrap_or_else(PoisonError::into_inner).count_unsent(&schedule, sent, now);
             }
             break;
         }
@@ -219,14 +219,15 @@ pub async fn run(
         let settler = settlers.entry((nth, ticket.partition())).or_insert_with(|| {
             // The producer's in-flight limit bounds this channel.
             let (tickets, receiver) = mpsc::unbounded_channel();
-            let task = tokio::spawn(settle(receiver, schedule, Arc::clone(&settled), acknowledged.clone()));
-            Settler { tickets, task }
+            let task =
+                tokio::spawn(collect_results(receiver, schedule, Arc::clone(&settled), acknowledged.clone()));
+            TicketCollector { tickets, task }
         });
         // Cannot fail: the task receives until this sender is dropped.
         let _ = settler.tickets.send((due, bytes, ticket));
         sent += 1;
     }
-    for Settler { tickets, task } in settlers.into_values() {
+    for TicketCollector { tickets, task } in settlers.into_values() {
         drop(tickets);
         task.await?;
     }
@@ -234,15 +235,15 @@ pub async fn run(
 }
 
 /// The task that awaits one partition's tickets. Each ticket comes with its record's scheduled time and value size.
-struct Settler {
+struct TicketCollector {
     tickets: mpsc::UnboundedSender<(Instant, usize, Ticket)>,
     task: JoinHandle<()>,
 }
 
-async fn settle(
+async fn collect_results(
     mut tickets: mpsc::UnboundedReceiver<(Instant, usize, Ticket)>,
     schedule: Schedule,
-    settled: Arc<Mutex<Settled>>,
+    settled: Arc<Mutex<LoadResult>>,
     acknowledged: Arc<AtomicU64>,
 ) {
     let mut waiting = Vec::new();
@@ -265,7 +266,7 @@ async fn settle(
 }
 
 #[allow(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn whole(count: u64) -> f64 {
+fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
@@ -278,8 +279,8 @@ mod tests {
         let start = clock::monotonic();
         let [measure_from, end] = [1, 11].map(|seconds| start + Duration::from_secs(seconds));
         for (sent, unsent, p50_seconds) in [(700_000, 400_000, 2), (0, 1_000_000, 5)] {
-            let mut settled = Settled::default();
-            settled.give_up(&Schedule { start, measure_from, end, rate: Some(100_000.0) }, sent, end);
+            let mut settled = LoadResult::default();
+            settled.count_unsent(&Schedule { start, measure_from, end, rate: Some(100_000.0) }, sent, end);
             assert_eq!((settled.unsent, settled.latencies.count()), (unsent, unsent));
             assert!(settled.latencies.summary().p50.abs_diff(p50_seconds * 1_000_000) < 10_000);
         }

@@ -1,11 +1,11 @@
 //! `raftline bench produce`: measures the throughput and acknowledgement latency of producers.
 
 use super::latency_log::LatencyLog;
-use super::load::{self, Schedule, Settled};
-use super::report::{Measured, print_result, progress};
+use super::load::{self, LoadResult, Schedule};
+use super::report::{BenchResult, print_result, progress};
 use super::{LoadArgs, costs, ensure_topics};
 use crate::clock;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::count;
 use anyhow::bail;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use std::time::Duration;
 ///
 /// # Errors
 /// The cluster is unreachable, or no record was acknowledged.
-pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
+pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> {
     let (values, disk) = (args.values(0)?, args.measure_disk()?);
     let log = LatencyLog::create(args.latency_log.as_deref())?;
     let client = common.client().await?;
@@ -29,7 +29,7 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
     let (schedule, time) = schedule(args, args.rate);
     let costs = tokio::spawn(costs::measure(client, schedule));
     let acknowledged = Arc::new(AtomicU64::new(0));
-    let bar = tokio::spawn(show(time, acknowledged.clone()));
+    let bar = tokio::spawn(show_progress(time, acknowledged.clone()));
     let mut tasks = Vec::new();
     for producer in producers {
         let mut values = values.clone();
@@ -43,7 +43,7 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
             log.clone(),
         )));
     }
-    let mut settled = Settled::default();
+    let mut settled = LoadResult::default();
     for task in tasks {
         settled.add(task.await??);
     }
@@ -56,7 +56,7 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
             ),
         }
     }
-    let measured = Measured {
+    let measured = BenchResult {
         records: settled.records,
         bytes: settled.bytes,
         timeline: settled.timeline(&schedule),
@@ -106,7 +106,7 @@ pub fn settings(args: &LoadArgs, partitions: u32, rate: Option<f64>) -> Value {
 }
 
 /// Updates a progress bar every second with the last second's rate.
-pub async fn show(time: Duration, counted: Arc<AtomicU64>) {
+pub async fn show_progress(time: Duration, counted: Arc<AtomicU64>) {
     let Some(bar) = progress(time) else { return };
     let mut before = 0;
     let mut second = tokio::time::interval(Duration::from_secs(1));

@@ -2,8 +2,8 @@
 
 use super::costs::Costs;
 use super::disk::DiskRate;
-use super::page;
-use crate::global_options::Common;
+use super::html;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, count, print, print_json};
 use anyhow::{Context as _, bail};
 use hdrhistogram::Histogram;
@@ -93,7 +93,7 @@ pub struct Span {
 
 /// The result of a benchmark.
 #[derive(Clone, Debug, Default)]
-pub struct Measured {
+pub struct BenchResult {
     /// Records within the measured time.
     pub records: u64,
     /// Bytes of their values.
@@ -123,18 +123,18 @@ pub struct Measured {
 /// # Errors
 /// The output cannot be written, or some records failed, which makes the run invalid.
 pub fn print_result(
-    common: &Common,
+    common: &GlobalOptions,
     bench: &str,
     settings: Value,
-    measured: &Measured,
+    measured: &BenchResult,
 ) -> anyhow::Result<()> {
-    let figures = for_people(measured);
+    let figures = to_text(measured);
     match common.output {
-        OutputFormat::Json => print_json(&for_programs(bench, &settings, measured))?,
+        OutputFormat::Json => print_json(&to_json(bench, &settings, measured))?,
         OutputFormat::Text => print(&figures)?,
     }
     if let Some(file) = &measured.html {
-        std::fs::write(file, page::render(bench, &settings, &figures, measured))
+        std::fs::write(file, html::render(bench, &settings, &figures, measured))
             .with_context(|| format!("cannot write {}: name another file with --html", file.display()))?;
     }
     match &measured.failure {
@@ -143,7 +143,7 @@ pub fn print_result(
     }
 }
 
-impl Measured {
+impl BenchResult {
     /// Returns the duration in seconds, the records per second and the megabytes per second.
     fn rates(&self) -> (f64, f64, f64) {
         let seconds = self.time.as_secs_f64().max(f64::MIN_POSITIVE);
@@ -151,7 +151,7 @@ impl Measured {
     }
 }
 
-fn for_programs(bench: &str, settings: &Value, measured: &Measured) -> Value {
+fn to_json(bench: &str, settings: &Value, measured: &BenchResult) -> Value {
     let (seconds, records_per_second, megabytes_per_second) = measured.rates();
     json!({
         "bench": bench,
@@ -171,7 +171,7 @@ fn for_programs(bench: &str, settings: &Value, measured: &Measured) -> Value {
     })
 }
 
-fn for_people(measured: &Measured) -> String {
+fn to_text(measured: &BenchResult) -> String {
     let (seconds, records_per_second, megabytes_per_second) = measured.rates();
     let latency = measured.latencies.as_ref().map(Latencies::summary);
     let mut text = format!(
@@ -234,7 +234,7 @@ mod tests {
     fn run_with_failed_records_is_an_error() {
         let common = crate::cli::Cli::parse_from(["raftline", "bench", "produce"]).common;
         let mut measured =
-            Measured { records: 9, bytes: 9, time: Duration::from_secs(1), ..Measured::default() };
+            BenchResult { records: 9, bytes: 9, time: Duration::from_secs(1), ..BenchResult::default() };
         assert!(print_result(&common, "produce", json!({}), &measured).is_ok());
         (measured.failed, measured.failure) = (1, Some("no answer".into()));
         let error = print_result(&common, "produce", json!({}), &measured).expect_err("one failed");

@@ -4,8 +4,8 @@
 //! does not: everything is served, but not optimally.
 
 use super::upgrade::Levels;
-use super::{NOT_FORMED, Sight, place};
-use crate::cluster::catching_up::{Backlogs, remark};
+use super::{ClusterSnapshot, NOT_FORMED, group_name};
+use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::output;
 use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
@@ -35,12 +35,12 @@ const LAG_ENTRIES: u64 = 1000;
 const PROBLEMS_LISTED: usize = 50;
 
 /// The maximum number of partitions named for one problem.
-const PLACES_NAMED: usize = 3;
+const PARTITIONS_NAMED_MAX: usize = 3;
 
 impl Health {
     /// Evaluates a snapshot of the cluster.
     #[must_use]
-    pub fn of(sight: &Sight) -> Self {
+    pub fn of(sight: &ClusterSnapshot) -> Self {
         let mut problems = Vec::new();
         if sight.metadata.cluster_id.is_empty() {
             problems.push(NOT_FORMED.into());
@@ -63,7 +63,7 @@ impl Health {
                 }
             }
         }
-        problems.extend(voters_to_come(sight));
+        problems.extend(pending_voters(sight));
         problems.extend(leaderless(sight));
         problems.extend(out_of_sync(sight));
         problems.extend(behind(sight));
@@ -72,7 +72,7 @@ impl Health {
             problems.truncate(PROBLEMS_LISTED);
             problems.push(format!("and {more} more"));
         }
-        let warnings = [few_voters(sight), uneven(sight), unfinished(sight)];
+        let warnings = [few_voters(sight), uneven_leaders(sight), unfinalized_upgrade(sight)];
         let told = sight.nodes.iter().flat_map(|(node, status)| {
             let own = status.iter().flat_map(|status| &status.health).flat_map(|health| &health.warnings);
             let slow = status
@@ -106,7 +106,7 @@ impl Health {
 
 /// Reports designated metadata voters that do not vote yet. Until they do, the cluster tolerates fewer failures than it
 /// appears to.
-fn voters_to_come(sight: &Sight) -> Option<String> {
+fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (now, wanted) = (sight.voters(), sight.voters_wanted());
     wanted.iter().any(|node| !now.contains(node)).then(|| {
         let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
@@ -118,7 +118,7 @@ fn voters_to_come(sight: &Sight) -> Option<String> {
 }
 
 /// Warns if the metadata group cannot survive the loss of one voter, although the cluster has enough brokers.
-fn few_voters(sight: &Sight) -> Option<String> {
+fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
         format!(
@@ -137,7 +137,7 @@ fn unready(status: &NodeStatus) -> Option<String> {
 }
 
 /// The number of free inodes below which a disk may be reported. Each partition needs at least two files.
-const FILES_FEW: u64 = 1000;
+const FREE_INODES_MIN: u64 = 1000;
 
 fn of_node(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
@@ -157,7 +157,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
         problems.push(format!("{}: below {reserve} it will reject produce requests", left()));
     }
     let (files_free, files_max) = (status.files_free, status.files_max);
-    if files_free < FILES_FEW && files_free * 10 < files_max {
+    if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
         problems.push(format!(
             "node {node}: its disk has only {files_free} of {files_max} inodes free: delete \
                 topics or other files on that disk"
@@ -228,7 +228,7 @@ fn slow_sync(status: &NodeStatus) -> Option<String> {
 
 /// Reports the peers that a broker cannot reach. Skips peers that do not respond to this command either, which are
 /// reported once.
-fn of_peers(sight: &Sight, status: &NodeStatus) -> Vec<String> {
+fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let answers = |peer: u32| !matches!(sight.nodes.get(&peer), Some(Err(_)));
     let unheard = status.peers.iter().filter(|peer| !peer.alive && peer.node != node && answers(peer.node));
@@ -245,22 +245,29 @@ fn of_peers(sight: &Sight, status: &NodeStatus) -> Vec<String> {
 fn closed(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
-        ("", "opening" | "voteless") => Some(format!("node {node} has not opened {} yet", place(replica))),
+        ("", "opening" | "voteless") => {
+            Some(format!("node {node} has not opened {} yet", group_name(replica)))
+        }
         ("", _) => None,
-        (failure, _) => Some(format!("node {node} has closed {}: {failure}", place(replica))),
+        (failure, _) => Some(format!("node {node} has closed {}: {failure}", group_name(replica))),
     };
     status.replicas.iter().filter_map(told).collect()
 }
 
 /// Reports replicas that cannot vote yet, even though they may hold all the data.
 fn joining(status: &NodeStatus) -> Option<String> {
-    let places: Vec<String> = status.replicas.iter().filter(|it| it.role == "joining").map(place).collect();
+    let places: Vec<String> =
+        status.replicas.iter().filter(|it| it.role == "joining").map(group_name).collect();
     (!places.is_empty()).then(|| {
-        format!("node {} cannot vote in {} until it has caught up with a leader", status.node, named(&places))
+        format!(
+            "node {} cannot vote in {} until it has caught up with a leader",
+            status.node,
+            abbreviate(&places)
+        )
     })
 }
 
-fn partitions(sight: &Sight) -> impl Iterator<Item = (String, &PartitionInfo)> {
+fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (String, &PartitionInfo)> {
     sight.metadata.topics.iter().flat_map(|topic| {
         let name = |partition: &PartitionInfo| format!("{}/{}", topic.name, partition.partition);
         topic.partitions.iter().map(move |partition| (name(partition), partition))
@@ -268,7 +275,7 @@ fn partitions(sight: &Sight) -> impl Iterator<Item = (String, &PartitionInfo)> {
 }
 
 /// Reports the leaderless partitions, with one line per replica set.
-fn leaderless(sight: &Sight) -> Vec<String> {
+fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
     let mut among: BTreeMap<(Vec<u32>, bool), Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight).filter(|(_, partition)| partition.leader_node.is_none()) {
         let mut replicas = partition.replicas.clone();
@@ -279,7 +286,7 @@ fn leaderless(sight: &Sight) -> Vec<String> {
         let witness =
             if has_witness { ", including the last in-sync replica besides the witness" } else { "" };
         let has = if places.len() == 1 { "has" } else { "have" };
-        let (places, replicas) = (named(&places), output::nodes(&replicas));
+        let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
         format!(
             "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open{witness}. If those or their state files are lost, \
              see `raftline partition recover`"
@@ -289,7 +296,7 @@ fn leaderless(sight: &Sight) -> Vec<String> {
 }
 
 /// Reports the out-of-sync replicas, with one line per node.
-fn out_of_sync(sight: &Sight) -> Vec<String> {
+fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
     let mut lacking: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight) {
         let lacks =
@@ -300,8 +307,10 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
     }
     let backlogs = Backlogs::of(sight);
     let is_there = |node: u32| sight.nodes.contains_key(&node);
-    let line = |(node, places): (u32, Vec<String>)| match (is_there(node), named(&places)) {
-        (true, places) => format!("node {node} is not in sync in {places}{}", remark(backlogs.of_node(node))),
+    let line = |(node, places): (u32, Vec<String>)| match (is_there(node), abbreviate(&places)) {
+        (true, places) => {
+            format!("node {node} is not in sync in {places}{}", backlog_suffix(backlogs.of_node(node)))
+        }
         (false, places) => format!(
             "a replica of {places} was lost with node {node}: start node {node} with an \
                 empty data directory and --join, or move its replicas to other brokers (raftline cluster \
@@ -312,7 +321,7 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
 }
 
 /// Reports partitions whose in-sync replicas are a witness and a single copy of the records.
-fn last_copies(sight: &Sight) -> Option<String> {
+fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
     let is_at_risk = |partition: &PartitionInfo| {
         let witnesses = partition.in_sync.iter().filter(|node| partition.witnesses.contains(node)).count();
         witnesses > 0 && partition.in_sync.len() == witnesses + 1
@@ -323,31 +332,31 @@ fn last_copies(sight: &Sight) -> Option<String> {
         format!(
             "only one broker stores the new records of {}, because the other replica is a \
                 witness: one more failure loses data",
-            named(&places)
+            abbreviate(&places)
         )
     })
 }
 
-fn is_closed(sight: &Sight, node: u32, group: u64) -> bool {
+fn is_closed(sight: &ClusterSnapshot, node: u32, group: u64) -> bool {
     replica(sight, node, group).is_some_and(|replica| !replica.failure.is_empty())
 }
 
-pub(crate) fn replica(sight: &Sight, node: u32, group: u64) -> Option<&ReplicaStatus> {
+pub(crate) fn replica(sight: &ClusterSnapshot, node: u32, group: u64) -> Option<&ReplicaStatus> {
     let status = sight.nodes.get(&node)?.as_ref().ok()?;
     status.replicas.iter().find(|replica| replica.group == group)
 }
 
 /// Joins partition names into a short list, such as `t/0, t/1, t/2 and 9 more`.
-fn named(places: &[String]) -> String {
-    match places.len().checked_sub(PLACES_NAMED) {
+fn abbreviate(places: &[String]) -> String {
+    match places.len().checked_sub(PARTITIONS_NAMED_MAX) {
         None | Some(0) => places.join(", "),
-        Some(more) => format!("{} and {more} more", places[..PLACES_NAMED].join(", ")),
+        Some(more) => format!("{} and {more} more", places[..PARTITIONS_NAMED_MAX].join(", ")),
     }
 }
 
 /// Reports replicas far behind their leader's commit index. Uses each replica's own last index, because the leader's
 /// view of it may be wrong.
-fn behind(sight: &Sight) -> Vec<String> {
+fn behind(sight: &ClusterSnapshot) -> Vec<String> {
     let all = || sight.nodes.iter().filter_map(|(node, status)| Some((*node, status.as_ref().ok()?)));
     let mut committed: BTreeMap<u64, u64> = BTreeMap::new();
     for (_, status) in all() {
@@ -368,7 +377,7 @@ fn behind(sight: &Sight) -> Vec<String> {
             let committed = committed.get(&replica.group).copied().unwrap_or(0);
             let lag = committed.saturating_sub(replica.last_index);
             if lag > LAG_ENTRIES {
-                problems.push(format!("node {node} is {lag} entries behind in {}", place(replica)));
+                problems.push(format!("node {node} is {lag} entries behind in {}", group_name(replica)));
             }
         }
     }
@@ -376,7 +385,7 @@ fn behind(sight: &Sight) -> Vec<String> {
 }
 
 /// Warns if all brokers support a higher feature level than the cluster uses.
-fn unfinished(sight: &Sight) -> Option<String> {
+fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<String> {
     let levels = Levels::of(sight)?;
     let next = levels.next()?;
     Some(format!(
@@ -387,7 +396,7 @@ fn unfinished(sight: &Sight) -> Option<String> {
 }
 
 /// Warns if leaders are spread unevenly over the responding brokers.
-fn uneven(sight: &Sight) -> Option<String> {
+fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     if sight.metadata.brokers.windows(2).any(|pair| pair[0].leader_priority != pair[1].leader_priority) {
         // Different priorities mean that the imbalance is intended.
         return None;

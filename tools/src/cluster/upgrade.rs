@@ -3,10 +3,10 @@
 //! During a rolling upgrade, new brokers write only formats that the old ones can read. Finalizing the upgrade enables
 //! the new formats, and rules out a rollback.
 
-use super::Sight;
-use crate::global_options::Common;
+use super::ClusterSnapshot;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, print, print_json, table};
-use crate::patience;
+use crate::timeouts;
 use clap::Subcommand;
 use raftline_client::descriptions::NodeStatus;
 use serde_json::json;
@@ -39,10 +39,10 @@ pub struct Levels {
 impl Levels {
     /// Extracts the levels from a snapshot. Returns `None` if no broker responded.
     #[must_use]
-    pub fn of(sight: &Sight) -> Option<Self> {
+    pub fn of(sight: &ClusterSnapshot) -> Option<Self> {
         let told = sight.nodes.values().filter_map(|status| status.as_ref().ok());
         let now = told.map(|status| status.feature_level.max(1)).max()?;
-        let known = |status: &Result<NodeStatus, _>| status.as_ref().ok().map(knows);
+        let known = |status: &Result<NodeStatus, _>| status.as_ref().ok().map(max_level);
         let known: Option<Vec<u32>> = sight.nodes.values().map(known).collect();
         Some(Self { now, known_by_all: known.and_then(|known| known.into_iter().min()) })
     }
@@ -55,13 +55,13 @@ impl Levels {
 }
 
 /// Returns a broker's highest supported level. Versions that do not report one support level 1.
-fn knows(status: &NodeStatus) -> u32 {
+fn max_level(status: &NodeStatus) -> u32 {
     status.feature_level_max.max(1)
 }
 
-pub(super) async fn finalize(common: &Common, to: Option<u32>) -> anyhow::Result<ExitCode> {
+pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow::Result<ExitCode> {
     let raised = async { anyhow::Ok(common.client().await?.admin().finalize_upgrade(to).await?) };
-    let level = patience::bounded(common, raised).await?;
+    let level = timeouts::bounded(common, raised).await?;
     match common.output {
         OutputFormat::Json => print_json(&json!({ "feature_level": level }))?,
         OutputFormat::Text => {
@@ -72,7 +72,7 @@ pub(super) async fn finalize(common: &Common, to: Option<u32>) -> anyhow::Result
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn show(sight: &Sight, output: OutputFormat) -> anyhow::Result<()> {
+pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Result<()> {
     let levels = Levels::of(sight);
     if output == OutputFormat::Json {
         let brokers = sight.nodes.iter().map(|(node, status)| {
@@ -80,7 +80,7 @@ pub(super) fn show(sight: &Sight, output: OutputFormat) -> anyhow::Result<()> {
             json!({
                 "node": node,
                 "version": status.map(|status| &status.version),
-                "feature_level_max": status.map(knows),
+                "feature_level_max": status.map(max_level),
             })
         });
         let brokers: Vec<_> = brokers.collect();
@@ -100,7 +100,7 @@ pub(super) fn show(sight: &Sight, output: OutputFormat) -> anyhow::Result<()> {
         (None, Some(_)) => "no higher level is supported by all brokers".to_owned(),
     };
     let rows = sight.nodes.iter().map(|(node, status)| match status {
-        Ok(status) => vec![node.to_string(), status.version.clone(), knows(status).to_string()],
+        Ok(status) => vec![node.to_string(), status.version.clone(), max_level(status).to_string()],
         Err(_) => vec![node.to_string(), "-".into(), "DOWN".into()],
     });
     let rows: Vec<Vec<String>> = rows.collect();

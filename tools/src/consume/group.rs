@@ -1,11 +1,11 @@
 //! `raftline consume --group`: reads as a member of a consumer group, and commits its progress.
 
-use super::range::{End, starts};
-use super::{ConsumeArgs, LOOK_AGAIN, Printer};
+use super::range::{EndOffsets, starts};
+use super::{ConsumeArgs, END_CHECK_INTERVAL, Printer};
 use crate::clock;
-use crate::global_options::Common;
-use crate::patience::{self, Source};
+use crate::global_options::GlobalOptions;
 use crate::schema::codec::SchemaReader;
+use crate::timeouts::{self, Source};
 use anyhow::{Context as _, anyhow};
 use raftline_client::descriptions::CommittedOffset;
 use raftline_client::{
@@ -16,7 +16,7 @@ use raftline_proto::ids::Offset;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::stops::Stops;
+use crate::signals::StopSignals;
 use std::time::{Duration, Instant};
 
 /// Prints records until a stop condition or signal. Then commits and leaves the group, so that the next member resumes
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 /// # Errors
 /// A partition cannot be read, or the final commit fails.
 pub(super) async fn run(
-    common: &Common,
+    common: &GlobalOptions,
     client: &Client,
     group: &str,
     mut args: ConsumeArgs,
@@ -35,11 +35,11 @@ pub(super) async fn run(
         let all = args.topics.find(&admin).await?.partitions();
         // Find the ends from the start of the log, regardless of the group's offsets.
         let from_start = all.iter().map(|partition| (partition.clone(), StartAt::Start)).collect();
-        let end = End::find(&admin, &args, &from_start).await?;
+        let end = EndOffsets::find(&admin, &args, &from_start).await?;
         Ok((all, end))
     };
-    let (all, end) = patience::bounded(common, places).await?;
-    let mut until = end.map(|end| Until::new(common, admin.clone(), group, end));
+    let (all, end) = timeouts::bounded(common, places).await?;
+    let mut until = end.map(|end| GroupEnd::new(common, admin.clone(), group, end));
     let topics: BTreeSet<&str> = all.iter().map(|partition| &*partition.topic).collect();
     if args.number == Some(0) {
         return Ok(());
@@ -54,20 +54,20 @@ pub(super) async fn run(
         // Called only for its warnings and its out-of-range error.
         starts(&admin, &all, &args).await?;
     }
-    let config = GroupConsumerConfig::default().start(args.from).join_timeout(common.left());
+    let config = GroupConsumerConfig::default().start(args.from).join_timeout(common.time_left());
     let mut consumer = client.group_consumer(group, topics, config);
     let mut printer = Printer::new(common, &mut args);
     let mut schemas = args.schema.then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
-    let mut stops = Stops::new()?;
-    let own = Own::new(common, group, &args.topics.to_string());
+    let mut stops = StopSignals::new()?;
+    let own = OwnedPartitions::new(common, group, &args.topics.to_string());
     let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());
     let (mut printed, mut since) = (0, common.began);
     let ended = loop {
         let next = tokio::select! {
             next = next(&mut consumer, until.as_mut(), &own) => next,
-            () = stops.asked() => break Ok(()),
+            () = stops.received() => break Ok(()),
             // The cluster is unreachable, so a final commit would fail too.
-            error = patience::out_of_reach(common, &admin, since, source) => return Err(error),
+            error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),
         };
         since = tokio::time::Instant::now();
         let record = match next {
@@ -100,7 +100,7 @@ pub(super) async fn run(
         }
     };
     let closed = tokio::time::timeout(common.timeout(), consumer.close()).await;
-    ended.map_err(|error| explained(error, group))?;
+    ended.map_err(|error| with_hint(error, group))?;
     Ok(closed.with_context(|| {
         format!(
             "the group's coordinator did not answer the last commit within --timeout {} s: \
@@ -113,8 +113,8 @@ pub(super) async fn run(
 /// Returns the next record, or `None` once the group has reached the end offsets.
 async fn next(
     consumer: &mut GroupConsumer,
-    mut until: Option<&mut Until>,
-    own: &Own,
+    mut until: Option<&mut GroupEnd>,
+    own: &OwnedPartitions,
 ) -> Result<Option<ConsumedRecord>, GroupConsumeError> {
     loop {
         if let Some(until) = &mut until
@@ -122,7 +122,7 @@ async fn next(
         {
             return Ok(None);
         }
-        let record = consumer.next_within(LOOK_AGAIN).await?;
+        let record = consumer.next_within(END_CHECK_INTERVAL).await?;
         own.note(consumer.assignment());
         match (record, &mut until) {
             (Some(record), until) => {
@@ -131,20 +131,20 @@ async fn next(
                 }
                 return Ok(Some(record));
             }
-            (None, Some(until)) => until.news = true,
+            (None, Some(until)) => until.needs_check = true,
             (None, None) => {}
         }
     }
 }
 
 /// This member's assignment, and the notice shown while it is empty.
-struct Own {
+struct OwnedPartitions {
     partitions: RefCell<Vec<TopicPartition>>,
     idle: RefCell<Notice>,
 }
 
-impl Own {
-    fn new(common: &Common, group: &str, topic: &str) -> Self {
+impl OwnedPartitions {
+    fn new(common: &GlobalOptions, group: &str, topic: &str) -> Self {
         let text = format!(
             "all partitions of `{topic}` are assigned to other members of group `{group}`: waiting for an assignment"
         );
@@ -156,7 +156,7 @@ impl Own {
         if !partitions.clone().eq(&*self.partitions.borrow()) {
             self.partitions.replace(partitions.cloned().collect());
         }
-        self.idle.borrow_mut().is_so(assignment.is_some_and(BTreeSet::is_empty));
+        self.idle.borrow_mut().update(assignment.is_some_and(BTreeSet::is_empty));
     }
 }
 
@@ -168,11 +168,11 @@ struct Notice {
 }
 
 impl Notice {
-    fn new(common: &Common, text: String) -> Self {
+    fn new(common: &GlobalOptions, text: String) -> Self {
         Self { text: Some(text), patience: common.timeout(), since: None }
     }
 
-    fn is_so(&mut self, is_so: bool) {
+    fn update(&mut self, is_so: bool) {
         if !is_so {
             self.since = None;
         } else if self.since.get_or_insert_with(clock::monotonic).elapsed() >= self.patience
@@ -184,37 +184,37 @@ impl Notice {
 }
 
 /// Tracks whether the group as a whole has reached the end offsets from the start of the command.
-struct Until {
+struct GroupEnd {
     admin: Admin,
     group: String,
     /// For each partition, the offset after the last record to read.
     missing: BTreeMap<TopicPartition, Offset>,
     /// True if the end may have been reached since the last check.
-    news: bool,
+    needs_check: bool,
     /// When the other members' offsets were last fetched.
     asked: Option<Instant>,
     others_are_late: Notice,
 }
 
-impl Until {
-    fn new(common: &Common, admin: Admin, group: &str, End { missing }: End) -> Self {
+impl GroupEnd {
+    fn new(common: &GlobalOptions, admin: Admin, group: &str, EndOffsets { missing }: EndOffsets) -> Self {
         let text = format!(
             "finished the assigned partitions: waiting for the other members of group `{group}` to commit the rest"
         );
         let others_are_late = Notice::new(common, text);
-        Self { admin, group: group.to_owned(), missing, news: true, asked: None, others_are_late }
+        Self { admin, group: group.to_owned(), missing, needs_check: true, asked: None, others_are_late }
     }
 
     /// Notes a record. Only the last record of a partition triggers a check.
     fn note(&mut self, record: &ConsumedRecord) {
         let partition = TopicPartition::new(record.topic.clone(), record.partition);
-        self.news = self.missing.get(&partition).is_none_or(|end| record.offset.next() >= *end);
+        self.needs_check = self.missing.get(&partition).is_none_or(|end| record.offset.next() >= *end);
     }
 
     /// Returns true if this member has finished its partitions and the other members have committed the end of theirs.
     /// An unfinished partition may still move to this member.
     async fn reached(&mut self, consumer: &GroupConsumer) -> bool {
-        if !std::mem::take(&mut self.news) {
+        if !std::mem::take(&mut self.needs_check) {
             return false;
         }
         let Some(own) = consumer.assignment() else { return false };
@@ -226,7 +226,7 @@ impl Until {
         if others.is_empty() {
             return true;
         }
-        if self.asked.is_some_and(|asked| asked.elapsed() < LOOK_AGAIN) {
+        if self.asked.is_some_and(|asked| asked.elapsed() < END_CHECK_INTERVAL) {
             return false;
         }
         self.asked = Some(clock::monotonic());
@@ -239,13 +239,13 @@ impl Until {
             found.offset.is_some_and(|offset| offset >= end.get())
         };
         let reached = found.iter().zip(others).all(read);
-        self.others_are_late.is_so(!reached);
+        self.others_are_late.update(!reached);
         reached
     }
 }
 
 /// Adds the command that fixes an out-of-range error to its message.
-fn explained(error: GroupConsumeError, group: &str) -> anyhow::Error {
+fn with_hint(error: GroupConsumeError, group: &str) -> anyhow::Error {
     match error {
         GroupConsumeError::Consume(ref error @ ConsumeError::OffsetOutOfRange { ref topic, .. }) => anyhow!(
             "{error}: run `raftline group reset {group} --topic {topic} --to-earliest` to \

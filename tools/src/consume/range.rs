@@ -50,12 +50,12 @@ pub(super) async fn starts(
 
 /// The end offsets that have not been reached yet.
 #[derive(Debug)]
-pub(super) struct End {
+pub(super) struct EndOffsets {
     /// For each unfinished partition, the offset after the last record to read.
     pub(super) missing: BTreeMap<TopicPartition, Offset>,
 }
 
-impl End {
+impl EndOffsets {
     /// Looks up the end offsets. Returns `None` if the command reads indefinitely.
     pub(super) async fn find(
         admin: &Admin,

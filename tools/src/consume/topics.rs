@@ -37,7 +37,7 @@ pub(super) struct Matched {
 impl TopicsArgs {
     /// Returns the matching partitions, and fails if there are none.
     pub(super) async fn find(&self, admin: &Admin) -> anyhow::Result<Matched> {
-        let found = self.look(admin).await?;
+        let found = self.lookup(admin).await?;
         ensure!(
             !found.topic_ids.is_empty(),
             "no topic name fully matches `{self}` (`__…` topics are excluded): see `raftline topic list`"
@@ -45,7 +45,7 @@ impl TopicsArgs {
         Ok(found)
     }
 
-    pub(super) async fn look(&self, admin: &Admin) -> anyhow::Result<Matched> {
+    pub(super) async fn lookup(&self, admin: &Admin) -> anyhow::Result<Matched> {
         let (ClusterMetadata { topics, applied, .. }, mut topic_ids) =
             (self.metadata(admin).await?, BTreeMap::new());
         for topic in topics {
@@ -71,9 +71,9 @@ impl TopicsArgs {
     pub(super) fn watch(&self, admin: &Admin, mut known: Matched) -> mpsc::Receiver<Matched> {
         let (this, admin, (sender, changes)) = (self.clone(), admin.clone(), mpsc::channel(1));
         tokio::spawn(async move {
-            while tokio::time::timeout(LOOK_EVERY, sender.closed()).await.is_err() {
+            while tokio::time::timeout(REFRESH_INTERVAL, sender.closed()).await.is_err() {
                 // Ignore errors: the consumer detects cluster problems itself.
-                if let Ok(found) = this.look(&admin).await
+                if let Ok(found) = this.lookup(&admin).await
                     && found.topic_ids != known.topic_ids
                 {
                     known = found.clone();
@@ -137,4 +137,4 @@ impl std::fmt::Display for TopicsArgs {
     }
 }
 
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);

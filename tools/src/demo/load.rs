@@ -1,6 +1,6 @@
 //! The demo's producer: sends every line at a fixed pace, and records each result for the later comparison.
 
-use super::story::Progress;
+use super::report::Progress;
 use crate::clock;
 use bytes::Bytes;
 use raftline_client::{Outcome, Producer, Record, Ticket, partition_of_key};
@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 /// The delivery result of one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum LineResult {
     /// Acknowledged at this offset.
     Stored(Offset),
     /// Failed, and may or may not be stored.
@@ -26,7 +26,7 @@ pub enum Fate {
 #[derive(Debug, Default)]
 pub struct PartitionHistory {
     /// Each line's number and result.
-    pub sent: Vec<(usize, Fate)>,
+    pub sent: Vec<(usize, LineResult)>,
     /// The longest time between two acknowledgements.
     pub pause: Duration,
     /// When that pause began.
@@ -93,7 +93,7 @@ impl Load {
 
     /// Updates the progress display.
     pub fn show(&self, progress: &Progress) {
-        progress.at(self.counts.sent.load(Ordering::Relaxed), self.counts.acknowledged());
+        progress.update(self.counts.sent.load(Ordering::Relaxed), self.counts.acknowledged());
     }
 }
 
@@ -163,10 +163,10 @@ async fn collect(
                 }
                 last = Some(now);
                 counts.acknowledged[partition].fetch_add(1, Ordering::Relaxed);
-                Fate::Stored(delivery.offset)
+                LineResult::Stored(delivery.offset)
             }
-            Err(error) if error.outcome() == Outcome::Unknown => Fate::Unknown(error.to_string()),
-            Err(error) => Fate::NotStored(error.to_string()),
+            Err(error) if error.outcome() == Outcome::Unknown => LineResult::Unknown(error.to_string()),
+            Err(error) => LineResult::NotStored(error.to_string()),
         };
         history.sent.push((number, fate));
     }

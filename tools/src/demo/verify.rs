@@ -1,6 +1,6 @@
 //! Compares the acknowledged records with those read back, record by record and byte for byte.
 
-use super::load::{Fate, PartitionHistory};
+use super::load::{LineResult, PartitionHistory};
 use bytes::Bytes;
 use raftline_client::{Client, ConsumedRecord, ConsumerConfig, StartAt};
 use raftline_proto::ids::{Offset, PartitionIndex};
@@ -112,15 +112,15 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
         }
         furthest = furthest.max(Some(place));
         match &history.sent[place].1 {
-            Fate::Stored(acknowledged) if *acknowledged != offset => {
+            LineResult::Stored(acknowledged) if *acknowledged != offset => {
                 findings.altered += 1;
                 findings.example(|| {
                     format!("line {line} was acknowledged at offset {acknowledged}, and is at {offset}")
                 });
             }
-            Fate::Stored(_) => {}
-            Fate::Unknown(_) => findings.unacknowledged_found += 1,
-            Fate::NotStored(why) => {
+            LineResult::Stored(_) => {}
+            LineResult::Unknown(_) => findings.unacknowledged_found += 1,
+            LineResult::NotStored(why) => {
                 findings.unexpected += 1;
                 findings.example(|| {
                     format!("line {line} is at offset {offset}, but was reported as not stored: {why}")
@@ -133,7 +133,7 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
         }
     }
     for (line, fate) in &history.sent {
-        if let Fate::Stored(offset) = fate
+        if let LineResult::Stored(offset) = fate
             && !seen.contains(line)
         {
             findings.lost += 1;
@@ -150,15 +150,15 @@ mod tests {
         (0..5).map(|number| Bytes::from(format!("line {number}"))).collect()
     }
 
-    fn stored(offset: u64) -> Fate {
-        Fate::Stored(Offset(offset))
+    fn stored(offset: u64) -> LineResult {
+        LineResult::Stored(Offset(offset))
     }
 
     fn found(offset: u64, line: usize) -> ReadBack {
         ReadBack { offset: Offset(offset), line: Some(line), value: Some(lines()[line].clone()) }
     }
 
-    fn check(sent: Vec<(usize, Fate)>, found: &[ReadBack]) -> Findings {
+    fn check(sent: Vec<(usize, LineResult)>, found: &[ReadBack]) -> Findings {
         let history = PartitionHistory { sent, ..PartitionHistory::default() };
         let mut findings = Findings::default();
         compare(&history, found, &lines(), &mut findings);
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn correct_log_has_no_findings() {
-        let unknown = || Fate::Unknown("no answer".into());
+        let unknown = || LineResult::Unknown("no answer".into());
         let findings =
             check(vec![(0, stored(0)), (2, unknown()), (4, stored(1))], &[found(0, 0), found(1, 4)]);
         assert!(findings.good(), "{findings:?}");
@@ -189,7 +189,7 @@ mod tests {
         altered.value = Some(Bytes::from_static(b"line X"));
         assert_eq!(check(both(), &[found(0, 0), altered]).altered, 1);
         assert_eq!(check(both(), &[found(0, 0), found(1, 1), found(2, 3)]).unexpected, 1);
-        let refused = vec![(0, Fate::NotStored("too large".into()))];
+        let refused = vec![(0, LineResult::NotStored("too large".into()))];
         assert_eq!(check(refused, &[found(0, 0)]).unexpected, 1);
     }
 }

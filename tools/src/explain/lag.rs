@@ -1,8 +1,8 @@
 //! `raftline explain lag`: samples a consumer group twice, and compares the produced records with the committed ones.
 
 use super::{Explanation, of_partition, unhealthy};
-use crate::cluster::look;
-use crate::global_options::Common;
+use crate::cluster::take_snapshot;
+use crate::global_options::GlobalOptions;
 use crate::output::count;
 use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
 use std::cmp::Reverse;
@@ -17,21 +17,21 @@ const PARTITIONS_SHOWN: usize = 10;
 struct PartitionPace<'a> {
     now: &'a GroupPartition,
     lag: u64,
-    came: u64,
+    produced: u64,
     read: u64,
     /// True if the group has not reached the partition's end offset from the first sample.
     is_behind: bool,
 }
 
 pub(super) async fn explain(
-    common: &Common,
+    common: &GlobalOptions,
     admin: &Admin,
     name: &str,
     window: Duration,
 ) -> anyhow::Result<Explanation> {
     let (before, began) = match admin.describe_group(name).await {
         Err(error @ AdminError::TimedOut { .. }) => {
-            let found = unhealthy(&look(admin, Instant::now() + common.timeout()).await?);
+            let found = unhealthy(&take_snapshot(admin, Instant::now() + common.timeout()).await?);
             anyhow::ensure!(found.cause != "none", error);
             let sentence = format!(
                 "Group {name} can neither commit nor rebalance: no coordinator answers for it. {}",
@@ -64,7 +64,7 @@ pub(super) async fn explain(
         } else {
             format!(
                 "; in {seconds:.0} s, {} were produced and {} were committed",
-                count(it.came),
+                count(it.produced),
                 count(it.read)
             )
         };
@@ -97,7 +97,7 @@ fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<Part
         PartitionPace {
             now,
             lag: lag(now),
-            came: now.end.unwrap_or_default().since(end),
+            produced: now.end.unwrap_or_default().since(end),
             read,
             is_behind: position(now) < end,
         }
@@ -125,7 +125,7 @@ fn cause(
     }
     let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
     let sum = |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
-    let (came, read) = (sum(|it| it.came) / seconds, sum(|it| it.read) / seconds);
+    let (came, read) = (sum(|it| it.produced) / seconds, sum(|it| it.read) / seconds);
     let rates =
         format!("the lagging partitions receive {came:.0} records per second and it commits {read:.0}");
     match behind.iter().find(|it| it.read == 0).map(|it| (&it.now.partition, &it.now.member_id)) {

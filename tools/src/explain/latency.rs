@@ -2,8 +2,8 @@
 //! thread times of the same period.
 
 use super::{Explanation, brokers, of_partition};
-use crate::global_options::Common;
-use crate::readings::{ReadingInterval, intervals, milliseconds, read_all};
+use crate::global_options::GlobalOptions;
+use crate::scrapes::{ScrapeInterval, intervals, milliseconds, scrape_all};
 use anyhow::Context as _;
 use raftline_client::Admin;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const BUSY_SHARE_MIN: f64 = 0.7;
 const SLOW_SECONDS: f64 = 0.05;
 
 pub(super) async fn explain(
-    common: &Common,
+    common: &GlobalOptions,
     admin: &Admin,
     topic: &str,
     window: Duration,
@@ -43,9 +43,9 @@ pub(super) async fn explain(
             ..found
         });
     }
-    let before = read_all(admin, &cluster).await?;
+    let before = scrape_all(admin, &cluster).await?;
     tokio::time::sleep(window).await;
-    let after = read_all(admin, &cluster).await?;
+    let after = scrape_all(admin, &cluster).await?;
     let seen = intervals(&before, &after);
     let evidence = seen.iter().map(|(node, it)| {
         let [commit, fetched, sync, turn, trip] = [
@@ -95,7 +95,7 @@ pub(super) async fn explain(
 }
 
 fn cause(
-    seen: &BTreeMap<u32, ReadingInterval<'_>>,
+    seen: &BTreeMap<u32, ScrapeInterval<'_>>,
     leader: u32,
     replicas: &[u32],
     took: f64,

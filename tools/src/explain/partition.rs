@@ -1,18 +1,18 @@
 //! `raftline explain partition`: diagnoses one partition from each broker's report about its own replica.
 
 use super::{Explanation, brokers};
-use crate::cluster::Sight;
+use crate::cluster::ClusterSnapshot;
 use crate::cluster::health::replica;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
 
-struct SeenPartition<'a> {
-    sight: &'a Sight,
+struct PartitionView<'a> {
+    sight: &'a ClusterSnapshot,
     info: &'a PartitionInfo,
 }
 
-pub(super) fn explain(sight: &Sight, topic: &str, info: &PartitionInfo) -> Explanation {
-    let (seen, name) = (SeenPartition { sight, info }, format!("{topic}/{}", info.partition));
-    let hindered: Vec<String> = info.replicas.iter().filter_map(|node| seen.hindrance(*node)).collect();
+pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo) -> Explanation {
+    let (seen, name) = (PartitionView { sight, info }, format!("{topic}/{}", info.partition));
+    let hindered: Vec<String> = info.replicas.iter().filter_map(|node| seen.problem(*node)).collect();
     let (cause, what) = match info.leader_node {
         None => ("no-leader", seen.without_leader()),
         Some(leader) if seen.status(leader).is_some_and(is_full) => {
@@ -61,7 +61,7 @@ const fn is_full(status: &NodeStatus) -> bool {
     status.disk_free_bytes < status.disk_reserve_bytes
 }
 
-impl SeenPartition<'_> {
+impl PartitionView<'_> {
     fn status(&self, node: u32) -> Option<&NodeStatus> {
         self.sight.nodes.get(&node)?.as_ref().ok()
     }
@@ -84,12 +84,12 @@ impl SeenPartition<'_> {
         };
         let (count, mut nodes) = (self.info.replicas.len(), self.info.replicas.clone());
         nodes.sort_by_key(|node| (Some(*node) != last, *node));
-        if nodes.iter().all(|node| self.hindrance(*node).is_none()) {
+        if nodes.iter().all(|node| self.problem(*node).is_none()) {
             return format!(
                 "{how_long}: all its replicas are up and connected, so an election is in progress"
             );
         }
-        let clauses = nodes.iter().map(|node| match self.hindrance(*node) {
+        let clauses = nodes.iter().map(|node| match self.problem(*node) {
             Some(_) if Some(*node) == last && self.status(*node).is_none() => {
                 format!("broker {node} led it and is down")
             }
@@ -104,7 +104,7 @@ impl SeenPartition<'_> {
     }
 
     /// Returns the first reason why this broker's replica cannot do its job, if any.
-    fn hindrance(&self, node: u32) -> Option<String> {
+    fn problem(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
             return Some(format!("broker {node}'s replica was abandoned with its disk"));
         }

@@ -1,7 +1,7 @@
 //! `raftline group reset`, `export` and `import`. A change is fully planned and checked before any offset is committed.
 
 use super::offset_file;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::table;
 use crate::partition::offset_ranges;
 use crate::{input, time};
@@ -29,7 +29,7 @@ pub struct ResetArgs {
     #[arg(long, short, value_name = "P")]
     partition: Vec<u32>,
     #[command(flatten)]
-    to: To,
+    to: ResetTarget,
 }
 
 /// The options of `raftline group import`.
@@ -54,7 +54,7 @@ struct OffsetChange {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct To {
+struct ResetTarget {
     /// Reset to the log start offset.
     #[arg(long)]
     to_earliest: bool,
@@ -74,7 +74,7 @@ struct To {
     shift_by: Option<i64>,
 }
 
-pub(super) async fn reset(common: &Common, admin: &Admin, args: ResetArgs) -> anyhow::Result<()> {
+pub(super) async fn reset(common: &GlobalOptions, admin: &Admin, args: ResetArgs) -> anyhow::Result<()> {
     let ResetArgs { change, topic, all_topics, partition, to } = args;
     change.check_group(admin).await?;
     let (group, mut topics) = (&change.group, BTreeSet::from_iter(topic));
@@ -84,7 +84,7 @@ pub(super) async fn reset(common: &Common, admin: &Admin, args: ResetArgs) -> an
     let partitions: Vec<PartitionIndex> = partition.into_iter().map(PartitionIndex).collect();
     let mut resets = Vec::new();
     for topic in &topics {
-        resets.extend(admin.plan_reset(group, topic, &partitions, to.place()).await?);
+        resets.extend(admin.plan_reset(group, topic, &partitions, to.start_at()).await?);
     }
     if let Some(count) = to.shift_by {
         resets = shifted(admin, resets, count).await?;
@@ -96,7 +96,7 @@ pub(super) async fn reset(common: &Common, admin: &Admin, args: ResetArgs) -> an
     change.commit(common, admin, &resets).await
 }
 
-pub(super) async fn export(common: &Common, admin: &Admin, group: &str) -> anyhow::Result<()> {
+pub(super) async fn export(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
     admin.group_members(group).await?;
     let committed = admin.committed_offsets(group, &[]).await?;
     let told = committed.iter().filter_map(|found| {
@@ -107,23 +107,23 @@ pub(super) async fn export(common: &Common, admin: &Admin, group: &str) -> anyho
         ))
     });
     let (text, documents): (String, Vec<Value>) = told.unzip();
-    common.tell(&text, &documents.into())
+    common.print(&text, &documents.into())
 }
 
 pub(super) async fn import(
-    common: &Common,
+    common: &GlobalOptions,
     admin: &Admin,
     ImportArgs { change, file }: ImportArgs,
 ) -> anyhow::Result<()> {
     let name = input::name(&file);
     let text = tokio::task::spawn_blocking(move || input::read_text(&file)).await??;
     let offsets = offset_file::parse(&text).with_context(|| format!("cannot import {name}"))?;
-    let common = &Common { began: tokio::time::Instant::now(), ..common.clone() };
-    crate::patience::bounded(common, set(common, admin, &change, offsets)).await
+    let common = &GlobalOptions { began: tokio::time::Instant::now(), ..common.clone() };
+    crate::timeouts::bounded(common, set(common, admin, &change, offsets)).await
 }
 
 async fn set(
-    common: &Common,
+    common: &GlobalOptions,
     admin: &Admin,
     change: &OffsetChange,
     offsets: BTreeMap<TopicPartition, Offset>,
@@ -159,7 +159,12 @@ impl OffsetChange {
         })
     }
 
-    async fn commit(&self, common: &Common, admin: &Admin, resets: &[OffsetReset]) -> anyhow::Result<()> {
+    async fn commit(
+        &self,
+        common: &GlobalOptions,
+        admin: &Admin,
+        resets: &[OffsetReset],
+    ) -> anyhow::Result<()> {
         let Self { group, dry_run, .. } = self;
         if !dry_run {
             let offsets = resets.iter().map(|reset| (reset.partition.clone(), reset.to)).collect();
@@ -169,12 +174,12 @@ impl OffsetChange {
         let only = topics.first().filter(|_| topics.len() == 1);
         let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
         let document = json!({ "group": group, "topic": only, "reset": !dry_run, "partitions": partitions });
-        common.tell(&reset_text(group, resets, *dry_run), &document)
+        common.print(&reset_text(group, resets, *dry_run), &document)
     }
 }
 
-impl To {
-    fn place(&self) -> StartAt {
+impl ResetTarget {
+    fn start_at(&self) -> StartAt {
         match (self.to_offset, self.to_time) {
             (Some(offset), _) => StartAt::Offset(Offset(offset)),
             (None, Some(ms)) => StartAt::Timestamp(Timestamp(ms)),

@@ -3,10 +3,10 @@
 //! Replicas compact independently. In a compacted range, entries may therefore differ by the records that one replica
 //! has dropped.
 
-use super::place::OfflineDisk;
-use super::place::{LogPlace, find};
+use super::location::OfflineDisk;
+use super::location::{LogLocation, find};
 use super::verify::NO_STATE_FILE;
-use crate::global_options::Common;
+use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ pub struct Comparison {
     /// The corruption that prevented a full comparison.
     pub damage: Option<String>,
     /// True if every copy's durable floor is known. Otherwise a copy that lost its tail looks like one that lags.
-    pub judged: bool,
+    pub floor_known: bool,
     /// Each copy's last index, or `None` if that directory has no log of the group.
     pub last: Vec<Option<Index>>,
 }
@@ -45,9 +45,9 @@ impl Comparison {
 }
 
 /// Compares the copies of one group's log, over the entries that all readable copies hold.
-pub fn compare(places: &[Option<LogPlace>]) -> Comparison {
+pub fn compare(places: &[Option<LogLocation>]) -> Comparison {
     let mut damage = Vec::new();
-    let mut open = |place: &LogPlace| {
+    let mut open = |place: &LogLocation| {
         let opened = place.open().with_context(|| place.dir.display().to_string());
         opened.map_err(|error| damage.push(format!("{error:#}"))).ok()
     };
@@ -55,7 +55,7 @@ pub fn compare(places: &[Option<LogPlace>]) -> Comparison {
         places.iter().map(|place| place.as_ref().and_then(&mut open)).collect();
     let mut comparison = Comparison {
         last: logs.iter().map(|log| log.as_ref().map(|log| log.last().index)).collect(),
-        judged: places.iter().flatten().all(|place| place.floor.is_some()),
+        floor_known: places.iter().flatten().all(|place| place.floor.is_some()),
         ..Comparison::default()
     };
     if let Err(error) = compare_entries(&logs, &mut comparison) {
@@ -73,14 +73,14 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
     let mut held: Vec<(usize, &Log<OfflineDisk>)> =
         (1..).zip(logs).filter_map(|(copy, log)| Some((copy, log.as_ref()?))).collect();
     // The first log is the reference, so sort witnesses last.
-    held.sort_by_cached_key(|(_, log)| is_of_witness(log));
+    held.sort_by_cached_key(|(_, log)| is_witness_log(log));
     let from = held.iter().map(|(_, log)| log.start().0.index.next()).max().unwrap_or_default();
     let clean_through =
-        held.iter().map(|(_, log)| log.compaction_facts().clean_through).max().unwrap_or_default();
+        held.iter().map(|(_, log)| log.compaction_extent().clean_through).max().unwrap_or_default();
     let mut copies: Vec<_> = held
         .iter()
         .map(|(copy, log)| {
-            (copy, log.replay(from), if is_of_witness(log) { Index(u64::MAX) } else { clean_through })
+            (copy, log.replay(from), if is_witness_log(log) { Index(u64::MAX) } else { clean_through })
         })
         .collect();
     let Some(((one, first, _), others @ [_, ..])) = copies.split_first_mut() else { return Ok(()) };
@@ -104,7 +104,7 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
 }
 
 /// Returns true if the log appears to be a witness's: it holds no batch, and its group has a witness.
-fn is_of_witness(log: &Log<OfflineDisk>) -> bool {
+fn is_witness_log(log: &Log<OfflineDisk>) -> bool {
     let names_one = |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
     let mut has_one = log.start_membership().is_some_and(names_one);
     for (header, payload) in log.replay(Index::ZERO).map_while(Result::ok) {
@@ -134,7 +134,7 @@ fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
     let drops =
         |(header, _): &Entry| matches!(header.kind, EntryKind::NoOp | EntryKind::Data | EntryKind::Command);
     match (one.0.kind, other.0.kind) {
-        (EntryKind::Data, EntryKind::Data) => have_records_in_common(&one.1, &other.1),
+        (EntryKind::Data, EntryKind::Data) => common_records_match(&one.1, &other.1),
         (EntryKind::Gap, _) => drops(other),
         (_, EntryKind::Gap) => drops(one),
         (_, _) => false,
@@ -142,7 +142,7 @@ fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
 }
 
 /// Returns true if the batches have the same producer, and agree on every record that both hold.
-fn have_records_in_common(one: &Bytes, other: &Bytes) -> bool {
+fn common_records_match(one: &Bytes, other: &Bytes) -> bool {
     let (Ok(one), Ok(other)) = (BatchView::open(one), BatchView::open(other)) else { return false };
     let records: BTreeMap<Offset, Record<'_>> =
         one.records().map_while(Result::ok).map(|record| (record.offset, record)).collect();
@@ -159,7 +159,7 @@ type Entry = (EntryHeader, Bytes);
 /// # Errors
 /// A directory holds no logs, or no two directories share a group.
 pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Comparison>> {
-    let mut by_dir: Vec<BTreeMap<GroupId, LogPlace>> = Vec::new();
+    let mut by_dir: Vec<BTreeMap<GroupId, LogLocation>> = Vec::new();
     for dir in dirs {
         by_dir.push(find(dir, None)?.into_iter().map(|place| (place.group, place)).collect());
     }
@@ -175,7 +175,8 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
     let groups: BTreeSet<GroupId> = by_dir.iter().flat_map(|places| places.keys().copied()).collect();
     let mut comparisons = BTreeMap::new();
     for group in groups {
-        let places: Vec<Option<LogPlace>> = by_dir.iter().map(|places| places.get(&group).cloned()).collect();
+        let places: Vec<Option<LogLocation>> =
+            by_dir.iter().map(|places| places.get(&group).cloned()).collect();
         comparisons.insert(group, compare(&places));
     }
     Ok(comparisons)
@@ -187,7 +188,7 @@ fn result(comparison: &Comparison) -> String {
         (Some(damage), _) => format!("DAMAGED: {damage}"),
         (None, Some(difference)) => format!("DIFFERENT: {difference}"),
         (None, None) if comparison.identical() => "identical".into(),
-        (None, None) if comparison.judged => "identical up to the shortest log".into(),
+        (None, None) if comparison.floor_known => "identical up to the shortest log".into(),
         (None, None) => {
             format!(
                 "identical up to the shortest log; whether the end of one is missing is unknown: {NO_STATE_FILE}"
@@ -201,7 +202,7 @@ fn result(comparison: &Comparison) -> String {
 ///
 /// # Errors
 /// As [`compare_all`].
-pub fn run(common: &Common, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
+pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
     let comparisons = compare_all(dirs)?;
     let wrong = |comparison: &Comparison| comparison.difference.is_some() || comparison.damage.is_some();
     let different = comparisons.values().any(wrong);
@@ -216,7 +217,7 @@ pub fn run(common: &Common, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
                 "identical": comparison.identical(),
                 "difference": comparison.difference,
                 "damage": comparison.damage,
-                "judged": comparison.judged,
+                "judged": comparison.floor_known,
             }))?;
             continue;
         }

@@ -1,7 +1,7 @@
 //! `raftline log verify`: checks logs for corruption and missing data.
 
-use super::place::{LogPlace, find, lost_part};
-use crate::global_options::Common;
+use super::location::{LogLocation, data_dir_damage, find};
+use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use raftline_proto::batch::BatchView;
 use raftline_proto::entry::EntryKind;
@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 /// The result of checking one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct LogCheck {
     /// The number of valid entries.
     pub entries: u64,
     /// The number of records in the valid entries.
@@ -22,19 +22,19 @@ pub struct Checked {
     /// The size of the torn tail above the durable floor, which the broker's next start would truncate.
     pub tail_bytes: u64,
     /// True if the durable floor is known. Otherwise a log that lost its tail looks complete.
-    pub judged: bool,
+    pub floor_known: bool,
     /// The first corruption found.
     pub damage: Option<String>,
 }
 
-impl Checked {
+impl LogCheck {
     /// Returns true if the log has no corruption, and no tail that could be either torn or corrupt.
-    fn is_sound(&self) -> bool {
-        self.damage.is_none() && (self.judged || self.tail_bytes == 0)
+    fn is_intact(&self) -> bool {
+        self.damage.is_none() && (self.floor_known || self.tail_bytes == 0)
     }
 
     fn state(&self) -> String {
-        match (&self.damage, self.judged, self.tail_bytes) {
+        match (&self.damage, self.floor_known, self.tail_bytes) {
             (Some(damage), _, _) => format!("DAMAGED: {damage}"),
             (None, true, 0) => "ok".into(),
             (None, true, bytes) => format!("ok, {bytes} bytes of a torn tail would be truncated"),
@@ -55,11 +55,11 @@ pub(super) const NO_STATE_FILE: &str = "the shard's state file, which records th
     Specify the directory in its original place, with `shard-N` beside `groups`";
 
 /// Checks one log: the chain of its entries through storage, and every batch's checksum, counts and records.
-pub fn check(place: &LogPlace) -> Checked {
-    let mut checked = Checked { judged: place.floor.is_some(), ..Checked::default() };
+pub fn check(place: &LogLocation) -> LogCheck {
+    let mut checked = LogCheck { floor_known: place.floor.is_some(), ..LogCheck::default() };
     let log = match place.open() {
         Ok(log) => log,
-        Err(error) => return Checked { damage: Some(error.to_string()), ..checked },
+        Err(error) => return LogCheck { damage: Some(error.to_string()), ..checked },
     };
     checked.last = log.last().to_string();
     checked.tail_bytes = log.recovery().bytes_cut;
@@ -116,11 +116,11 @@ fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Byt
 ///
 /// # Errors
 /// A directory holds no logs.
-pub fn run(common: &Common, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
+pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
     let mut rows = Vec::new();
     let mut sound = true;
     for dir in dirs {
-        if let Some((data_dir, damage)) = lost_part(dir)? {
+        if let Some((data_dir, damage)) = data_dir_damage(dir)? {
             sound = false;
             if common.output == OutputFormat::Json {
                 print_json(&json!({ "dir": data_dir, "group": null, "damage": damage }))?;
@@ -132,7 +132,7 @@ pub fn run(common: &Common, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
         }
         for place in find(dir, None)? {
             let checked = check(&place);
-            sound &= checked.is_sound();
+            sound &= checked.is_intact();
             if common.output == OutputFormat::Json {
                 print_json(&json!({
                     "dir": place.dir,
@@ -141,7 +141,7 @@ pub fn run(common: &Common, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
                     "records": checked.records,
                     "last": checked.last,
                     "tail_bytes": checked.tail_bytes,
-                    "judged": checked.judged,
+                    "judged": checked.floor_known,
                     "damage": checked.damage,
                 }))?;
                 continue;

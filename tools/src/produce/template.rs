@@ -37,7 +37,7 @@ impl Template {
         let filled = self.0.iter().map(|part| match part {
             TemplatePart::Text(text) => text.clone(),
             TemplatePart::Count => count.to_string(),
-            TemplatePart::Time => time::shown(clock::wall_ms()),
+            TemplatePart::Time => time::format_time(clock::wall_ms()),
             TemplatePart::UnixMs => clock::wall_ms().to_string(),
             TemplatePart::Uuid => uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string(),
             TemplatePart::Random(length) => Alphanumeric.sample_string(&mut rand::rng(), *length),

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 pub(super) type Types<'s> = HashMap<String, &'s Schema>;
 
 /// Adds the named types that a schema defines to `types`.
-pub(super) fn define<'s>(schema: &'s Schema, types: &mut Types<'s>) {
+pub(super) fn collect_types<'s>(schema: &'s Schema, types: &mut Types<'s>) {
     if let Some(name) = schema.name() {
         if matches!(schema, Schema::Ref { .. }) {
             return;
@@ -21,15 +21,15 @@ pub(super) fn define<'s>(schema: &'s Schema, types: &mut Types<'s>) {
         types.insert(name.fullname(None), schema);
     }
     match schema {
-        Schema::Array(array) => define(&array.items, types),
-        Schema::Map(map) => define(&map.types, types),
-        Schema::Union(union) => union.variants().iter().for_each(|variant| define(variant, types)),
-        Schema::Record(record) => record.fields.iter().for_each(|field| define(&field.schema, types)),
+        Schema::Array(array) => collect_types(&array.items, types),
+        Schema::Map(map) => collect_types(&map.types, types),
+        Schema::Union(union) => union.variants().iter().for_each(|variant| collect_types(variant, types)),
+        Schema::Record(record) => record.fields.iter().for_each(|field| collect_types(&field.schema, types)),
         _ => {}
     }
 }
 
-pub(super) fn defined<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Result<&'s Schema> {
+pub(super) fn resolve<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Result<&'s Schema> {
     match schema {
         Schema::Ref { name } => {
             let name = name.fullname(None);
@@ -46,9 +46,9 @@ pub(super) fn defined<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Resu
 ///
 /// # Errors
 /// The JSON does not match the schema. The message gives the location and the reason.
-pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
+pub(super) fn from_json(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
     let wrong = |wanted: &str| anyhow!("expected {wanted}, found {value}");
-    Ok(match defined(schema, types)? {
+    Ok(match resolve(schema, types)? {
         Schema::Null if value.is_null() => AvroValue::Null,
         Schema::Null => return Err(wrong("null")),
         Schema::Boolean => AvroValue::Boolean(value.as_bool().ok_or_else(|| wrong("true or false"))?),
@@ -58,13 +58,13 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
         }
         Schema::Long => AvroValue::Long(value.as_i64().ok_or_else(|| wrong("a 64-bit integer"))?),
         #[allow(clippy::cast_possible_truncation, reason = "an Avro float has 32 bits")]
-        Schema::Float => match fraction(value).ok_or_else(|| wrong("a number"))? as f32 {
+        Schema::Float => match parse_float(value).ok_or_else(|| wrong("a number"))? as f32 {
             rounded if value.is_number() && rounded.is_infinite() => {
                 return Err(wrong("a number that fits a float"));
             }
             rounded => AvroValue::Float(rounded),
         },
-        Schema::Double => AvroValue::Double(fraction(value).ok_or_else(|| wrong("a number"))?),
+        Schema::Double => AvroValue::Double(parse_float(value).ok_or_else(|| wrong("a number"))?),
         Schema::String => AvroValue::String(value.as_str().ok_or_else(|| wrong("a text"))?.to_owned()),
         Schema::Bytes => AvroValue::Bytes(bytes(value)?),
         Schema::Fixed(fixed) => {
@@ -83,13 +83,14 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
         }
         Schema::Array(array) => {
             let items = value.as_array().ok_or_else(|| wrong("a list"))?.iter().zip(0..);
-            let item = |(item, at)| read(item, &array.items, types).with_context(|| format!("item {at}"));
+            let item =
+                |(item, at)| from_json(item, &array.items, types).with_context(|| format!("item {at}"));
             AvroValue::Array(items.map(item).collect::<anyhow::Result<_>>()?)
         }
         Schema::Map(map) => {
             let members = value.as_object().ok_or_else(|| wrong("an object"))?;
             let member = |(name, value): (&String, &Value)| {
-                Ok((name.clone(), read(value, &map.types, types).with_context(|| format!("`{name}`"))?))
+                Ok((name.clone(), from_json(value, &map.types, types).with_context(|| format!("`{name}`"))?))
             };
             AvroValue::Map(members.iter().map(member).collect::<anyhow::Result<_>>()?)
         }
@@ -103,7 +104,7 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
             let fields = record.fields.iter().map(|field| {
                 let name = &field.name;
                 let read = match (members.get(name), &field.default) {
-                    (Some(value), _) => read(value, &field.schema, types),
+                    (Some(value), _) => from_json(value, &field.schema, types),
                     (None, Some(value)) => read_default(value, &field.schema, types),
                     (None, None) => bail!("the field `{name}` is missing, and has no default"),
                 };
@@ -118,7 +119,7 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
 }
 
 /// Parses a JSON number, or the name of a non-finite one.
-fn fraction(value: &Value) -> Option<f64> {
+fn parse_float(value: &Value) -> Option<f64> {
     match value.as_str() {
         Some(name @ ("NaN" | "Infinity" | "-Infinity")) => name.parse().ok(),
         _ => value.as_f64(),
@@ -132,7 +133,7 @@ fn name_of(not_finite: f64) -> Value {
 
 /// Converts a field's default. There, a decimal is written as bytes, and a union's value has its first type.
 fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
-    match defined(schema, types)? {
+    match resolve(schema, types)? {
         Schema::Decimal(_) => Ok(AvroValue::Decimal(bytes(value)?.into())),
         Schema::Union(union) => {
             let first = union.variants().first().context("the union has no types")?;
@@ -142,7 +143,7 @@ fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Re
                 Err(_) => variant(value, union.variants(), types),
             }
         }
-        _ => read(value, schema, types),
+        _ => from_json(value, schema, types),
     }
 }
 
@@ -155,11 +156,11 @@ fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Res
     for (at, variant) in variants.iter().enumerate() {
         let name = variant_name(variant);
         if let Some((_, inner)) = named.filter(|(wanted, _)| **wanted == name)
-            && let Ok(read) = read(inner, variant, types)
+            && let Ok(read) = from_json(inner, variant, types)
         {
             return chosen(at, read);
         }
-        match read(value, variant, types) {
+        match from_json(value, variant, types) {
             Ok(read) => return chosen(at, read),
             Err(error) => why.push(format!("{name}: {error:#}")),
         }
@@ -216,29 +217,29 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
 ///
 /// # Errors
 /// The value has a decimal of more than 38 digits.
-pub(super) fn written(value: AvroValue, schema: &Schema, types: &Types<'_>) -> anyhow::Result<Value> {
+pub(super) fn to_json(value: AvroValue, schema: &Schema, types: &Types<'_>) -> anyhow::Result<Value> {
     let text = |bytes: Vec<u8>| json!(bytes.into_iter().map(char::from).collect::<String>());
-    Ok(match (value, defined(schema, types)?) {
+    Ok(match (value, resolve(schema, types)?) {
         (AvroValue::Bytes(bytes) | AvroValue::Fixed(_, bytes), _) => text(bytes),
         (AvroValue::Float(number), _) if !number.is_finite() => name_of(number.into()),
         (AvroValue::Double(number), _) if !number.is_finite() => name_of(number),
         (AvroValue::Decimal(value), Schema::Decimal(decimal)) => {
-            json!(with_point(&Vec::try_from(value)?, decimal.scale)?)
+            json!(format_decimal(&Vec::try_from(value)?, decimal.scale)?)
         }
         (AvroValue::Union(at, value), Schema::Union(union)) => {
             let variant = union.variants().get(usize::try_from(at)?).context("the union has no such type")?;
-            written(*value, variant, types)?
+            to_json(*value, variant, types)?
         }
         (AvroValue::Array(items), Schema::Array(array)) => {
-            items.into_iter().map(|item| written(item, &array.items, types)).collect::<anyhow::Result<_>>()?
+            items.into_iter().map(|item| to_json(item, &array.items, types)).collect::<anyhow::Result<_>>()?
         }
         (AvroValue::Map(members), Schema::Map(map)) => {
-            let member = |(name, value)| Ok((name, written(value, &map.types, types)?));
+            let member = |(name, value)| Ok((name, to_json(value, &map.types, types)?));
             Value::Object(members.into_iter().map(member).collect::<anyhow::Result<Map<_, _>>>()?)
         }
         (AvroValue::Record(members), Schema::Record(record)) => {
             let member = |((name, value), field): ((String, _), &apache_avro::schema::RecordField)| {
-                Ok((name, written(value, &field.schema, types)?))
+                Ok((name, to_json(value, &field.schema, types)?))
             };
             Value::Object(
                 members.into_iter().zip(&record.fields).map(member).collect::<anyhow::Result<Map<_, _>>>()?,
@@ -248,7 +249,7 @@ pub(super) fn written(value: AvroValue, schema: &Schema, types: &Types<'_>) -> a
     })
 }
 
-fn with_point(bytes: &[u8], scale: usize) -> anyhow::Result<String> {
+fn format_decimal(bytes: &[u8], scale: usize) -> anyhow::Result<String> {
     if bytes.len() > 16 {
         bail!("a decimal has more than 38 digits");
     }

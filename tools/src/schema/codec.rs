@@ -1,9 +1,9 @@
 //! Converts record values between JSON and the serializers' wire format: a schema id followed by the encoded data.
 
-mod avro_parsing;
+mod avro_schema;
 
 use super::avro_json;
-use super::survey::Survey;
+use super::avro_limits::LimitCheck;
 use anyhow::{Context as _, anyhow, bail};
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::writer::datum::GenericDatumWriter;
@@ -52,7 +52,7 @@ impl Codec {
         let found = admin.schema(&SchemaName::Latest(subject.to_owned())).await?;
         let mut codec = Self::new(admin, found).await?;
         match (&mut codec.kind, message) {
-            (Kind::Protobuf { file, message }, wanted) => *message = Some(chosen(file, wanted)?),
+            (Kind::Protobuf { file, message }, wanted) => *message = Some(select_message(file, wanted)?),
             (_, Some(_)) => {
                 bail!("--schema-message requires Protobuf, but {subject} has another schema type")
             }
@@ -75,7 +75,7 @@ impl Codec {
         })?;
         let kind = match language {
             Language::Avro => {
-                let (schema, others) = avro_parsing::parse(&schema.text, &others)?;
+                let (schema, others) = avro_schema::parse(&schema.text, &others)?;
                 Kind::Avro { schema: Box::new(schema), others }
             }
             Language::Json => Kind::Json(Box::new(json::validator(&schema.text, &others))),
@@ -97,8 +97,8 @@ impl Codec {
                 let value: Value = serde_json::from_slice(text).context("it is not valid JSON")?;
                 let all: Vec<&apache_avro::Schema> = [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
-                all.iter().for_each(|schema| avro_json::define(schema, &mut types));
-                let written = avro_json::read(&value, schema, &types)?;
+                all.iter().for_each(|schema| avro_json::collect_types(schema, &mut types));
+                let written = avro_json::from_json(&value, schema, &types)?;
                 GenericDatumWriter::builder(schema)
                     .schemata(all)?
                     .build()?
@@ -116,7 +116,7 @@ impl Codec {
             }
             Kind::Protobuf { message, .. } => {
                 let kind = message.clone().context("no message was chosen")?;
-                bytes.extend(framing::message_head(&place(&kind)));
+                bytes.extend(framing::message_head(&message_path(&kind)));
                 let mut reader = serde_json::Deserializer::from_slice(text);
                 let value = DynamicMessage::deserialize(kind, &mut reader)?;
                 reader.end()?;
@@ -132,10 +132,10 @@ impl Codec {
             Kind::Avro { schema, others } => {
                 let all: Vec<&apache_avro::Schema> = [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
-                all.iter().for_each(|schema| avro_json::define(schema, &mut types));
-                Survey::check(data, schema, &types)?;
+                all.iter().for_each(|schema| avro_json::collect_types(schema, &mut types));
+                LimitCheck::check(data, schema, &types)?;
                 let reader = GenericDatumReader::builder(schema).writer_schemata(all)?.build()?;
-                serde_json::to_vec(&avro_json::written(reader.read_value(&mut data)?, schema, &types)?)?
+                serde_json::to_vec(&avro_json::to_json(reader.read_value(&mut data)?, schema, &types)?)?
             }
             Kind::Json(_) => data.to_vec(),
             Kind::Protobuf { file, .. } => {
@@ -220,7 +220,7 @@ async fn referenced(admin: &Admin, references: &[SchemaReference]) -> anyhow::Re
     Ok(found)
 }
 
-fn chosen(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result<MessageDescriptor> {
+fn select_message(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result<MessageDescriptor> {
     let mut names = Vec::new();
     let mut waiting: Vec<MessageDescriptor> = file.messages().collect();
     let mut found = None;
@@ -243,7 +243,7 @@ fn chosen(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result<Message
 }
 
 /// Returns a message's index path: its index in the file, then in each enclosing message.
-fn place(message: &MessageDescriptor) -> Vec<usize> {
+fn message_path(message: &MessageDescriptor) -> Vec<usize> {
     let (mut places, mut at) = (Vec::new(), Some(message.clone()));
     while let Some(message) = at {
         let outer = message.parent_message();
@@ -271,14 +271,14 @@ mod tests {
             Language::Json => Kind::Json(Box::new(json::validator(text, &[]))),
             Language::Protobuf => {
                 let file = protobuf::file(text, &[]).expect("Protobuf");
-                let message = Some(chosen(&file, message).expect("a message"));
+                let message = Some(select_message(&file, message).expect("a message"));
                 Kind::Protobuf { file, message }
             }
         };
         Codec { id: 7, kind }
     }
 
-    fn there_and_back(codec: &Codec, json: &str) -> String {
+    fn round_trip(codec: &Codec, json: &str) -> String {
         let written = codec.encode(json.as_bytes()).unwrap_or_else(|error| panic!("{json}: {error:#}"));
         let (id, data) = framing::split(&written).expect("a schema's id");
         assert_eq!(id, 7);
@@ -317,13 +317,10 @@ mod tests {
             None,
         );
         assert_eq!(
-            there_and_back(&avro, r#"{"id":1,"note":"hot","tags":["a"]}"#),
+            round_trip(&avro, r#"{"id":1,"note":"hot","tags":["a"]}"#),
             r#"{"id":1,"note":"hot","tags":["a"]}"#
         );
-        assert_eq!(
-            there_and_back(&avro, r#"{"id":5000000000}"#),
-            r#"{"id":5000000000,"note":null,"tags":[]}"#
-        );
+        assert_eq!(round_trip(&avro, r#"{"id":5000000000}"#), r#"{"id":5000000000,"note":null,"tags":[]}"#);
         let wrong = avro.encode(br#"{"id":1,"nota":"x"}"#).expect_err("a misspelt field");
         assert!(wrong.to_string().contains("`nota`"), "{wrong}");
         assert!(avro.encode(br#"{"note":"x"}"#).is_err() && avro.encode(b"{").is_err());
@@ -344,10 +341,10 @@ mod tests {
             assert_eq!(read(&found), read(&expected));
         };
         for decimal in ["12.34", "-0.05", "0.00", "-9999999.99", "1.28"] {
-            same(there_and_back(&odd, &line(decimal, union)), line(decimal, union));
+            same(round_trip(&odd, &line(decimal, union)), line(decimal, union));
         }
-        same(there_and_back(&odd, &line("1.00", r#"{"B":{"x":1,"y":"cd"}}"#)), line("1.00", union));
-        same(there_and_back(&odd, &line("1.00", r#""text""#)), line("1.00", r#""text""#));
+        same(round_trip(&odd, &line("1.00", r#"{"B":{"x":1,"y":"cd"}}"#)), line("1.00", union));
+        same(round_trip(&odd, &line("1.00", r#""text""#)), line("1.00", r#""text""#));
         for wrong in ["1.234", "12345678.00", "x"] {
             assert!(odd.encode(line(wrong, union).as_bytes()).is_err(), "{wrong}");
         }
@@ -361,19 +358,19 @@ mod tests {
                "default":"\u0001\u0000"},{"name":"note","type":["string","null"],"default":"-"}]}"#,
             None,
         );
-        same(there_and_back(&defaults, "{}"), r#"{"price":"2.56","note":"-"}"#.to_owned());
+        same(round_trip(&defaults, "{}"), r#"{"price":"2.56","note":"-"}"#.to_owned());
 
         let json = codec(Language::Json, r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#, None);
-        assert_eq!(there_and_back(&json, r#"{"id": 1}"#), r#"{"id": 1}"#);
+        assert_eq!(round_trip(&json, r#"{"id": 1}"#), r#"{"id": 1}"#);
         let wrong = json.encode(br#"{"id":"x"}"#).expect_err("no integer");
         assert!(wrong.to_string().contains("/id"), "{wrong}");
 
         let text = r#"syntax = "proto3"; package p; message A { int32 a = 1; } message B { message C { string c = 1; } }"#;
         let nested = codec(Language::Protobuf, text, Some("p.B.C"));
-        assert_eq!(there_and_back(&nested, r#"{"c":"x"}"#), r#"{"c":"x"}"#);
+        assert_eq!(round_trip(&nested, r#"{"c":"x"}"#), r#"{"c":"x"}"#);
         assert!(nested.encode(br#"{"d":"x"}"#).is_err());
         let file = protobuf::file(text, &[]).expect("Protobuf");
-        let several = chosen(&file, None).expect_err("there are two");
+        let several = select_message(&file, None).expect_err("there are two");
         assert!(several.to_string().contains("p.A, p.B, p.B.C"), "{several}");
     }
 }

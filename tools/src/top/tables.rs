@@ -1,14 +1,14 @@
 //! The tables of `raftline top`, in which each column is a metric.
 
 use crate::output;
-use crate::readings::{Readings, intervals, milliseconds};
+use crate::scrapes::{Scrapes, intervals, milliseconds};
 use TopMeasure::{ByteRate, Bytes, Count, Mean, Rate, Share};
 use raftline_client::descriptions::ClusterMetadata;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 pub(super) struct TopSnapshot {
-    pub(super) is_well: bool,
+    pub(super) is_healthy: bool,
     pub(super) headline: String,
     pub(super) tables: [TopTable; 3],
 }
@@ -60,7 +60,7 @@ const GROUPS: &[TopColumn] = &[
 ];
 
 impl TopSnapshot {
-    pub(super) fn of(cluster: &ClusterMetadata, before: &Readings, after: &Readings) -> Self {
+    pub(super) fn of(cluster: &ClusterMetadata, before: &Scrapes, after: &Scrapes) -> Self {
         let seen = intervals(before, after);
         let measure = |columns: &[TopColumn], node: Option<u32>, label: Option<&str>| -> Vec<Option<f64>> {
             let of_column = |&(_, _, measure, name): &TopColumn| {
@@ -98,7 +98,7 @@ impl TopSnapshot {
             TopTable { title: "brokers", heading: "BROKER", columns: BROKERS, rows: rows.collect() };
         let (is_well, headline) = headline(cluster);
         Self {
-            is_well,
+            is_healthy: is_well,
             headline,
             tables: [
                 brokers,

@@ -10,7 +10,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
-use three::PATIENCE;
+use three::WAIT_MAX;
 
 /// A broker process with its own temporary directory. Dropping it kills the process.
 pub struct Broker {
@@ -108,12 +108,12 @@ impl Broker {
 
     /// Restarts the broker with its data and extra flags, and waits until it is healthy.
     pub fn start_again(&mut self, more: &[&str]) {
-        self.start_unwell(more);
+        self.start_no_wait(more);
         self.wait();
     }
 
     /// Like `start_again`, but does not wait for the broker to be healthy.
-    pub fn start_unwell(&mut self, more: &[&str]) {
+    pub fn start_no_wait(&mut self, more: &[&str]) {
         let mut command = command(&self.address, self.folder.path());
         self.child = command.args(["--log-level", "off"]).args(more).spawn().expect("the binary runs");
     }
@@ -141,7 +141,7 @@ impl Broker {
             command.args(["--log-level", "error"]).stderr(Stdio::piped()).spawn().expect("the binary runs");
         let began = monotonic();
         while child.try_wait().expect("it is ours").is_none() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > WAIT_MAX {
                 // Otherwise the broker would keep running, and the test would wait forever.
                 child.kill().expect("it runs");
                 break;

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// A timeout that only a failing test reaches.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Calls `ask` until its result contains `words`, and returns that result.
 pub fn until_said(words: &str, ask: impl Fn() -> String) -> String {
@@ -19,18 +19,18 @@ pub fn until_said(words: &str, ask: impl Fn() -> String) -> String {
         if said.contains(words) {
             return said;
         }
-        assert!(began.elapsed() < PATIENCE, "not `{words}`, but: {said}");
+        assert!(began.elapsed() < WAIT_MAX, "not `{words}`, but: {said}");
     }
 }
 
 /// Three broker processes, plus any that join later. Dropping the value kills them.
-pub struct Three {
+pub struct ThreeBrokers {
     folder: tempfile::TempDir,
     pub addresses: Vec<String>,
     pub brokers: Vec<Option<Child>>,
 }
 
-impl Three {
+impl ThreeBrokers {
     /// Starts a healthy cluster with a topic `t` of `partitions` partitions, replicated on all three brokers.
     pub fn start(partitions: usize) -> Self {
         Self::start_all_with(partitions, &[])
@@ -172,7 +172,7 @@ impl Three {
                 assert_eq!(health["healthy"], named.is_empty());
                 return problems;
             }
-            assert!(began.elapsed() < PATIENCE, "{named:?} is not what is wrong: {problems:#?}");
+            assert!(began.elapsed() < WAIT_MAX, "{named:?} is not what is wrong: {problems:#?}");
         }
     }
 
@@ -188,7 +188,7 @@ impl Three {
     }
 }
 
-impl Drop for Three {
+impl Drop for ThreeBrokers {
     fn drop(&mut self) {
         for child in self.brokers.iter_mut().flatten() {
             let _ = child.kill();

@@ -24,7 +24,7 @@ pub(crate) async fn list(
     let groups = found
         .groups
         .into_values()
-        .filter(|(found, _)| broker.admission.shows_group(context, &found.group))
+        .filter(|(found, _)| broker.admission.may_see_group(context, &found.group))
         .map(|(group, coordinator)| info(group, coordinator));
     ListConsumerGroupsReply {
         groups: groups.collect(),

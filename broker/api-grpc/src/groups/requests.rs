@@ -1,7 +1,7 @@
 //! Translates each consumer group request for the group coordinator, and its response for the client.
 
+use super::group_errors::{not_empty, other_protocol, refusal};
 use super::listing::info;
-use super::refusals::{not_empty, other_protocol, refusal};
 use crate::errors;
 use crate::limits::HEARTBEAT_HOLD_MAX;
 use raftline_machines::consumer_groups::limits::NAME_BYTES_MAX;
@@ -22,19 +22,23 @@ use raftline_proto::cursor::Reader;
 use raftline_proto::ids::NodeId;
 use raftline_services::audit::{self, changes};
 use raftline_services::broker::Broker;
-use raftline_services::groups::Coordinated;
+use raftline_services::groups::CoordinatorAnswer;
 use raftline_services::request::RequestContext;
 
 /// Sends a request to its group's coordinator, on whichever broker that runs, and audits any change.
-async fn ask(broker: &Broker, context: &RequestContext, request: GroupRequest) -> Result<Coordinated, Error> {
+async fn ask(
+    broker: &Broker,
+    context: &RequestContext,
+    request: GroupRequest,
+) -> Result<CoordinatorAnswer, Error> {
     let size = request.group().map_or(0, str::len);
     if size == 0 || size > NAME_BYTES_MAX {
         let text = format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
         return Err(errors::error(ErrorCode::InvalidRequest, text));
     }
     let change = changes::of_group(&request);
-    let outcome = |asked: &Result<Coordinated, _>| {
-        asked.as_ref().map_or(changes::decided(asked), |it| changes::outcome(&it.answer))
+    let outcome = |asked: &Result<CoordinatorAnswer, _>| {
+        asked.as_ref().map_or(changes::command_outcome(asked), |it| changes::outcome(&it.answer))
     };
     Ok(audit::recorded(
         || change,
@@ -52,22 +56,22 @@ pub(crate) async fn describe_consumer_group(
 ) -> Result<DescribeConsumerGroupReply, Error> {
     let shown = |mut reply: DescribeConsumerGroupReply| {
         for member in &mut reply.members {
-            member.subscribed_topics.retain(|topic| broker.admission.shows_topic(context, topic));
+            member.subscribed_topics.retain(|topic| broker.admission.may_see_topic(context, topic));
             for topics in [&mut member.assignment, &mut member.target] {
-                topics.retain(|it| broker.admission.shows_topic(context, &it.topic));
+                topics.retain(|it| broker.admission.may_see_topic(context, &it.topic));
             }
         }
         reply
     };
     let group = request.group;
-    let Coordinated { answer, coordinator } =
+    let CoordinatorAnswer { answer, coordinator } =
         ask(broker, context, GroupRequest::ConsumerDescribe { group: group.clone() }).await?;
     match answer {
         Ok(GroupResponse::ConsumerDescribed(found)) => return Ok(shown(consumer(coordinator, group, found))),
         Err(GroupError::GroupIdNotFound) => {}
         other => return Err(failed(&group, other)),
     }
-    let Coordinated { answer, coordinator } =
+    let CoordinatorAnswer { answer, coordinator } =
         ask(broker, context, GroupRequest::Describe { group: group.clone() }).await?;
     match answer {
         Ok(GroupResponse::Described(found)) => Ok(shown(classic(coordinator, group, found))),
@@ -91,8 +95,8 @@ fn consumer(coordinator: NodeId, group: String, found: ConsumerDescription) -> D
         member_epoch: member.member_epoch,
         subscribed_topics: member.subscribed_topics,
         subscribed_regex: member.subscribed_regex,
-        assignment: told(&member.assignment),
-        target: told(&member.target),
+        assignment: encode_assignment(&member.assignment),
+        target: encode_assignment(&member.target),
     };
     DescribeConsumerGroupReply {
         group: Some(info(listing, coordinator)),
@@ -110,7 +114,7 @@ fn classic(coordinator: NodeId, group: String, found: ClassicDescription) -> Des
         client_id: member.client_id,
         client_host: member.client_host,
         // Other kinds of groups, such as Kafka Connect's, use another assignment format or none.
-        assignment: assignment_of(&member.assignment).unwrap_or_default(),
+        assignment: parse_classic_assignment(&member.assignment).unwrap_or_default(),
         ..ConsumerGroupMember::default()
     };
     let members: Vec<_> = found.members.into_iter().map(member).collect();
@@ -153,7 +157,7 @@ pub(crate) async fn consumer_group_heartbeat(
         subscribed_regex: request.subscribed_regex,
         topic_filter: broker.admission.topic_filter(&context.principal, context.ip()),
         server_assignor: Some(request.assignor).filter(|assignor| !assignor.is_empty()),
-        owned: Some(taken(&request.owned)?),
+        owned: Some(decode_assignment(&request.owned)?),
         client_id: request.client_id,
         client_host: host,
         fresh_id: rand::random(),
@@ -161,12 +165,12 @@ pub(crate) async fn consumer_group_heartbeat(
     match ask(broker, context, GroupRequest::ConsumerHeartbeat(asked)).await?.answer {
         Ok(GroupResponse::ConsumerHeartbeat(answer)) => Ok(ConsumerGroupHeartbeatReply {
             member_epoch: answer.member_epoch,
-            heartbeat_interval_ms: number(answer.heartbeat_interval_ms),
-            session_timeout_ms: number(answer.session_timeout_ms),
+            heartbeat_interval_ms: unsigned(answer.heartbeat_interval_ms),
+            session_timeout_ms: unsigned(answer.session_timeout_ms),
             // A regex subscription may match topics that the client is not allowed to see.
-            assignment: told(&answer.assignment.unwrap_or_default())
+            assignment: encode_assignment(&answer.assignment.unwrap_or_default())
                 .into_iter()
-                .filter(|it| broker.admission.shows_topic(context, &it.topic))
+                .filter(|it| broker.admission.may_see_topic(context, &it.topic))
                 .collect(),
             error: None,
         }),
@@ -215,11 +219,12 @@ pub(crate) async fn commit_offsets(
     });
     for asked in current {
         let offset = asked.offset.and_then(|offset| i64::try_from(offset).ok()).ok_or_else(|| {
-            let text = format!("the offset to commit for topic `{}` is missing", errors::shown(&asked.topic));
+            let text =
+                format!("the offset to commit for topic `{}` is missing", errors::display_name(&asked.topic));
             errors::error(ErrorCode::InvalidRequest, text)
         })?;
         offsets.push(CommitOffset {
-            topic_partition: place(asked.topic, asked.partition)?,
+            topic_partition: to_topic_partition(asked.topic, asked.partition)?,
             offset,
             leader_epoch: UNKNOWN_EPOCH,
             metadata: asked.metadata,
@@ -247,7 +252,7 @@ fn is_of_earlier_topic(broker: &Broker, context: &RequestContext, asked: &Commit
     let now =
         image.topics.named(&asked.topic).and_then(|topic| topic.partitions.get(asked.partition as usize));
     now.is_some_and(|now| (1..now.group.0).contains(&asked.raft_group))
-        && broker.admission.shows_topic(context, &asked.topic)
+        && broker.admission.may_see_topic(context, &asked.topic)
 }
 
 pub(crate) async fn fetch_offsets(
@@ -256,13 +261,14 @@ pub(crate) async fn fetch_offsets(
     request: FetchOffsetsRequest,
 ) -> Result<FetchOffsetsReply, Error> {
     let group = request.group;
-    let partitions = if request.partitions.is_empty() { None } else { Some(each(request.partitions)?) };
+    let partitions =
+        if request.partitions.is_empty() { None } else { Some(flatten_partitions(request.partitions)?) };
     let fetch = OffsetFetch { group: group.clone(), member_id: None, member_epoch: NOT_A_MEMBER, partitions };
     match ask(broker, context, GroupRequest::OffsetFetch(fetch)).await?.answer {
         Ok(GroupResponse::Offsets(mut offsets)) => {
-            offsets.retain(|found| broker.admission.shows_topic(context, &found.topic_partition.topic));
+            offsets.retain(|found| broker.admission.may_see_topic(context, &found.topic_partition.topic));
             let offset = |found: FetchedOffset| CommittedOffset {
-                partition: number(found.topic_partition.partition),
+                partition: unsigned(found.topic_partition.partition),
                 topic: found.topic_partition.topic,
                 offset: u64::try_from(found.offset).ok(),
                 metadata: found.metadata,
@@ -280,7 +286,7 @@ pub(crate) async fn delete_offsets(
     request: DeleteOffsetsRequest,
 ) -> Result<DeleteOffsetsReply, Error> {
     let group = request.group;
-    let delete = OffsetDelete { group: group.clone(), partitions: each(request.partitions)? };
+    let delete = OffsetDelete { group: group.clone(), partitions: flatten_partitions(request.partitions)? };
     match ask(broker, context, GroupRequest::OffsetDelete(delete)).await?.answer {
         Ok(GroupResponse::Partitions(outcomes)) => {
             Ok(DeleteOffsetsReply { failures: failures(&group, outcomes), error: None })
@@ -313,7 +319,7 @@ fn failures(group: &str, outcomes: Vec<PartitionOutcome>) -> Vec<PartitionFailur
     let failed = outcomes.into_iter().filter_map(|outcome| {
         let error = outcome.error?;
         Some(PartitionFailure {
-            partition: number(outcome.topic_partition.partition),
+            partition: unsigned(outcome.topic_partition.partition),
             topic: outcome.topic_partition.topic,
             error: Some(refusal(group, &error)),
         })
@@ -321,48 +327,48 @@ fn failures(group: &str, outcomes: Vec<PartitionOutcome>) -> Vec<PartitionFailur
     failed.collect()
 }
 
-fn each(topics: Vec<TopicPartitions>) -> Result<Vec<TopicPartition>, Error> {
+fn flatten_partitions(topics: Vec<TopicPartitions>) -> Result<Vec<TopicPartition>, Error> {
     let mut each = Vec::new();
     for topic in topics {
         for partition in topic.partitions {
-            each.push(place(topic.topic.clone(), partition)?);
+            each.push(to_topic_partition(topic.topic.clone(), partition)?);
         }
     }
     Ok(each)
 }
 
-fn place(topic: String, partition: u32) -> Result<TopicPartition, Error> {
+fn to_topic_partition(topic: String, partition: u32) -> Result<TopicPartition, Error> {
     match i32::try_from(partition) {
         Ok(partition) => Ok(TopicPartition { topic, partition }),
         Err(_) => {
-            let text = format!("topic `{}` has no partition {partition}", errors::shown(&topic));
+            let text = format!("topic `{}` has no partition {partition}", errors::display_name(&topic));
             Err(errors::error(ErrorCode::InvalidRequest, text))
         }
     }
 }
 
-fn taken(topics: &[TopicPartitions]) -> Result<Assignment, Error> {
+fn decode_assignment(topics: &[TopicPartitions]) -> Result<Assignment, Error> {
     let mut assignment = Assignment::new();
     for topic in topics {
         for partition in &topic.partitions {
-            let place = place(topic.topic.clone(), *partition)?;
+            let place = to_topic_partition(topic.topic.clone(), *partition)?;
             assignment.entry(place.topic).or_default().insert(place.partition);
         }
     }
     Ok(assignment)
 }
 
-fn told(assignment: &Assignment) -> Vec<TopicPartitions> {
+fn encode_assignment(assignment: &Assignment) -> Vec<TopicPartitions> {
     let topics = assignment.iter().map(|(topic, partitions)| TopicPartitions {
         topic: topic.clone(),
-        partitions: partitions.iter().map(|partition| number(*partition)).collect(),
+        partitions: partitions.iter().map(|partition| unsigned(*partition)).collect(),
     });
     topics.collect()
 }
 
 /// Parses Kafka's `ConsumerProtocolAssignment` (big-endian): an `i16` version, then an array of topics, each with an
 /// array of `i32` partitions. Returns `None` if the bytes are malformed.
-fn assignment_of(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
+fn parse_classic_assignment(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
     let mut reader = Reader::new(bytes);
     let version = i16::from_be_bytes(reader.array().ok()?);
     let count = i32::from_be_bytes(reader.array().ok()?);
@@ -385,7 +391,7 @@ fn assignment_of(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
 
 /// Converts a value that Kafka's protocol declares as signed but that is never negative, such as a partition or a
 /// duration.
-fn number(signed: i32) -> u32 {
+fn unsigned(signed: i32) -> u32 {
     u32::try_from(signed).unwrap_or(0)
 }
 
@@ -400,11 +406,11 @@ mod tests {
     fn classic_assignment_is_parsed_and_malformed_bytes_are_rejected() {
         let bytes = [0, 1, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 5, 255, 255, 255, 255];
         let expected = vec![TopicPartitions { topic: "t".to_owned(), partitions: vec![3, 5] }];
-        assert_eq!(assignment_of(&bytes), Some(expected));
+        assert_eq!(parse_classic_assignment(&bytes), Some(expected));
         for cut in 0..21 {
-            assert_eq!(assignment_of(&bytes[..cut]), None, "cut {cut}");
+            assert_eq!(parse_classic_assignment(&bytes[..cut]), None, "cut {cut}");
         }
-        assert_eq!(assignment_of(&[0, 0, 127, 255, 255, 255]), None);
-        assert_eq!(assignment_of(&[255, 255, 0, 0, 0, 0]), None);
+        assert_eq!(parse_classic_assignment(&[0, 0, 127, 255, 255, 255]), None);
+        assert_eq!(parse_classic_assignment(&[255, 255, 0, 0, 0, 0]), None);
     }
 }

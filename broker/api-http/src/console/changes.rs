@@ -2,22 +2,22 @@
 //! preflight.
 
 use super::{ViewQuery, Viewer, not_found, unavailable};
-use crate::answers::{HttpRefusal, JsonBody, Params};
+use crate::json::{HttpError, JsonBody, QueryParams};
 use axum::{Extension, Json};
 use raftline_proto::access::Operation;
-use raftline_services::cluster::NoTopic;
+use raftline_services::cluster::TopicError;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
-use raftline_services::leadership::NotHandedOver;
-use raftline_shard::coordinator::broker_configs::preferred_leader;
+use raftline_services::leadership::TransferFailure;
+use raftline_shard::controller::broker_configs::preferred_leader;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Changes a topic's configs. A null value resets a config to its default.
 pub(super) async fn alter_topic(
     Extension(viewer): Extension<Viewer>,
-    Params(query): Params<ViewQuery>,
+    QueryParams(query): QueryParams<ViewQuery>,
     JsonBody(configs): JsonBody<BTreeMap<String, Option<String>>>,
-) -> Result<Json<Value>, HttpRefusal> {
+) -> Result<Json<Value>, HttpError> {
     let topic = viewer.topic(Operation::AlterConfigs, &query.name)?;
     let changes = configs
         .into_iter()
@@ -25,7 +25,7 @@ pub(super) async fn alter_topic(
         .collect();
     match viewer.broker.cluster.alter_configs(ConfigOwner::Topic(&topic.name), changes, false).await {
         Ok(()) => Ok(Json(json!({}))),
-        Err(NoTopic::Refused(refused)) => Err(HttpRefusal::unprocessable(422, refused.text)),
+        Err(TopicError::Refused(refused)) => Err(HttpError::unprocessable(422, refused.text)),
         Err(_) => Err(not_found("the topic no longer exists")),
     }
 }
@@ -34,14 +34,14 @@ pub(super) async fn alter_topic(
 /// leader, which may take the leadership back.
 pub(super) async fn transfer(
     Extension(viewer): Extension<Viewer>,
-    Params(query): Params<ViewQuery>,
-) -> Result<Json<Value>, HttpRefusal> {
+    QueryParams(query): QueryParams<ViewQuery>,
+) -> Result<Json<Value>, HttpError> {
     let topic = viewer.broker.cluster.topic(&query.name);
     let partition = topic
         .as_ref()
         .and_then(|topic| topic.partitions.get(query.partition?))
         .ok_or_else(|| not_found("there is no such partition"))?;
-    match viewer.broker.leadership.have_lead(partition.group, None).await {
+    match viewer.broker.leadership.transfer_and_wait(partition.group, None).await {
         Ok(Some(leader)) => {
             let preferred = preferred_leader(&viewer.broker.view.image(), partition).unwrap_or(leader);
             Ok(Json(json!({ "leader": leader.0, "preferred": preferred.0 })))
@@ -50,8 +50,8 @@ pub(super) async fn transfer(
             "the leadership transfer started, but no other replica has taken over yet: if the leader does not \
                  change, try again",
         )),
-        Err(NotHandedOver::Nobody) => {
-            Err(HttpRefusal::unprocessable(422, "no other replica that could lead is up"))
+        Err(TransferFailure::NoCandidate) => {
+            Err(HttpError::unprocessable(422, "no other replica that could lead is up"))
         }
         Err(_) => Err(unavailable("the partition's leader is unavailable: try again")),
     }

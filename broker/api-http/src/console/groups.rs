@@ -1,7 +1,7 @@
 //! The console's consumer group views: members and lag.
 
-use super::{ViewQuery, Viewed, Viewer, list_view, not_found, unavailable};
-use crate::answers::HttpRefusal;
+use super::{ViewQuery, ViewResult, Viewer, list_view, not_found, unavailable};
+use crate::json::HttpError;
 use crate::limits::ENDS_MAX;
 use crate::limits::{INQUIRY_WAIT, ROWS_MAX};
 use raftline_machines::consumer_groups::assignment_of;
@@ -33,13 +33,13 @@ impl PartitionProgress {
     }
 }
 
-pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let Viewer { broker, context, .. } = viewer;
     let (now, list) = (broker.clock.monotonic(), ListGroups { states: Vec::new(), types: Vec::new() });
     let all =
         viewer.console.groups.get(now, (), Box::pin(broker.group_router.list_groups(&list, Some(now)))).await;
     let (total, shown) = query.window(all.groups.values().filter(|(it, _)| {
-        it.group.contains(&query.filter) && broker.admission.shows_group(context, &it.group)
+        it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group)
     }));
     let mut rows = Vec::new();
     for (listed, coordinator) in shown {
@@ -62,12 +62,12 @@ pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     ))
 }
 
-pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> Viewed {
-    viewer.broker.admission.demand(&viewer.context, Operation::Describe, Resource::group(&query.name))?;
+pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    viewer.broker.admission.require(&viewer.context, Operation::Describe, Resource::group(&query.name))?;
     let (state, described) = members(viewer, &query.name).await?;
     let (mut progress, mut members) = (committed(viewer, &query.name).await?, Vec::new());
     for ([id, client, host], mut assignment) in described {
-        assignment.retain(|topic, _| viewer.broker.admission.shows_topic(&viewer.context, topic));
+        assignment.retain(|topic, _| viewer.broker.admission.may_see_topic(&viewer.context, topic));
         let owned: Vec<_> = assignment
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(|it| (topic.clone(), *it)))
@@ -92,7 +92,7 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> Viewed {
 async fn members(
     viewer: &Viewer,
     group: &str,
-) -> Result<(String, Vec<([String; 3], Assignment)>), HttpRefusal> {
+) -> Result<(String, Vec<([String; 3], Assignment)>), HttpError> {
     let mut answer = ask(viewer, GroupRequest::ConsumerDescribe { group: group.to_owned() }).await?;
     if answer == Err(GroupError::GroupIdNotFound) {
         answer = ask(viewer, GroupRequest::Describe { group: group.to_owned() }).await?;
@@ -121,14 +121,14 @@ async fn members(
     }
 }
 
-async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpRefusal> {
+async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpError> {
     let fetch = OffsetFetch { group: group.to_owned(), member_id: None, member_epoch: -1, partitions: None };
     let Ok(GroupResponse::Offsets(offsets)) = ask(viewer, GroupRequest::OffsetFetch(fetch)).await? else {
         return Err(unavailable("the group's coordinator cannot return offsets at the moment"));
     };
     let shown = offsets
         .into_iter()
-        .filter(|it| viewer.broker.admission.shows_topic(&viewer.context, &it.topic_partition.topic));
+        .filter(|it| viewer.broker.admission.may_see_topic(&viewer.context, &it.topic_partition.topic));
     let progress =
         |offset: i64| PartitionProgress { committed: offset.try_into().ok(), ..PartitionProgress::default() };
     Ok(shown
@@ -156,7 +156,7 @@ fn total_lag(progress: &GroupProgress) -> Option<u64> {
     counted.map(PartitionProgress::lag).reduce(|sum, lag| Some(sum? + lag?))?
 }
 
-async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<Answer, HttpRefusal> {
+async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<Answer, HttpError> {
     let asked =
         Box::pin(broker.group_router.ask_group_coordinator(request, Some(broker.clock.after(INQUIRY_WAIT))));
     Ok(asked.await.map_err(|refused| unavailable(refused.text))?.answer)

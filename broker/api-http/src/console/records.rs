@@ -1,8 +1,8 @@
 //! The record browser. Values are sent unparsed, in base64, and decoded in the browser, so that decoding a record
 //! cannot harm the broker.
 
-use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
-use crate::answers::HttpRefusal;
+use super::{ViewQuery, ViewResult, Viewer, list_view, not_found};
+use crate::json::HttpError;
 use crate::limits::{
     BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX,
     SCANNED_IN_PLACE_BYTES_MAX, VALUE_BYTES_MAX,
@@ -53,7 +53,7 @@ struct RecordRow {
     headers: Vec<[Option<String>; 2]>,
 }
 
-pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
+pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResult {
     let topic = viewer.topic(Operation::Read, &query.name)?;
     let mut chosen: Vec<_> = topic
         .partitions
@@ -81,7 +81,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
         remarks.push(format!("Only the last {records_max} offsets of each partition were searched. To search all records, read \
          from the start."));
     }
-    let (outlook, mut by_leader) = (viewer.broker.liveness.outlook(), BTreeMap::<_, VecDeque<_>>::new());
+    let (outlook, mut by_leader) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, VecDeque<_>>::new());
     for (partition, record) in chosen {
         let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
         if matches!(from, BrowseFrom::Last(0)) {
@@ -89,8 +89,10 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
             // instead.
             cursor.insert(record.group.0, BrowseFrom::Time(viewer.broker.clock.now().wall.0));
         }
-        by_leader.entry(viewer.broker.liveness.standing(&outlook, record).0).or_default().push_back(
-            PartitionScan {
+        by_leader
+            .entry(viewer.broker.liveness.leader_and_in_sync(&outlook, record).0)
+            .or_default()
+            .push_back(PartitionScan {
                 partition,
                 group: record.group.0,
                 from,
@@ -104,8 +106,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
                 },
                 is_at_end: true,
                 found: Vec::new(),
-            },
-        );
+            });
     }
     for (partition, outcome) in scan_all(viewer, by_leader).await {
         match outcome {
@@ -121,7 +122,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
     Ok(list_view(rows, json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks })))
 }
 
-fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRefusal> {
+fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpError> {
     Ok(match (&*query.from, query.number) {
         ("" | "latest", _) => BrowseFrom::Last(records_max as u64),
         ("start", _) => BrowseFrom::Offset(0),
@@ -129,7 +130,7 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRe
         ("offset", Some(offset)) => BrowseFrom::Offset(offset),
         ("time", Some(time)) => BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX)),
         _ => {
-            return Err(HttpRefusal::malformed(
+            return Err(HttpError::malformed(
                 "`from` must be latest, start or end, or else offset or time with a `number`",
             ));
         }
@@ -137,7 +138,7 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRe
 }
 
 /// Parses a cursor. It is keyed by Raft group, because a recreated topic has new groups.
-fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpRefusal> {
+fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpError> {
     let places = text.split_terminator(',').map(|place| {
         let (group, next) = place.split_once(':')?;
         let from = match next.strip_prefix('t') {
@@ -148,7 +149,7 @@ fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpRefusal> {
     });
     places
         .collect::<Option<_>>()
-        .ok_or_else(|| HttpRefusal::malformed("`cursor` must be a value from an earlier response"))
+        .ok_or_else(|| HttpError::malformed("`cursor` must be a value from an earlier response"))
 }
 
 fn write_cursor(cursor: &BTreeMap<u64, BrowseFrom>) -> String {
@@ -218,7 +219,7 @@ impl PartitionScan {
         }
         tokio::time::sleep(BROWSING_PAUSE).await;
         let bytes = batches.iter().map(Bytes::len).sum();
-        broker.admission.hold_up(broker.admission.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
+        broker.admission.throttle(broker.admission.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
         let is_light = bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
         let scan = move || {
             self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;
@@ -228,7 +229,7 @@ impl PartitionScan {
         if is_light {
             return scan();
         }
-        let turn = Arc::clone(&viewer.console.unpacking).lock_owned().await;
+        let turn = Arc::clone(&viewer.console.decompression_lock).lock_owned().await;
         let scanned = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             scan()
@@ -265,7 +266,7 @@ impl PartitionScan {
                 self.next = self.next.max(record.offset.0.saturating_add(1));
             }
             self.next = self.next.max(view.header().next_offset().0);
-            unpacked += view.unpacked_bytes();
+            unpacked += view.decompressed_bytes();
             if unpacked > PAGE_BYTES_MAX {
                 break;
             }

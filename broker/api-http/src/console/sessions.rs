@@ -2,8 +2,8 @@
 //! process.
 
 use super::{Console, Viewer};
-use crate::answers::HttpRefusal;
 use crate::header_text;
+use crate::json::HttpError;
 use crate::limits::{SESSION_LIFETIME, SESSIONS_MAX, SESSIONS_PER_USER_MAX};
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
@@ -30,11 +30,11 @@ pub(crate) struct BrowserSession {
 
 impl Console {
     /// Returns the request's session, if it has a valid one. Rejects a change that lacks the session's CSRF token.
-    pub(crate) fn recognize(
+    pub(crate) fn find_session(
         &self,
         broker: &Broker,
         request: &Request,
-    ) -> Result<Option<Arc<BrowserSession>>, HttpRefusal> {
+    ) -> Result<Option<Arc<BrowserSession>>, HttpError> {
         let header = |name| header_text(request.headers(), name);
         let name = cookie_name(broker);
         let cookie =
@@ -42,12 +42,12 @@ impl Console {
         let session = cookie.and_then(|cookie| {
             self.sessions.lock().iter().find(|it| it.cookie.is(cookie.as_bytes())).cloned()
         });
-        let session = session.filter(|session| broker.admission.still_holds(&session.login));
+        let session = session.filter(|session| broker.admission.is_login_valid(&session.login));
         let lacks_token =
             session.as_ref().is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
         if !request.method().is_safe() && lacks_token {
             let why = "the request does not come from this session's page: load the console again";
-            return Err(HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why));
+            return Err(HttpError::new(StatusCode::FORBIDDEN, 40301, why));
         }
         Ok(session)
     }
@@ -56,7 +56,7 @@ impl Console {
         let [cookie, csrf_token] =
             [(); 2].map(|()| Secret::new(URL_SAFE_NO_PAD.encode(random_bytes::<32>())));
         let mut sessions = self.sessions.lock();
-        sessions.retain(|session| broker.admission.still_holds(&session.login));
+        sessions.retain(|session| broker.admission.is_login_valid(&session.login));
         let own: Vec<usize> =
             (0..sessions.len()).filter(|at| sessions[*at].login.principal == login.principal).collect();
         if own.len() >= SESSIONS_PER_USER_MAX || sessions.len() >= SESSIONS_MAX {
@@ -70,9 +70,9 @@ impl Console {
 
 impl Viewer {
     /// Returns false after a logout, a password change or the expiry of the login.
-    pub(super) fn is_still_let_in(&self) -> bool {
+    pub(super) fn is_still_logged_in(&self) -> bool {
         let login = self.session.as_ref().map(|session| &session.login).or(self.login.as_ref());
-        login.is_none_or(|login| self.broker.admission.still_holds(login))
+        login.is_none_or(|login| self.broker.admission.is_login_valid(login))
             && self
                 .session
                 .as_ref()
@@ -83,7 +83,7 @@ impl Viewer {
         let (name, seconds, secure) = (
             cookie_name(&self.broker),
             lifetime.as_secs(),
-            if self.visitor.has_tls { "; Secure" } else { "" },
+            if self.identity.has_tls { "; Secure" } else { "" },
         );
         let cookie =
             format!("{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
@@ -93,7 +93,7 @@ impl Viewer {
 
 /// Describes the session. A viewer that still has to log in learns nothing else.
 pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value> {
-    let Viewer { broker, context, visitor, session, .. } = &viewer;
+    let Viewer { broker, context, identity: visitor, session, .. } = &viewer;
     if visitor.needs_login() && session.is_none() && viewer.login.is_none() {
         return Json(json!({ "needs_login": true }));
     }
@@ -106,9 +106,9 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
 }
 
 /// Starts a session. Admission has already verified the password or token. A cookie cannot be exchanged for a new one.
-pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpRefusal> {
+pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpError> {
     let lacking =
-        || HttpRefusal::malformed("a login needs an Authorization header, and a listener with SASL enabled");
+        || HttpError::malformed("a login needs an Authorization header, and a listener with SASL enabled");
     let (mut login, clock) = (viewer.login.clone().ok_or_else(lacking)?, viewer.broker.clock);
     let ends = *login.expires.insert(clock.no_later_than(login.expires, SESSION_LIFETIME));
     Ok(viewer.set_cookie(

@@ -1,16 +1,16 @@
 //! The console's views of brokers, topics, configs, schemas, users and ACLs. Each shows only resources that the viewer
 //! may describe.
 
-use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
+use super::{ViewQuery, ViewResult, Viewer, list_view, not_found};
 use raftline_config::security::AclMode;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, SchemaId};
-use raftline_services::admission::subjects::of_subject;
+use raftline_services::admission::subjects::subject_resource;
 use raftline_services::inquiry::{Inquiry, json_text};
-use raftline_services::inspection::ToldLog;
+use raftline_services::inspection::ReplicaLogState;
 use raftline_services::schemas::settings::compatibility;
 use raftline_services::schemas::{self, Deleted, WhichVersion};
-use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
+use raftline_shard::controller::configs::{CONFIG_KEYS, effective};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,19 +31,19 @@ struct ReplicaCell<'a> {
     up: bool,
     in_sync: bool,
     witness: bool,
-    log: Option<&'a ToldLog>,
+    log: Option<&'a ReplicaLogState>,
 }
 
-pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> Viewed {
-    Ok(viewer.broker.inspection.survey().await)
+pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
+    Ok(viewer.broker.inspection.overview().await)
 }
 
-pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let image = broker.view.image();
     let mut all: Vec<_> = image
         .topics
         .iter()
-        .filter(|it| it.name.contains(&query.filter) && broker.admission.shows_topic(context, &it.name))
+        .filter(|it| it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name))
         .collect();
     all.sort_unstable_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
     let ((total, shown), mut rows, mut seen) = (query.window(all), Vec::new(), 0);
@@ -59,7 +59,7 @@ pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &View
 
 /// Lists a topic's partitions. Viewers that may describe the cluster see the state that each replica reports. Others
 /// see only offsets, as with ListOffsets.
-pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (broker, topic) = (&viewer.broker, viewer.topic(Operation::Describe, &query.name)?);
     let (total, shown) = query.window(topic.partitions.iter().enumerate());
     let nodes: BTreeSet<NodeId> = shown.iter().flat_map(|(_, record)| record.replicas.clone()).collect();
@@ -71,20 +71,20 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> Viewed {
         .get(broker.clock.monotonic(), groups, broker.inspection.inquire_all(nodes, &inquiry))
         .await;
     let (outlook, sees_logs) =
-        (broker.liveness.outlook(), viewer.may(Operation::Describe, Resource::CLUSTER));
+        (broker.liveness.snapshot(), viewer.may(Operation::Describe, Resource::CLUSTER));
     let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
         let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth)?.as_ref();
-        let (leader, in_sync) = broker.liveness.standing(&outlook, record);
+        let (leader, in_sync) = broker.liveness.leader_and_in_sync(&outlook, record);
         let replicas = record.replicas.iter().copied().chain(record.awaited()).map(|node| ReplicaCell {
             node: node.0,
-            up: outlook.hears(node),
+            up: outlook.is_up(node),
             in_sync: in_sync.contains(&node),
             witness: record.witnesses().contains(&node),
             log: log(node).filter(|_| sees_logs),
         });
         let (start, end) = match leader.and_then(log) {
-            Some(ToldLog::Open { start, end, .. }) => (Some(*start), Some(*end)),
-            Some(ToldLog::Closed { .. }) | None => (None, None),
+            Some(ReplicaLogState::Open { start, end, .. }) => (Some(*start), Some(*end)),
+            Some(ReplicaLogState::Closed { .. }) | None => (None, None),
         };
         let term = broker.view.leader(record.group).map(|it| it.term.0);
         PartitionRow {
@@ -102,7 +102,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     ))
 }
 
-pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let topic = viewer.topic(Operation::DescribeConfigs, &query.name)?;
     let rows = CONFIG_KEYS.iter().map(|key| json!({
         "name": key.name, "value": effective(key, &topic.configs, topic.replication()), "documentation": key.documentation,
@@ -114,52 +114,52 @@ pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> Viewed 
     ))
 }
 
-pub(super) async fn broker_configs(viewer: &Viewer, _: &ViewQuery) -> Viewed {
+pub(super) async fn broker_configs(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
     let make = || list_view(viewer.broker.settings.documented(), json!({}));
     Ok(viewer.console.broker_configs.get_or_init(make).clone())
 }
 
-pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let known = &broker.view.image().schemas;
     let live = known.subjects("").filter(|(_, subject)| subject.versions.values().any(|it| !it.is_deleted));
     let (total, shown) =
         query.window(live.filter(|(name, _)| {
-            name.contains(&query.filter) && broker.admission.shows_subject(context, name)
+            name.contains(&query.filter) && broker.admission.may_see_subject(context, name)
         }));
     let rows = shown
         .into_iter()
-        .flat_map(|(name, _)| schemas::find(known, name, WhichVersion::Latest, Deleted::LeftOut));
+        .flat_map(|(name, _)| schemas::find(known, name, WhichVersion::Latest, Deleted::Excluded));
     let rows = rows.map(|it| json!({ "name": it.subject, "version": it.version, "id": it.id.0, "language": it.schema.language }));
     Ok(list_view(rows, json!({ "total": total })))
 }
 
-pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (known, name) = (&viewer.broker.view.image().schemas, &query.name);
-    viewer.broker.admission.demand(&viewer.context, Operation::Describe, of_subject(name))?;
+    viewer.broker.admission.require(&viewer.context, Operation::Describe, subject_resource(name))?;
     let version = query
         .number
         .map_or(WhichVersion::Latest, |it| WhichVersion::Number(it.try_into().unwrap_or(u32::MAX)));
-    let found = schemas::find(known, name, version, Deleted::LeftOut)?;
+    let found = schemas::find(known, name, version, Deleted::Excluded)?;
     Ok(json_text(&json!({
         "version": found.version, "id": found.id.0, "language": found.schema.language, "text": found.schema.text,
-        "versions": schemas::versions(known, name, Deleted::LeftOut)?.into_keys().collect::<Value>(),
-        "compatibility": viewer.may(Operation::DescribeConfigs, of_subject(name)).then(|| compatibility(known, name).name()),
+        "versions": schemas::versions(known, name, Deleted::Excluded)?.into_keys().collect::<Value>(),
+        "compatibility": viewer.may(Operation::DescribeConfigs, subject_resource(name)).then(|| compatibility(known, name).name()),
     })))
 }
 
-pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let id = query
         .number
         .and_then(|id| id.try_into().ok())
         .map(SchemaId)
         .ok_or_else(|| not_found("`number` is not a schema id"))?;
-    broker.admission.demand_schema(context, [("", id)])?;
-    let (definition, used) = broker.schemas.for_readers(id).await?;
-    broker.admission.demand_references(context, &used)?;
+    broker.admission.require_schema(context, [("", id)])?;
+    let (definition, used) = broker.schemas.decoder_definition(id).await?;
+    broker.admission.require_references(context, &used)?;
     Ok(definition)
 }
 
-pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let (image, mut users) = (broker.view.image(), BTreeMap::<&str, Vec<&str>>::new());
     for (user, mechanism) in image.access.credentials.keys().filter(|(user, _)| user.contains(&query.filter))
     {
@@ -170,7 +170,7 @@ pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> 
     Ok(list_view(rows, json!({ "total": total })))
 }
 
-pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> Viewed {
+pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let image = broker.view.image();
     let (total, shown) = query.window(
         image

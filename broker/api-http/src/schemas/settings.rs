@@ -1,8 +1,8 @@
 //! The routes for subject settings: `/config` (the compatibility that new versions need) and `/mode` (the changes that
 //! are allowed). Without a subject, they apply to the default context.
 
-use super::{BrokerState, Context, Told};
-use crate::answers::{Answer, HttpRefusal, JsonBody, Params, flag};
+use super::{BrokerState, Context, JsonResult};
+use crate::json::{HttpError, JsonBody, QueryParams, RegistryJson, flag};
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
 use raftline_services::schemas::{Compatibility, Mode, SchemaRefusal, Settings, normal_name, settings};
@@ -24,7 +24,7 @@ pub(super) struct SettingOptions {
 /// The response body of `GET /config`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct ToldConfig {
+pub(super) struct ConfigResponse {
     compatibility_level: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     compatibility_group: Option<String>,
@@ -37,7 +37,7 @@ pub(super) struct ToldConfig {
 /// The request body of `PUT /config`, which is echoed in the response.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct SentConfig {
+pub(super) struct ConfigRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     compatibility: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,11 +62,11 @@ pub(super) struct ModeBody {
 pub(super) struct Scope(String);
 
 impl<S: Send + Sync> FromRequestParts<S> for Scope {
-    type Rejection = HttpRefusal;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpRefusal> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let subject = Option::<axum::extract::Path<String>>::from_request_parts(parts, state).await;
-        let subject = subject.map_err(|error| HttpRefusal::malformed(error.body_text()))?;
+        let subject = subject.map_err(|error| HttpError::malformed(error.body_text()))?;
         Ok(Self(subject.map(|subject| normal_name(&subject.0).to_owned()).unwrap_or_default()))
     }
 }
@@ -75,8 +75,8 @@ pub(super) async fn config(
     State(broker): BrokerState,
     context: Context,
     Scope(scope): Scope,
-    Params(options): Params<SettingOptions>,
-) -> Told<ToldConfig> {
+    QueryParams(options): QueryParams<SettingOptions>,
+) -> JsonResult<ConfigResponse> {
     let scope = scope.as_str();
     let image = broker.schemas.current(context.deadline).await?;
     let schemas = &image.schemas;
@@ -85,7 +85,7 @@ pub(super) async fn config(
         return Err(SchemaRefusal::NoCompatibility(scope.to_owned()).into());
     }
     let normalize = settings::is_normalizing(schemas, scope).then_some(true);
-    Ok(Answer(ToldConfig {
+    Ok(RegistryJson(ConfigResponse {
         compatibility_level: settings::compatibility(schemas, scope).name(),
         compatibility_group: settings::compatibility_group(schemas, scope).map(str::to_owned),
         normalize,
@@ -97,13 +97,13 @@ pub(super) async fn set_config(
     State(broker): BrokerState,
     context: Context,
     Scope(scope): Scope,
-    JsonBody(sent): JsonBody<SentConfig>,
-) -> Told<SentConfig> {
+    JsonBody(sent): JsonBody<ConfigRequest>,
+) -> JsonResult<ConfigRequest> {
     let compatibility = sent.compatibility.as_deref().map(|name| {
         Compatibility::named(name).ok_or_else(|| {
             let text = "Invalid compatibility level. Valid values are none, backward, forward, full, \
                         backward_transitive, forward_transitive, and full_transitive";
-            HttpRefusal::unprocessable(42203, text)
+            HttpError::unprocessable(42203, text)
         })
     });
     let says_nothing = |value: &Value| match value {
@@ -121,7 +121,7 @@ pub(super) async fn set_config(
                  normalize and validateNewSchemas"
             ),
         };
-        return Err(HttpRefusal::unprocessable(42205, text));
+        return Err(HttpError::unprocessable(42205, text));
     }
     let set = NewSettings {
         compatibility: compatibility.transpose()?,
@@ -130,13 +130,17 @@ pub(super) async fn set_config(
         validates_new_schemas: sent.validate_new_schemas,
     };
     broker.schemas.configure(&scope, set, context.deadline).await?;
-    Ok(Answer(sent))
+    Ok(RegistryJson(sent))
 }
 
 /// Resets the config, and returns the config that applied before.
-pub(super) async fn reset_config(broker: BrokerState, context: Context, scope: Scope) -> Told<ToldConfig> {
+pub(super) async fn reset_config(
+    broker: BrokerState,
+    context: Context,
+    scope: Scope,
+) -> JsonResult<ConfigResponse> {
     let options = SettingOptions { default_to_global: true, ..SettingOptions::default() };
-    let before = config(broker.clone(), context.clone(), scope.clone(), Params(options)).await?;
+    let before = config(broker.clone(), context.clone(), scope.clone(), QueryParams(options)).await?;
     broker.schemas.reset(&scope.0, Settings::Compatibility, context.deadline).await?;
     Ok(before)
 }
@@ -145,36 +149,36 @@ pub(super) async fn mode(
     State(broker): BrokerState,
     context: Context,
     Scope(scope): Scope,
-    Params(options): Params<SettingOptions>,
-) -> Told<ModeBody> {
+    QueryParams(options): QueryParams<SettingOptions>,
+) -> JsonResult<ModeBody> {
     let scope = scope.as_str();
     let image = broker.schemas.current(context.deadline).await?;
     let is_set = settings::own_mode(&image.schemas, scope).is_some();
     if !(is_set || settings::is_for_all(scope) || options.default_to_global) {
         return Err(SchemaRefusal::NoMode(scope.to_owned()).into());
     }
-    Ok(Answer(ModeBody { mode: settings::mode(&image.schemas, scope).name().to_owned() }))
+    Ok(RegistryJson(ModeBody { mode: settings::mode(&image.schemas, scope).name().to_owned() }))
 }
 
 pub(super) async fn set_mode(
     State(broker): BrokerState,
     context: Context,
     Scope(scope): Scope,
-    Params(options): Params<SettingOptions>,
+    QueryParams(options): QueryParams<SettingOptions>,
     JsonBody(sent): JsonBody<ModeBody>,
-) -> Told<ModeBody> {
+) -> JsonResult<ModeBody> {
     let mode = Mode::named(&sent.mode).ok_or_else(|| {
         let text = "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT";
-        HttpRefusal::unprocessable(42204, text)
+        HttpError::unprocessable(42204, text)
     })?;
     broker.schemas.set_mode(&scope, mode, options.force, context.deadline).await?;
-    Ok(Answer(sent))
+    Ok(RegistryJson(sent))
 }
 
 /// Resets the mode, and returns the mode that applied before.
-pub(super) async fn reset_mode(broker: BrokerState, context: Context, scope: Scope) -> Told<ModeBody> {
+pub(super) async fn reset_mode(broker: BrokerState, context: Context, scope: Scope) -> JsonResult<ModeBody> {
     let options = SettingOptions { default_to_global: true, ..SettingOptions::default() };
-    let before = mode(broker.clone(), context.clone(), scope.clone(), Params(options)).await?;
+    let before = mode(broker.clone(), context.clone(), scope.clone(), QueryParams(options)).await?;
     broker.schemas.reset(&scope.0, Settings::Mode, context.deadline).await?;
     Ok(before)
 }

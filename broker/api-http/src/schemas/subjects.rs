@@ -1,8 +1,10 @@
 //! The routes for subjects and their versions.
 
-use super::shapes::{Listing, SentSchema, ToldSchema};
-use super::{BrokerState, Context, Told, context_name, which_version};
-use crate::answers::{Answer, HttpRefusal, JsonBody, Params, Place, SchemaText, flag, written_one_by_one};
+use super::json_types::{ListParams, SchemaRequest, SchemaResponse};
+use super::{BrokerState, Context, JsonResult, context_name, parse_version};
+use crate::json::{
+    HttpError, JsonBody, PathParams, QueryParams, RegistryJson, SchemaText, flag, stream_json_array,
+};
 use axum::extract::State;
 use axum::response::Response;
 use raftline_services::broker::Broker;
@@ -32,19 +34,19 @@ pub(super) struct VersionOptions {
 
 impl VersionOptions {
     const fn deleted(&self) -> Deleted {
-        if self.deleted { Deleted::Included } else { Deleted::LeftOut }
+        if self.deleted { Deleted::Included } else { Deleted::Excluded }
     }
 
     const fn deletion(&self) -> Deletion {
-        if self.permanent { Deletion::ForGood } else { Deletion::Marks }
+        if self.permanent { Deletion::Permanent } else { Deletion::Soft }
     }
 }
 
 pub(super) async fn list(
     State(broker): BrokerState,
     context: Context,
-    Params(listing): Params<Listing>,
-) -> Told<Vec<String>> {
+    QueryParams(listing): QueryParams<ListParams>,
+) -> JsonResult<Vec<String>> {
     let image = broker.schemas.current(context.deadline).await?;
     let deleted = listing.deleted();
     // `deletedOnly` lists only subjects whose versions are all deleted.
@@ -52,26 +54,25 @@ pub(super) async fn list(
         Deleted::Only => !subject.versions.is_empty() && subject.versions.values().all(|v| v.is_deleted),
         _ => subject.versions.values().any(|version| deleted.admits(version)),
     };
-    let subjects = image
-        .schemas
-        .subjects("")
-        .filter(|(name, _)| listing.names(name) && broker.admission.shows_subject(&context, name));
+    let subjects = image.schemas.subjects("").filter(|(name, _)| {
+        listing.matches_subject(name) && broker.admission.may_see_subject(&context, name)
+    });
     let names = subjects.filter(|(_, subject)| is_told(subject)).map(|(name, _)| name.to_string());
-    Ok(Answer(listing.page(names)))
+    Ok(RegistryJson(listing.page(names)))
 }
 
 pub(super) async fn contexts(
     State(broker): BrokerState,
     context: Context,
-    Params(listing): Params<Listing>,
-) -> Told<Vec<String>> {
+    QueryParams(listing): QueryParams<ListParams>,
+) -> JsonResult<Vec<String>> {
     let image = broker.schemas.current(context.deadline).await?;
     let is_shown = |within: &str| {
-        broker.admission.shows_subject(&context, within)
+        broker.admission.may_see_subject(&context, within)
             || image
                 .schemas
                 .subjects(within)
-                .any(|(name, _)| name.starts_with(within) && broker.admission.shows_subject(&context, name))
+                .any(|(name, _)| name.starts_with(within) && broker.admission.may_see_subject(&context, name))
     };
     // The default context is always listed.
     let names = image
@@ -80,7 +81,7 @@ pub(super) async fn contexts(
         .filter(|name| !name.is_empty() && is_shown(name))
         .map(|name| context_name(name));
     let names = std::iter::once(context_name("")).chain(names);
-    Ok(Answer(listing.page(names.filter(|name| name.starts_with(&listing.context_prefix)))))
+    Ok(RegistryJson(listing.page(names.filter(|name| name.starts_with(&listing.context_prefix)))))
 }
 
 /// The most schemas in one response, whatever limit is requested. Confluent's registry has the same cap.
@@ -90,13 +91,13 @@ const SCHEMAS_LISTED_MAX: usize = 1000;
 pub(super) async fn schemas(
     State(broker): BrokerState,
     context: Context,
-    Params(listing): Params<Listing>,
-) -> Result<Response, HttpRefusal> {
+    QueryParams(listing): QueryParams<ListParams>,
+) -> Result<Response, HttpError> {
     let image = broker.schemas.current(context.deadline).await?;
     let schemas = &image.schemas;
-    let subjects = schemas
-        .subjects("")
-        .filter(|(name, _)| listing.names(name) && broker.admission.shows_subject(&context, name));
+    let subjects = schemas.subjects("").filter(|(name, _)| {
+        listing.matches_subject(name) && broker.admission.may_see_subject(&context, name)
+    });
     let all = subjects.flat_map(|(name, _)| {
         let versions = versions_of(schemas, name, listing.deleted()).unwrap_or_default();
         let before = if listing.latest_only { versions.len().saturating_sub(1) } else { 0 };
@@ -105,30 +106,30 @@ pub(super) async fn schemas(
     let page = listing.page_of(all, SCHEMAS_LISTED_MAX);
     let found = page.into_iter().filter_map(move |(name, number)| {
         let found = find(&image.schemas, &name, WhichVersion::Number(number), Deleted::Included).ok()?;
-        Some(ToldSchema::of(&found, found.schema.text.clone()))
+        Some(SchemaResponse::of(&found, found.schema.text.clone()))
     });
-    Ok(written_one_by_one(found))
+    Ok(stream_json_array(found))
 }
 
 pub(super) async fn versions(
     State(broker): BrokerState,
     context: Context,
-    Place(subject): Place<String>,
-    Params(listing): Params<Listing>,
-) -> Told<Vec<u32>> {
+    PathParams(subject): PathParams<String>,
+    QueryParams(listing): QueryParams<ListParams>,
+) -> JsonResult<Vec<u32>> {
     let image = broker.schemas.current(context.deadline).await?;
     let found = versions_of(&image.schemas, normal_name(&subject), listing.deleted())?;
-    Ok(Answer(listing.page(found.into_keys())))
+    Ok(RegistryJson(listing.page(found.into_keys())))
 }
 
 /// Looks up a version, and renders its text in the requested format.
-async fn found(
+async fn find_version(
     State(broker): BrokerState,
     context: Context,
     (subject, version): (String, String),
     options: &VersionOptions,
-) -> Result<(RegisteredSchema, String), HttpRefusal> {
-    let which = which_version(&version)?;
+) -> Result<(RegisteredSchema, String), HttpError> {
+    let which = parse_version(&version)?;
     let image = broker.schemas.current(context.deadline).await?;
     let found = find_anywhere(&image.schemas, normal_name(&subject), which, options.deleted())?;
     let text =
@@ -139,11 +140,11 @@ async fn found(
 pub(super) async fn version(
     broker: BrokerState,
     context: Context,
-    Place(place): Place<(String, String)>,
-    Params(options): Params<VersionOptions>,
-) -> Told<ToldSchema> {
-    let (found, text) = found(broker, context, place, &options).await?;
-    Ok(Answer(ToldSchema::of(&found, text)))
+    PathParams(place): PathParams<(String, String)>,
+    QueryParams(options): QueryParams<VersionOptions>,
+) -> JsonResult<SchemaResponse> {
+    let (found, text) = find_version(broker, context, place, &options).await?;
+    Ok(RegistryJson(SchemaResponse::of(&found, text)))
 }
 
 /// Returns the latest version whose metadata has the requested properties. The pair `?key=major&value=2` can be
@@ -151,10 +152,10 @@ pub(super) async fn version(
 pub(super) async fn with_metadata(
     State(broker): BrokerState,
     context: Context,
-    Place(subject): Place<String>,
-    Params(asked): Params<Vec<(String, String)>>,
-    Params(options): Params<VersionOptions>,
-) -> Told<ToldSchema> {
+    PathParams(subject): PathParams<String>,
+    QueryParams(asked): QueryParams<Vec<(String, String)>>,
+    QueryParams(options): QueryParams<VersionOptions>,
+) -> JsonResult<SchemaResponse> {
     let all =
         |name: &str| asked.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect();
     let (keys, values): (Vec<String>, Vec<String>) = (all("key"), all("value"));
@@ -163,27 +164,27 @@ pub(super) async fn with_metadata(
     let found =
         broker.schemas.with_metadata(subject, properties, options.deleted(), context.deadline).await?;
     let text = broker.schemas.text(context_of(subject), &found.schema, options.format.as_deref()).await?;
-    Ok(Answer(ToldSchema::of(&found, text)))
+    Ok(RegistryJson(SchemaResponse::of(&found, text)))
 }
 
 /// Returns only the schema's text.
 pub(super) async fn text(
     broker: BrokerState,
     context: Context,
-    Place(place): Place<(String, String)>,
-    Params(options): Params<VersionOptions>,
-) -> Result<SchemaText, HttpRefusal> {
-    Ok(SchemaText(found(broker, context, place, &options).await?.1))
+    PathParams(place): PathParams<(String, String)>,
+    QueryParams(options): QueryParams<VersionOptions>,
+) -> Result<SchemaText, HttpError> {
+    Ok(SchemaText(find_version(broker, context, place, &options).await?.1))
 }
 
 /// Returns the ids of the schemas that reference a version.
 pub(super) async fn referrers(
     State(broker): BrokerState,
     context: Context,
-    Place((subject, version)): Place<(String, String)>,
-    Params(listing): Params<Listing>,
-) -> Told<Vec<u32>> {
-    let which = which_version(&version)?;
+    PathParams((subject, version)): PathParams<(String, String)>,
+    QueryParams(listing): QueryParams<ListParams>,
+) -> JsonResult<Vec<u32>> {
+    let which = parse_version(&version)?;
     let image = broker.schemas.current(context.deadline).await?;
     let schemas = &image.schemas;
     let found = find(schemas, normal_name(&subject), which, Deleted::Included)?;
@@ -194,40 +195,40 @@ pub(super) async fn referrers(
     let referrers = schemas.referrers(&found.subject, found.version).filter(|(within, id)| {
         schemas
             .versions_of(within, *id)
-            .any(|(name, number)| is_told(name, number) && broker.admission.shows_subject(&context, name))
+            .any(|(name, number)| is_told(name, number) && broker.admission.may_see_subject(&context, name))
     });
-    Ok(Answer(listing.page(referrers.map(|(_, id)| id.0))))
+    Ok(RegistryJson(listing.page(referrers.map(|(_, id)| id.0))))
 }
 
-fn draft(broker: &Broker, context: &Context, sent: SentSchema) -> Result<SchemaDraft, HttpRefusal> {
+fn draft(broker: &Broker, context: &Context, sent: SchemaRequest) -> Result<SchemaDraft, HttpError> {
     let draft = sent.into_draft()?;
-    broker.admission.demand_references(context, &draft.references)?;
+    broker.admission.require_references(context, &draft.references)?;
     Ok(draft)
 }
 
 pub(super) async fn register(
     State(broker): BrokerState,
     context: Context,
-    Place(subject): Place<String>,
-    Params(options): Params<VersionOptions>,
-    JsonBody(sent): JsonBody<SentSchema>,
-) -> Told<Value> {
+    PathParams(subject): PathParams<String>,
+    QueryParams(options): QueryParams<VersionOptions>,
+    JsonBody(sent): JsonBody<SchemaRequest>,
+) -> JsonResult<Value> {
     let subject = subject_name(&subject)?;
     let registered = broker
         .schemas
         .register(subject, draft(&broker, &context, sent)?, options.normalize, context.deadline)
         .await?;
     let guid = Guid::from(&*registered.schema).to_string();
-    Ok(Answer(json!({ "id": registered.id.0, "version": registered.version, "guid": guid })))
+    Ok(RegistryJson(json!({ "id": registered.id.0, "version": registered.version, "guid": guid })))
 }
 
 pub(super) async fn look_up(
     State(broker): BrokerState,
     context: Context,
-    Place(subject): Place<String>,
-    Params(options): Params<VersionOptions>,
-    JsonBody(sent): JsonBody<SentSchema>,
-) -> Told<ToldSchema> {
+    PathParams(subject): PathParams<String>,
+    QueryParams(options): QueryParams<VersionOptions>,
+    JsonBody(sent): JsonBody<SchemaRequest>,
+) -> JsonResult<SchemaResponse> {
     let subject = normal_name(&subject);
     let found = broker
         .schemas
@@ -235,48 +236,48 @@ pub(super) async fn look_up(
         .await?;
     let text =
         broker.schemas.text(context_of(&found.subject), &found.schema, options.format.as_deref()).await?;
-    Ok(Answer(ToldSchema::of(&found, text)))
+    Ok(RegistryJson(SchemaResponse::of(&found, text)))
 }
 
 pub(super) async fn delete(
     State(broker): BrokerState,
     context: Context,
-    Place(subject): Place<String>,
-    Params(options): Params<VersionOptions>,
-) -> Told<Vec<u32>> {
+    PathParams(subject): PathParams<String>,
+    QueryParams(options): QueryParams<VersionOptions>,
+) -> JsonResult<Vec<u32>> {
     let subject = normal_name(&subject);
-    Ok(Answer(broker.schemas.delete(subject, None, options.deletion(), context.deadline).await?))
+    Ok(RegistryJson(broker.schemas.delete(subject, None, options.deletion(), context.deadline).await?))
 }
 
 pub(super) async fn delete_version(
     State(broker): BrokerState,
     context: Context,
-    Place((subject, version)): Place<(String, String)>,
-    Params(options): Params<VersionOptions>,
-) -> Told<Option<u32>> {
-    let (subject, which) = (normal_name(&subject), which_version(&version)?);
+    PathParams((subject, version)): PathParams<(String, String)>,
+    QueryParams(options): QueryParams<VersionOptions>,
+) -> JsonResult<Option<u32>> {
+    let (subject, which) = (normal_name(&subject), parse_version(&version)?);
     let deleted = broker.schemas.delete(subject, Some(which), options.deletion(), context.deadline).await?;
-    Ok(Answer(deleted.first().copied()))
+    Ok(RegistryJson(deleted.first().copied()))
 }
 
 pub(super) async fn check(
     broker: BrokerState,
     context: Context,
-    Place((subject, version)): Place<(String, String)>,
-    Params(options): Params<VersionOptions>,
-    JsonBody(sent): JsonBody<SentSchema>,
-) -> Told<Value> {
-    let which = which_version(&version)?;
+    PathParams((subject, version)): PathParams<(String, String)>,
+    QueryParams(options): QueryParams<VersionOptions>,
+    JsonBody(sent): JsonBody<SchemaRequest>,
+) -> JsonResult<Value> {
+    let which = parse_version(&version)?;
     compare(broker, context, (&subject, Some(which)), &options, sent).await
 }
 
 pub(super) async fn check_all(
     broker: BrokerState,
     context: Context,
-    Place(subject): Place<String>,
-    Params(options): Params<VersionOptions>,
-    JsonBody(sent): JsonBody<SentSchema>,
-) -> Told<Value> {
+    PathParams(subject): PathParams<String>,
+    QueryParams(options): QueryParams<VersionOptions>,
+    JsonBody(sent): JsonBody<SchemaRequest>,
+) -> JsonResult<Value> {
     compare(broker, context, (&subject, None), &options, sent).await
 }
 
@@ -285,8 +286,8 @@ async fn compare(
     context: Context,
     (subject, which): (&str, Option<WhichVersion>),
     options: &VersionOptions,
-    sent: SentSchema,
-) -> Told<Value> {
+    sent: SchemaRequest,
+) -> JsonResult<Value> {
     let subject = normal_name(subject);
     let found =
         match broker.schemas.check(subject, draft(&broker, &context, sent)?, which, context.deadline).await {
@@ -298,5 +299,5 @@ async fn compare(
     if options.verbose {
         answer["messages"] = found.into();
     }
-    Ok(Answer(answer))
+    Ok(RegistryJson(answer))
 }

@@ -2,7 +2,7 @@
 //! affected.
 
 use super::peer_tls::{PeerCredentials, PeerProtocol};
-use super::{PeerTls, ReloadTrouble, TlsFiles};
+use super::{LastReloadError, PeerTls, TlsFiles};
 use crate::limits::{CERTIFICATE_WARNING_DAYS, FILES_READ_EVERY};
 use arc_swap::ArcSwap;
 use raftline_proto::ids::NodeId;
@@ -26,7 +26,7 @@ pub struct Certificates {
     pub(super) cluster: String,
     node: NodeId,
     pub(super) loaded: ArcSwap<LoadedFiles>,
-    trouble: ReloadTrouble,
+    reload_error: LastReloadError,
 }
 
 /// Whether a listener requests a certificate from its clients.
@@ -63,7 +63,7 @@ impl Certificates {
             cluster: cluster.to_owned(),
             node,
             loaded,
-            trouble: ReloadTrouble::default(),
+            reload_error: LastReloadError::default(),
         })
     }
 
@@ -101,7 +101,7 @@ impl Certificates {
                 path.display()
             ))
         });
-        let mut warnings: Vec<_> = expiring.chain(self.trouble.get()).collect();
+        let mut warnings: Vec<_> = expiring.chain(self.reload_error.get()).collect();
         warnings.dedup();
         warnings
     }
@@ -113,8 +113,9 @@ impl Certificates {
             let is_asked = tokio::time::timeout(FILES_READ_EVERY, hangup.recv()).await.is_ok();
             let own = Arc::clone(&self);
             let look = move || {
-                let is_due =
-                    is_asked || own.trouble.get().is_some() || digest(&own.files) != own.loaded.load().digest;
+                let is_due = is_asked
+                    || own.reload_error.get().is_some()
+                    || digest(&own.files) != own.loaded.load().digest;
                 is_due.then(|| own.reload())
             };
             if tokio::task::spawn_blocking(look).await.is_err() {
@@ -128,7 +129,7 @@ impl Certificates {
             self.loaded.store(Arc::new(loaded));
             tracing::info!("certificates reloaded");
         });
-        self.trouble.set(read.err().map(|error| {
+        self.reload_error.set(read.err().map(|error| {
             format!("failed to reload the certificates, so the former ones stay in use: {error}")
         }));
     }

@@ -59,7 +59,7 @@ impl PeerConnector {
         let Some(certificates) = &self.0 else { return tls::connect(address, None).await };
         let secured = tls::connect(address, Some(client_config(certificates, node, protocol))).await;
         // Fall back to plaintext only if the peer does not speak TLS, never after a rejected certificate.
-        match (secured.as_ref().is_err_and(tls::is_unspoken), certificates.peers) {
+        match (secured.as_ref().is_err_and(tls::is_plaintext_listener), certificates.peers) {
             (false, _) => secured,
             (true, PeerTls::Optional) => tls::connect(address, None).await,
             (true, _) => Err(io::Error::new(

@@ -31,7 +31,7 @@ pub struct SecurityConfig {
     /// Kafka's `allow.everyone.if.no.acl.found`.
     pub allows_without_acl: bool,
     /// Whether ACLs are on, or any listener uses SASL or client certificates.
-    pub tells_users_apart: bool,
+    pub identifies_users: bool,
     /// Whether changes and denied requests are written to `__audit`.
     pub audits: bool,
     pub connections: ConnectionLimits,
@@ -117,7 +117,7 @@ impl SecurityConfig {
     /// Returns whether any caller that names the cluster is accepted as a broker. Brokers have all permissions, so this
     /// is never the case if clients of the same port are restricted.
     #[must_use]
-    pub fn takes_uncertified_peers(&self) -> bool {
+    pub fn accepts_uncertified_peers(&self) -> bool {
         self.peers != PeerTls::Required && self.acls != AclMode::Enforce && !self.grpc.authenticates()
     }
 }

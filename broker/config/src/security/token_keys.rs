@@ -2,7 +2,7 @@
 //! publishes an empty set, every token is rejected.
 
 use super::jwks_client::{self, Proxy};
-use super::{OAuthConfig, ReloadTrouble};
+use super::{LastReloadError, OAuthConfig};
 use crate::limits::{FILES_READ_EVERY, JWKS_FETCH_EVERY, JWKS_FETCH_PAUSE, JWKS_FETCH_TIMEOUT};
 use anyhow::Context;
 use raftline_security::files::{self, FileError};
@@ -22,7 +22,7 @@ pub struct TokenKeys {
     keys: watch::Sender<Option<Arc<KeySet>>>,
     /// Notified when a token names an unknown key, which the issuer may have just added.
     wanted: Notify,
-    pub(super) trouble: ReloadTrouble,
+    pub(super) reload_error: LastReloadError,
 }
 
 impl TokenKeys {
@@ -36,7 +36,7 @@ impl TokenKeys {
             config,
             keys: watch::Sender::new(keys),
             wanted: Notify::new(),
-            trouble: ReloadTrouble::default(),
+            reload_error: LastReloadError::default(),
         })
     }
 
@@ -64,7 +64,7 @@ impl TokenKeys {
             };
             let every =
                 if trouble.is_none() && is_url(&self.config) { JWKS_FETCH_EVERY } else { FILES_READ_EVERY };
-            self.trouble.set(trouble);
+            self.reload_error.set(trouble);
             sleep(JWKS_FETCH_PAUSE).await;
             tokio::select! {
                 () = sleep(every) => {}

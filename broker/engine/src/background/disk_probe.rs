@@ -13,7 +13,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::Builder;
 
 use crate::limits;
-use crate::threads::pulse::ShardActivity;
+use crate::threads::heartbeat::ShardActivity;
 use crate::view::NodeView;
 use raftline_common::clock::Clock;
 

@@ -20,7 +20,7 @@ use crate::limits;
 use crate::panic_guard::AbortOnPanic;
 
 /// A report from the preallocator threads.
-pub enum Finding<D: Disk> {
+pub enum PreallocatorEvent<D: Disk> {
     /// A preallocation has finished.
     Allocated {
         /// The shard that requested it.
@@ -49,13 +49,13 @@ pub struct Allocations<D: Disk> {
     jobs: mpsc::Sender<PreallocatorJob<D>>,
     awaited: mpsc::Sender<ShardAllocation<D>>,
     /// The bytes that may be appended before the next check of free space.
-    until_look: Arc<AtomicI64>,
+    bytes_until_check: Arc<AtomicI64>,
 }
 
 impl<D: Disk> Clone for Allocations<D> {
     fn clone(&self) -> Self {
-        let until_look = Arc::clone(&self.until_look);
-        Self { jobs: self.jobs.clone(), awaited: self.awaited.clone(), until_look }
+        let until_look = Arc::clone(&self.bytes_until_check);
+        Self { jobs: self.jobs.clone(), awaited: self.awaited.clone(), bytes_until_check: until_look }
     }
 }
 
@@ -67,16 +67,16 @@ struct ShardAllocation<D: Disk> {
 }
 
 impl<D: Disk> ShardAllocation<D> {
-    fn run(self) -> Finding<D> {
+    fn run(self) -> PreallocatorEvent<D> {
         let Self { shard, group, allocation } = self;
         let result = allocation.run();
-        Finding::Allocated { shard, group, allocation, result }
+        PreallocatorEvent::Allocated { shard, group, allocation, result }
     }
 }
 
 enum PreallocatorJob<D: Disk> {
     Allocate(ShardAllocation<D>),
-    Look,
+    CheckSpace,
     MakeRoom,
 }
 
@@ -89,7 +89,7 @@ impl<D: Disk> Preallocator<D> {
         disk: D,
         dir: PathBuf,
         reserve_bytes: u64,
-        tell: impl Fn(Finding<D>) + Send + Sync + 'static,
+        tell: impl Fn(PreallocatorEvent<D>) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
         let (awaited, queue_of_awaited) = mpsc::channel::<ShardAllocation<D>>();
@@ -100,7 +100,7 @@ impl<D: Disk> Preallocator<D> {
             dir,
             queue,
             watch: SpaceWatch::new(reserve_bytes),
-            until_look: Arc::clone(&until_look),
+            bytes_until_check: Arc::clone(&until_look),
             tell: Arc::clone(&tell),
         };
         let builder = |name: &str| Builder::new().name(name.into()).stack_size(limits::SMALL_STACK_BYTES);
@@ -114,7 +114,10 @@ impl<D: Disk> Preallocator<D> {
                 tell(asked.run());
             }
         })?;
-        Ok(Self { allocations: Allocations { jobs, awaited, until_look }, threads: [filler, taker] })
+        Ok(Self {
+            allocations: Allocations { jobs, awaited, bytes_until_check: until_look },
+            threads: [filler, taker],
+        })
     }
 
     /// Returns a new handle for submitting work.
@@ -143,17 +146,17 @@ impl<D: Disk> Allocations<D> {
     }
 
     /// Reports that an essential write has failed for lack of disk space.
-    pub fn make_room(&self) {
+    pub fn report_no_space(&self) {
         self.send(PreallocatorJob::MakeRoom);
     }
 
     /// Counts appended bytes toward the next check of free space.
     pub fn spent(&self, bytes: u64) {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        let before = self.until_look.fetch_sub(bytes, Ordering::Relaxed);
+        let before = self.bytes_until_check.fetch_sub(bytes, Ordering::Relaxed);
         // Only the call that crosses zero requests a check.
         if before > 0 && before <= bytes {
-            self.send(PreallocatorJob::Look);
+            self.send(PreallocatorJob::CheckSpace);
         }
     }
 
@@ -169,30 +172,30 @@ struct Worker<D: Disk, F> {
     dir: PathBuf,
     queue: mpsc::Receiver<PreallocatorJob<D>>,
     watch: SpaceWatch,
-    until_look: Arc<AtomicI64>,
+    bytes_until_check: Arc<AtomicI64>,
     tell: Arc<F>,
 }
 
-impl<D: Disk, F: Fn(Finding<D>)> Worker<D, F> {
+impl<D: Disk, F: Fn(PreallocatorEvent<D>)> Worker<D, F> {
     fn run(&mut self) {
         loop {
-            self.look();
+            self.check_space();
             match self.queue.recv_timeout(limits::DISK_SPACE_INTERVAL) {
                 Ok(PreallocatorJob::Allocate(asked)) => (self.tell)(asked.run()),
-                Ok(PreallocatorJob::MakeRoom) => (self.tell)(Finding::NoRoom),
-                Ok(PreallocatorJob::Look) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(PreallocatorJob::MakeRoom) => (self.tell)(PreallocatorEvent::NoRoom),
+                Ok(PreallocatorJob::CheckSpace) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
 
-    fn look(&mut self) {
+    fn check_space(&mut self) {
         match self.disk.free_bytes(&self.dir) {
             Ok(free_bytes) => {
-                let until_look = self.watch.until_look(free_bytes);
-                self.until_look.store(until_look, Ordering::Relaxed);
+                let until_look = self.watch.bytes_until_check(free_bytes);
+                self.bytes_until_check.store(until_look, Ordering::Relaxed);
                 if let Some(space) = self.watch.observe(free_bytes) {
-                    (self.tell)(Finding::Space(space));
+                    (self.tell)(PreallocatorEvent::Space(space));
                 }
             }
             Err(error) => {
@@ -249,9 +252,9 @@ impl SpaceWatch {
     /// Returns the bytes that may be appended before the next check. This is only part of the remaining space, because
     /// preallocation grows segments by more than their data.
     #[must_use]
-    pub fn until_look(&self, free_bytes: u64) -> i64 {
+    pub fn bytes_until_check(&self, free_bytes: u64) -> i64 {
         let left = free_bytes.saturating_sub(self.reserve_bytes) / 4;
-        i64::try_from(left.max(limits::DISK_LOOK_BYTES_MIN)).unwrap_or(i64::MAX)
+        i64::try_from(left.max(limits::DISK_CHECK_BYTES_MIN)).unwrap_or(i64::MAX)
     }
 }
 
@@ -285,17 +288,17 @@ mod tests {
         disk.set_capacity(Some(100 * MIB));
         let (sender, findings) = mpsc::channel();
         let tell = move |finding| {
-            if let Finding::Space(space) = finding {
+            if let PreallocatorEvent::Space(space) = finding {
                 sender.send(space).unwrap();
             }
         };
         let preallocator = Preallocator::start(disk.clone(), "/".into(), 10 * MIB, tell).unwrap();
         let allocations = preallocator.allocations();
         // Wait for the thread's initial check.
-        while allocations.until_look.load(Ordering::Relaxed) <= 0 {
+        while allocations.bytes_until_check.load(Ordering::Relaxed) <= 0 {
             std::thread::yield_now();
         }
-        assert_eq!(allocations.until_look.load(Ordering::Relaxed), 90 * (1 << 20) / 4);
+        assert_eq!(allocations.bytes_until_check.load(Ordering::Relaxed), 90 * (1 << 20) / 4);
         disk.set_capacity(Some(5 * MIB));
         allocations.spent(30 * MIB);
         let low = DiskSpace::Low { free_bytes: 5 * MIB, reserve_bytes: 10 * MIB };

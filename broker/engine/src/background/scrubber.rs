@@ -8,17 +8,17 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use raftline_storage::{Disk, Listing, Scrub, Suspect};
+use raftline_storage::{Disk, Scrub, SegmentListing, Suspect};
 
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;
 
 /// An observation of the scrubber, for the logs to check.
-pub enum Sighting {
+pub enum ScrubEvent {
     /// A position that the log must check itself. The end of each file is also reported this way.
     Suspect(Suspect),
     /// A listing of the existing log files.
-    Files(Arc<Listing>),
+    Files(Arc<SegmentListing>),
 }
 
 /// The handle of the scrubber thread.
@@ -35,7 +35,7 @@ impl Scrubber {
     pub fn start<D: Disk>(
         disk: D,
         groups_dir: PathBuf,
-        tell: impl Fn(Sighting) + Send + 'static,
+        tell: impl Fn(ScrubEvent) + Send + 'static,
     ) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let mut scrub = Scrub::new(disk.clone(), groups_dir.clone());
@@ -52,13 +52,13 @@ impl Scrubber {
                 (until_step, until_listing) =
                     (until_step.saturating_sub(wait), until_listing.saturating_sub(wait));
                 if until_listing.is_zero() {
-                    let listing = Listing::of(&disk, &groups_dir);
+                    let listing = SegmentListing::of(&disk, &groups_dir);
                     let groups = u32::try_from(listing.groups()).unwrap_or(u32::MAX);
-                    until_listing = limits::LISTING_INTERVAL.max(limits::LISTING_REST_PER_LOG * groups);
-                    tell(Sighting::Files(Arc::new(listing)));
+                    until_listing = limits::LISTING_INTERVAL.max(limits::LISTING_PAUSE_PER_LOG * groups);
+                    tell(ScrubEvent::Files(Arc::new(listing)));
                 }
                 if until_step.is_zero() {
-                    until_step = match some(&mut scrub, pass.step_bytes(), &tell) {
+                    until_step = match scrub_step(&mut scrub, pass.step_bytes(), &tell) {
                         ControlFlow::Continue(bytes) => pass.stepped(bytes),
                         ControlFlow::Break(()) => pass.ended(),
                     };
@@ -76,13 +76,17 @@ impl Scrubber {
 }
 
 /// Scrubs up to `bytes_max` and returns the bytes read, or breaks at the end of a pass.
-fn some<D: Disk>(scrub: &mut Scrub<D>, bytes_max: u64, tell: &impl Fn(Sighting)) -> ControlFlow<(), u64> {
+fn scrub_step<D: Disk>(
+    scrub: &mut Scrub<D>,
+    bytes_max: u64,
+    tell: &impl Fn(ScrubEvent),
+) -> ControlFlow<(), u64> {
     let mut bytes_left = bytes_max;
     for _ in 0..limits::SCRUB_STEP_FILES {
         match scrub.step(bytes_left) {
             Ok(seen) if seen.is_end => return ControlFlow::Break(()),
             Ok(seen) => {
-                seen.suspect.into_iter().map(Sighting::Suspect).for_each(tell);
+                seen.suspect.into_iter().map(ScrubEvent::Suspect).for_each(tell);
                 bytes_left = bytes_left.saturating_sub(seen.bytes);
             }
             Err(error) => {
@@ -127,7 +131,7 @@ impl Pass {
 
     /// Resets the state for the next pass, and returns the pause before it.
     fn ended(&mut self) -> Duration {
-        let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_REST_MAX);
+        let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_PAUSE_MAX);
         let rest = rest.saturating_sub(self.fast).max(limits::SCRUB_INTERVAL);
         *self = Self { fast_bytes_left: limits::SCRUB_FAST_BYTES, ..Self::first() };
         rest
@@ -170,7 +174,7 @@ mod tests {
         round.run().expect("the simulated disk works");
         let (sender, suspects) = mpsc::channel();
         let tell = move |sighting| {
-            if let Sighting::Suspect(suspect) = sighting {
+            if let ScrubEvent::Suspect(suspect) = sighting {
                 let _ = sender.send(suspect);
             }
         };

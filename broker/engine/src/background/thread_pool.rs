@@ -44,7 +44,7 @@ impl<J: Send + 'static> ThreadPool<J> {
             state: Mutex::new(state),
             more: Condvar::new(),
         });
-        shared.start_lane(&mut shared.state.lock())?;
+        shared.start_thread(&mut shared.state.lock())?;
         Ok(Self { shared })
     }
 
@@ -67,7 +67,7 @@ impl<J: Send + 'static> ThreadPool<J> {
         state.jobs.extend(jobs);
         let queued = state.jobs.len() - before;
         while state.idle < state.jobs.len() && state.threads.len() < self.shared.threads_max {
-            if let Err(error) = self.shared.start_lane(&mut state) {
+            if let Err(error) = self.shared.start_thread(&mut state) {
                 tracing::warn!(name = self.shared.name, %error, "failed to start a thread: the remaining threads do its work");
                 break;
             }
@@ -116,7 +116,7 @@ struct Jobs<J> {
 }
 
 impl<J: Send + 'static> SharedJobs<J> {
-    fn start_lane(self: &Arc<Self>, state: &mut Jobs<J>) -> io::Result<()> {
+    fn start_thread(self: &Arc<Self>, state: &mut Jobs<J>) -> io::Result<()> {
         let shared = Arc::clone(self);
         let name = format!("{}-{}", self.name, state.threads.len());
         let thread = Builder::new().name(name).stack_size(limits::SMALL_STACK_BYTES).spawn(move || {

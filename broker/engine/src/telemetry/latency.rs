@@ -1,6 +1,6 @@
 //! Measures the latency of batches from their arrival to their acknowledgement, and to their first fetch.
 
-use super::counts::Distribution;
+use super::counters::Distribution;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_executor::payload::OutReply;
@@ -118,7 +118,7 @@ mod tests {
         let commit = |offset| partition.committed(Offset(offset), Monotonic::ZERO, None);
         let fetch = |first, last| {
             partition.fetched(Offset(first)..=Offset(last));
-            partition.topic.fetched.measured().count
+            partition.topic.fetched.snapshot().count
         };
         (0..3).for_each(commit);
         assert_eq!([fetch(1, 1), fetch(0, 1), fetch(2, 3)], [1, 1, 2]);

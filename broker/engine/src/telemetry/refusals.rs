@@ -1,6 +1,6 @@
 //! Counts the requests that partitions reject, by reason.
 
-use crate::telemetry::counts::Count;
+use crate::telemetry::counters::Count;
 use raftline_shard::types::{DeleteError, FetchError, ProduceError, Reply};
 
 /// The number of rejections for each of [`REASONS`] since the process started.
@@ -34,7 +34,7 @@ impl Refusals {
     }
 
     /// Returns each reason with its count.
-    pub fn told(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
+    pub fn by_reason(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         REASONS.into_iter().zip(self.0.iter().map(Count::get))
     }
 }
@@ -87,7 +87,7 @@ mod tests {
         refusals.count(&Reply::Fetched(Err(FetchError::Storage("torn".to_owned()))));
         refusals.count(&Reply::Offset(Err(FetchError::NotYet)));
         refusals.count(&Reply::Offset(Ok(Offset(7))));
-        let told: Vec<_> = refusals.told().filter(|(_, count)| *count > 0).collect();
+        let told: Vec<_> = refusals.by_reason().filter(|(_, count)| *count > 0).collect();
         assert_eq!(told, [("outcome_unknown", 2), ("storage", 1)]);
     }
 }

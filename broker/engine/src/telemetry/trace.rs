@@ -34,7 +34,7 @@ pub struct TraceStage {
 }
 
 /// The first stage of every request: quotas and checks, and for most requests all remaining work.
-pub const DOOR: &str = "door";
+pub const API_STAGE: &str = "door";
 
 /// The stages of a fetch: `READ` waits for records and reads them, and `ENCODE` builds the response.
 pub const READ: &str = "read";
@@ -49,7 +49,7 @@ impl Trace {
     ) -> Arc<Self> {
         let span = tracing::info_span!(target: SPAN_TARGET, parent: None, "request", otel.name = api, otel.kind = "server", door);
         let trace = Self { id: trace_id(&span), api, span, began: now, stages: Mutex::default(), listener };
-        trace.open(DOOR, None, now);
+        trace.open(API_STAGE, None, now);
         Arc::new(trace)
     }
 
@@ -82,7 +82,7 @@ impl Trace {
 
     /// Records that the API has finished the request, and returns the trace id.
     pub fn answered(&self, now: Monotonic) -> u128 {
-        self.close(DOOR, None, now);
+        self.close(API_STAGE, None, now);
         self.close(ENCODE, None, now);
         self.id
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_shard::types::Event;
-use raftline_storage::{Allocation, Listing, RealDisk, Suspect};
+use raftline_storage::{Allocation, RealDisk, SegmentListing, Suspect};
 use tokio::sync::oneshot;
 
 use raftline_executor::payload::Payload;
@@ -34,7 +34,7 @@ pub enum Completion {
     /// Like `Suspect`, but the result of `Executor::examine` is sent back.
     Examine(Suspect, oneshot::Sender<bool>),
     /// A listing of the log files of all shards.
-    Listed(Arc<Listing>),
+    Listed(Arc<SegmentListing>),
     /// Enough brokers have reported their terms to readmit these replicas.
     Readmitted(Readmitted),
     /// A request for the shard's sizes, for the metrics.

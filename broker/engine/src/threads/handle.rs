@@ -252,7 +252,7 @@ impl Shards {
     }
 
     /// Sends an event to every shard but `except`. The event is never rejected.
-    pub(crate) fn tell_others(&self, except: usize, make: impl Fn() -> Event<Payload>) {
+    pub(crate) fn broadcast_except(&self, except: usize, make: impl Fn() -> Event<Payload>) {
         for (shard, sender) in self.senders.iter().enumerate() {
             if shard != except {
                 sender.notify(Completion::Event(Box::new(make())));
@@ -269,9 +269,9 @@ impl Shards {
         self.senders[shard].notify(completion);
     }
 
-    /// Queues a completion without waking the shard. See [`Sender::note`].
-    pub(crate) fn note(&self, shard: usize, completion: Completion) {
-        self.senders[shard].note(completion);
+    /// Queues a completion without waking the shard. See [`Sender::notify_without_wake`].
+    pub(crate) fn notify_without_wake(&self, shard: usize, completion: Completion) {
+        self.senders[shard].notify_without_wake(completion);
     }
 
     fn next_request(&self) -> RequestId {
@@ -365,7 +365,7 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::Compacted { group, .. }
         | Event::CompactionFailed { group }
         | Event::Trimmed { group, .. }
-        | Event::Appraised { group, .. }
+        | Event::ExpiredFound { group, .. }
         | Event::CopiesVerified { group, .. }
         | Event::TrimHeld { group, .. } => Route::Group(*group),
         Event::Drain
@@ -373,7 +373,7 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::Image(_)
         | Event::GroupsKnown { .. }
         | Event::Liveness { .. } => Route::All,
-        Event::Tick | Event::Coordinate { .. } | Event::Transfer { group: None, .. } => Route::First,
+        Event::Tick | Event::ControllerCommand { .. } | Event::Transfer { group: None, .. } => Route::First,
     }
 }
 
@@ -388,7 +388,7 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
         | Event::Barrier { .. }
         | Event::ReadSnapshot { .. }
         | Event::DeleteRecords { .. }
-        | Event::Coordinate { .. }
+        | Event::ControllerCommand { .. }
         | Event::Describe { .. }
         | Event::Transfer { .. } => (Class::Client, 0),
         Event::Peer { payload, .. } | Event::Side { payload, .. } => {

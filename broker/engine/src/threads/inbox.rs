@@ -12,7 +12,7 @@
 //! - *A slot keeps its value after it is read,* along with all memory that the value owns. Each slot is therefore a
 //!   mutex around an option, and values are moved out. The lock is never contended, because the ring gives a slot to
 //!   one side at a time.
-//! - *A parked consumer can miss a wake-up.* See [`Seat`].
+//! - *A parked consumer can miss a wake-up.* See [`InboxLock`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::limits;
-use crate::threads::seat::Seat;
+use crate::threads::inbox_lock::InboxLock;
 
 /// The capacity limits of an inbox.
 #[derive(Clone, Copy, Debug)]
@@ -93,9 +93,9 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(bounds: InboxBounds) -> (Send
         backlog: AtomicUsize::new(0),
         bytes: AtomicUsize::new(0),
         closed: AtomicBool::new(false),
-        seat: Arc::default(),
+        consumer_lock: Arc::default(),
         completions: Mutex::new(Vec::new()),
-        noticed: AtomicBool::new(false),
+        has_completions: AtomicBool::new(false),
         room: Notify::new(),
         first_producer: tokio::sync::Mutex::default(),
         waiting_for_room: AtomicUsize::new(0),
@@ -133,12 +133,12 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         }
         match value {
             Some((value, ..)) => Err(value),
-            None if self.shared.bytes.load(Ordering::Relaxed) <= limits::UNCALLED_BYTES_MAX => {
-                self.shared.seat.call_soon();
+            None if self.shared.bytes.load(Ordering::Relaxed) <= limits::DEFERRED_WAKE_BYTES_MAX => {
+                self.shared.consumer_lock.wake_soon();
                 Ok(())
             }
             None => {
-                self.shared.seat.call();
+                self.shared.consumer_lock.wake();
                 Ok(())
             }
         }
@@ -177,22 +177,23 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
 
     /// Queues a completion, which is never rejected, and wakes the consumer if it is parked.
     pub fn notify(&self, completion: N) {
-        self.note(completion);
-        self.shared.seat.call();
+        self.notify_without_wake(completion);
+        self.shared.consumer_lock.wake();
     }
 
     /// Queues a completion without waking a thread. The caller must be a consumer thread that tries to take the inbox
     /// lock next.
-    pub(crate) fn note(&self, completion: N) {
+    pub(crate) fn notify_without_wake(&self, completion: N) {
         self.shared.completions.lock().push(completion);
-        self.shared.noticed.store(true, Ordering::Release);
+        self.shared.has_completions.store(true, Ordering::Release);
     }
 
     /// Returns true if a value or completion is waiting for the consumer.
     #[must_use]
     pub fn has_queued(&self) -> bool {
         let shared = &self.shared;
-        let is_there = shared.queued.load(Ordering::Relaxed) > 0 || shared.noticed.load(Ordering::Relaxed);
+        let is_there =
+            shared.queued.load(Ordering::Relaxed) > 0 || shared.has_completions.load(Ordering::Relaxed);
         is_there && !self.is_closed()
     }
 
@@ -221,7 +222,7 @@ pub struct Receiver<T, N> {
 impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
     /// Takes all completions, and up to `count_max` values in the order of their publication.
     pub fn take(&mut self, count_max: usize, values: &mut Vec<T>, completions: &mut Vec<N>) {
-        if self.shared.noticed.swap(false, Ordering::AcqRel) {
+        if self.shared.has_completions.swap(false, Ordering::AcqRel) {
             completions.append(&mut self.shared.completions.lock());
         }
         let (mut count, mut backlog, mut bytes) = (0, 0, 0);
@@ -242,27 +243,27 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
     }
 
     /// Returns the inbox lock, for threads that share this receiver.
-    pub(crate) fn seat(&self) -> Arc<Seat> {
-        Arc::clone(&self.shared.seat)
+    pub(crate) fn consumer_lock(&self) -> Arc<InboxLock> {
+        Arc::clone(&self.shared.consumer_lock)
     }
 
     /// Releases the inbox lock, so that new values wake `next`. Returns true if work is already queued, which has woken
     /// no thread.
     #[must_use]
-    pub(crate) fn leave(&self, next: Thread) -> bool {
-        self.shared.seat.leave(next);
-        self.poller.has_available() || self.shared.noticed.load(Ordering::Relaxed)
+    pub(crate) fn release(&self, next: Thread) -> bool {
+        self.shared.consumer_lock.release(next);
+        self.poller.has_available() || self.shared.has_completions.load(Ordering::Relaxed)
     }
 
     /// Parks the only consumer thread until work is queued or `at_most` has passed. Returns at once if work is already
     /// queued.
     pub fn park(&self, at_most: Duration) {
-        if !self.leave(std::thread::current()) {
+        if !self.release(std::thread::current()) {
             std::thread::park_timeout(at_most);
             self.shared.wakes.fetch_add(1, Ordering::Relaxed);
         }
         // No other thread competes for the lock.
-        let _ = self.shared.seat.take();
+        let _ = self.shared.consumer_lock.take();
     }
 
     /// Returns how often [`Receiver::park`] has slept. The count stays constant while the inbox is idle.
@@ -290,9 +291,9 @@ struct InboxState<N> {
     backlog: AtomicUsize,
     bytes: AtomicUsize,
     closed: AtomicBool,
-    seat: Arc<Seat>,
+    consumer_lock: Arc<InboxLock>,
     completions: Mutex<Vec<N>>,
-    noticed: AtomicBool,
+    has_completions: AtomicBool,
     room: Notify,
     /// The queue of waiting producers. Only the lock's holder is woken when space is freed.
     first_producer: tokio::sync::Mutex<()>,
@@ -371,7 +372,7 @@ mod tests {
     }
 
     fn wait_until_parked<T, N>(sender: &Sender<T, N>) {
-        while !sender.shared.seat.is_vacant() {
+        while !sender.shared.consumer_lock.is_vacant() {
             thread::yield_now();
         }
     }

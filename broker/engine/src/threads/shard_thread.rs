@@ -22,7 +22,7 @@ use raftline_shard::config::ShardConfig;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::JOURNAL_LEVEL;
 use raftline_shard::shard::Counters;
-use raftline_shard::types::{CoordinatorCommand, CopyCheck, Effect, Event, RequestId, ShardAlarm};
+use raftline_shard::types::{ControllerCommand, CopyCheck, Effect, Event, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, RealDisk};
 use tokio::sync::mpsc;
 
@@ -31,21 +31,21 @@ use crate::background::sync_pool::SyncPool;
 use crate::background::thread_pool::ThreadPool;
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;
-use crate::telemetry::counts::Distribution;
+use crate::telemetry::counters::Distribution;
 use crate::telemetry::recovery_log::log_recoveries;
 use crate::threads::completion::{Completion, ShardSizes};
 use crate::threads::handle::{Shards, Submission};
+use crate::threads::heartbeat::ShardActivity;
 use crate::threads::inbox::Receiver;
-use crate::threads::pulse::ShardActivity;
-use crate::threads::relay::{self, After, Turns};
 use crate::threads::sinks::TurnReplies;
+use crate::threads::thread_handoff::{self, NextStep, Turns};
 use crate::threads::tracer::Tracer;
 use crate::view::{GroupLeader, NodeView};
 use raftline_common::clock::Clock;
 use raftline_executor::fetch_budget::FetchShare;
 use raftline_executor::payload::{OutReply, Payload, PeerMessage, PeerSender, SendOutcome};
 use raftline_executor::trash::Trash;
-use raftline_executor::{CompactionJob, Executor, FileWork, OpenJob, Outside, ReadJob, SyncRound};
+use raftline_executor::{CompactionJob, Environment, Executor, FileWork, OpenJob, ReadJob, SyncRound};
 use raftline_identity::Recorded;
 
 /// The log target of the two lines that bracket a partition's downtime in a leadership transfer. They can be enabled
@@ -60,7 +60,7 @@ pub(crate) struct ShardLinks {
     pub(crate) pool: Arc<SyncPool<RealDisk>>,
     pub(crate) openers: Arc<ThreadPool<(usize, OpenJob<RealDisk>)>>,
     pub(crate) readers: Arc<ThreadPool<(usize, ReadJob<RealDisk>)>>,
-    pub(crate) filer: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
+    pub(crate) file_workers: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
     pub(crate) trash: std::sync::mpsc::Sender<Trash<RealDisk>>,
     pub(crate) compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     pub(crate) allocations: Allocations<RealDisk>,
@@ -75,7 +75,7 @@ pub(crate) struct ShardThread<S: PeerSender> {
     executor: Executor<RealDisk>,
     inbox: Receiver<Submission, Completion>,
     clock: Clock,
-    world: World<S>,
+    environment: ShardEnvironment<S>,
     submissions: Vec<Submission>,
     completions: Vec<Completion>,
     effects: Vec<Effect<Payload>>,
@@ -111,7 +111,7 @@ impl<S: PeerSender> ShardThread<S> {
                 inbox,
                 clock,
                 turn_times,
-                world: World {
+                environment: ShardEnvironment {
                     own_inbox: Arc::new(links.shards.clone()),
                     own_round: None,
                     links,
@@ -121,7 +121,7 @@ impl<S: PeerSender> ShardThread<S> {
                     sync_began: Monotonic::ZERO,
                     bytes_in_sync: 0,
                     bytes_gathered: 0,
-                    has_news: false,
+                    leaders_changed: false,
                 },
                 submissions: Vec::new(),
                 completions: Vec::new(),
@@ -137,15 +137,15 @@ impl<S: PeerSender> ShardThread<S> {
 
     fn run(mut self) -> io::Result<()> {
         self.shard.start(&mut self.effects);
-        let seat = self.inbox.seat();
+        let seat = self.inbox.consumer_lock();
         // A broker that continued without one of its shards would hang its clients.
-        let mut ended = relay::run(self, &seat).expect("a shard's second thread can be started");
-        ended.world.peers.flush_unhurried(Monotonic(u64::MAX));
+        let mut ended = thread_handoff::run(self, &seat).expect("a shard's second thread can be started");
+        ended.environment.peers.flush_unhurried(Monotonic(u64::MAX));
         // Lower the priority of the final checkpoint. Clients are waiting for the new leaders, which may run on the
         // same machine.
         let _ = rustix::process::nice(limits::STOP_NICENESS);
-        let result = ended.executor.shutdown(&mut ended.world);
-        ended.world.flush();
+        let result = ended.executor.shutdown(&mut ended.environment);
+        ended.environment.flush();
         result
     }
 
@@ -155,7 +155,7 @@ impl<S: PeerSender> ShardThread<S> {
         // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
         // before it arrived.
         let now = self.clock.now();
-        let (shard, busy) = (self.world.links.shard, Arc::clone(&self.world.links.busy));
+        let (shard, busy) = (self.environment.links.shard, Arc::clone(&self.environment.links.busy));
         busy.begin_turn(shard, now.monotonic);
         self.turn(now);
         busy.end_turn(shard);
@@ -176,32 +176,38 @@ impl<S: PeerSender> ShardThread<S> {
             match completion {
                 Completion::Event(event) => events.push(*event),
                 Completion::Synced { round, result } => {
-                    self.world.synced();
+                    self.environment.synced();
                     let before = self.executor.recorded();
-                    self.executor.sync_done(round, &result, &mut self.world, &mut self.answers);
-                    self.world.links.recorded.raise(self.executor.recorded() - before);
+                    self.executor.sync_done(round, &result, &mut self.environment, &mut self.answers);
+                    self.environment.links.recorded.raise(self.executor.recorded() - before);
                 }
                 Completion::Allocated { group, allocation, result } => {
-                    self.executor.allocated(group, allocation, result, &mut self.world);
+                    self.executor.allocated(group, allocation, result, &mut self.environment);
                 }
                 Completion::Opened(opened) => {
-                    self.executor.log_opened(*opened, &mut self.world, &mut self.answers);
+                    self.executor.log_opened(*opened, &mut self.environment, &mut self.answers);
                 }
-                Completion::Read(done) => self.executor.read_done(*done, &mut self.world, &mut self.answers),
+                Completion::Read(done) => {
+                    self.executor.read_done(*done, &mut self.environment, &mut self.answers)
+                }
                 Completion::Compacted(done) => {
-                    self.executor.compaction_done(*done, &mut self.world, &mut self.answers);
+                    self.executor.compaction_done(*done, &mut self.environment, &mut self.answers);
                 }
                 Completion::FilesDone(done) => {
-                    self.executor.files_done(*done, &mut self.world, &mut self.answers);
+                    self.executor.files_done(*done, &mut self.environment, &mut self.answers);
                 }
                 Completion::Suspect(suspect) => {
-                    self.executor.examine(suspect, &mut self.world, &mut self.answers);
+                    self.executor.examine(suspect, &mut self.environment, &mut self.answers);
                 }
                 Completion::Examine(suspect, verdict) => {
-                    let _ = verdict.send(self.executor.examine(suspect, &mut self.world, &mut self.answers));
+                    let _ = verdict.send(self.executor.examine(
+                        suspect,
+                        &mut self.environment,
+                        &mut self.answers,
+                    ));
                 }
                 Completion::Listed(listing) => {
-                    self.executor.check_listed(&listing, &mut self.world, &mut self.answers);
+                    self.executor.check_listed(&listing, &mut self.environment, &mut self.answers);
                 }
                 Completion::Readmitted(readmitted) => self.executor.readmit(readmitted),
                 Completion::Measure(asker) => drop(asker.send(ShardSizes {
@@ -213,36 +219,36 @@ impl<S: PeerSender> ShardThread<S> {
             }
         }
         if !self.tracer.is_idle() || self.submissions.iter().any(|it| it.trace.is_some()) {
-            self.tracer.take_in(&mut self.submissions, &self.answers, now.monotonic);
+            self.tracer.begin_turn(&mut self.submissions, &self.answers, now.monotonic);
         }
         let events = events.into_iter().chain(self.submissions.drain(..).map(|it| it.event));
         let appends = |produce: &_| self.shard.may_append(produce);
-        let events = self.executor.admit(now.monotonic, events, appends, &mut self.world);
+        let events = self.executor.admit(now.monotonic, events, appends, &mut self.environment);
         self.shard.turn(now, self.answers.drain(..), events, &mut self.effects);
         if !self.tracer.is_idle() {
             self.tracer.decided(&self.effects, self.clock.monotonic());
         }
-        self.executor.perform(&mut self.effects, &mut self.world, &mut self.answers);
+        self.executor.perform(&mut self.effects, &mut self.environment, &mut self.answers);
         let appended = self.executor.take_bytes_appended();
-        self.world.bytes_gathered += appended;
-        self.executor.end_turn(now, &mut self.world, &mut self.answers);
+        self.environment.bytes_gathered += appended;
+        self.executor.end_turn(now, &mut self.environment, &mut self.answers);
         if appended > 0 {
-            self.world.links.view.counts.appended_bytes.add(appended);
+            self.environment.links.view.counts.appended_bytes.add(appended);
         }
-        self.world.links.allocations.spent(appended);
-        let lacks = self.executor.take_lacks();
-        if lacks.room {
-            self.world.links.allocations.make_room();
+        self.environment.links.allocations.spent(appended);
+        let lacks = self.executor.take_missing_resources();
+        if lacks.disk_space {
+            self.environment.links.allocations.report_no_space();
         }
         if lacks.descriptors {
-            self.world.links.view.note_short_of_descriptors(now.monotonic);
+            self.environment.links.view.note_short_of_descriptors(now.monotonic);
         }
         let counters = self.shard.counters();
         if counters != self.counted {
-            self.world.links.view.drops.count(std::mem::replace(&mut self.counted, counters), counters);
+            self.environment.links.view.drops.count(std::mem::replace(&mut self.counted, counters), counters);
         }
-        self.world.peers.flush_unhurried(now.monotonic);
-        self.world.flush();
+        self.environment.peers.flush_unhurried(now.monotonic);
+        self.environment.flush();
         if !self.tracer.is_idle() {
             self.tracer.flushed(self.clock.monotonic());
         }
@@ -253,7 +259,7 @@ impl<S: PeerSender> ShardThread<S> {
         if !self.answers.is_empty() {
             return Duration::ZERO;
         }
-        let deadlines = [self.shard.deadline(), self.executor.deadline(), self.world.peers.deadline()];
+        let deadlines = [self.shard.deadline(), self.executor.deadline(), self.environment.peers.deadline()];
         let deadline = deadlines.into_iter().flatten().min();
         let deadline = self.tracer.deadline().map_or(deadline, |own| Some(deadline.unwrap_or(own).min(own)));
         deadline.map_or(limits::PARK_MAX, |due| due.since(self.clock.monotonic()).min(limits::PARK_MAX))
@@ -261,43 +267,43 @@ impl<S: PeerSender> ShardThread<S> {
 }
 
 impl<S: PeerSender> Turns for ShardThread<S> {
-    type Errand = Box<dyn FnOnce()>;
+    type BlockingJob = Box<dyn FnOnce()>;
 
-    fn turns(&mut self) -> After<Self::Errand> {
+    fn turns(&mut self) -> NextStep<Self::BlockingJob> {
         self.timed_turn();
         // Handle the answers here, such as a leader's send results. That is quick, and would otherwise wake the other
         // thread.
         if !self.answers.is_empty() {
             self.timed_turn();
         }
-        if let Some(round) = self.world.own_round.take() {
-            let (shard, shards) = (self.world.links.shard, Arc::clone(&self.world.own_inbox));
+        if let Some(round) = self.environment.own_round.take() {
+            let (shard, shards) = (self.environment.links.shard, Arc::clone(&self.environment.own_inbox));
             let sync = move || {
                 let result = round.run();
-                shards.note(shard, Completion::Synced { round, result });
+                shards.notify_without_wake(shard, Completion::Synced { round, result });
             };
-            return After::Errand(Box::new(sync), self.wait());
+            return NextStep::BlockingJob(Box::new(sync), self.wait());
         }
         if self.stopping && !self.executor.is_syncing() {
-            return After::End;
+            return NextStep::End;
         }
-        if self.executor.take_calm() {
+        if self.executor.take_became_idle() {
             self.effects.shrink_to_fit();
             self.answers.shrink_to_fit();
             self.completions.shrink_to_fit();
             raftline_common::allocator::trim();
         }
-        raftline_common::allocator::trim_own_end();
-        After::Wait(self.wait())
+        raftline_common::allocator::trim_thread_arena();
+        NextStep::Wait(self.wait())
     }
 
-    fn leave(&self, next: Thread) -> bool {
-        self.inbox.leave(next)
+    fn release(&self, next: Thread) -> bool {
+        self.inbox.release(next)
     }
 }
 
 /// The executor's environment in a running broker.
-struct World<S: PeerSender> {
+struct ShardEnvironment<S: PeerSender> {
     links: ShardLinks,
     peers: S,
     clock: Clock,
@@ -311,10 +317,10 @@ struct World<S: PeerSender> {
     bytes_in_sync: u64,
     bytes_gathered: u64,
     /// True if a leadership changed in this turn.
-    has_news: bool,
+    leaders_changed: bool,
 }
 
-impl<S: PeerSender> World<S> {
+impl<S: PeerSender> ShardEnvironment<S> {
     /// Records the end of the sync round in flight.
     fn synced(&mut self) {
         let now = self.clock.monotonic();
@@ -330,14 +336,14 @@ impl<S: PeerSender> World<S> {
 
     fn flush(&mut self) {
         self.peers.flush();
-        if std::mem::take(&mut self.has_news) {
+        if std::mem::take(&mut self.leaders_changed) {
             self.links.view.changed();
         }
         self.replies.send(self.links.shards.sinks(), self.links.shard);
     }
 }
 
-impl<S: PeerSender> Outside<RealDisk> for World<S> {
+impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
         self.peers.send(to, message)
     }
@@ -390,7 +396,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     }
 
     fn work_on_files(&mut self, work: FileWork<RealDisk>) -> Option<FileWork<RealDisk>> {
-        self.links.filer.submit([(self.links.shard, work)]);
+        self.links.file_workers.submit([(self.links.shard, work)]);
         None
     }
 
@@ -402,7 +408,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         self.links.compactor.submit([(self.links.shard, job)]);
     }
 
-    fn report(&mut self, command: CoordinatorCommand) {
+    fn report(&mut self, command: ControllerCommand) {
         self.links.view.reports.add(command);
     }
 
@@ -425,7 +431,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     }
 
     fn publish_image(&mut self, image: Arc<MetadataImage>) {
-        self.links.shards.tell_others(self.links.shard, || Event::Image(Arc::clone(&image)));
+        self.links.shards.broadcast_except(self.links.shard, || Event::Image(Arc::clone(&image)));
         let before = self.links.view.image();
         if image.applied < before.applied {
             // Clients already see a newer image, which came from another broker.
@@ -444,12 +450,12 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         let known = self.links.view.leader(group).and_then(|known| known.leader);
         match leader {
             Some(leader) if known != Some(leader) => {
-                let partition = || self.links.view.place_of(group);
+                let partition = || self.links.view.name_of(group);
                 tracing::debug!(partition = partition(), %term, %leader, "leader changed");
                 self.links.view.note_new_leader(group, leader, self.clock.monotonic());
             }
             Some(_) | None => {
-                let partition = || self.links.view.place_of(group);
+                let partition = || self.links.view.name_of(group);
                 tracing::debug!(partition = partition(), %term, ?leader, ?role, "role or term changed");
             }
         }
@@ -464,25 +470,25 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
             Role::Follower | Role::PreCandidate => {}
         }
         self.links.view.set_leader(group, GroupLeader { term, leader, role });
-        self.has_news = true;
+        self.leaders_changed = true;
     }
 
     fn handing_over(&mut self, group: GroupId) {
-        tracing::debug!(target: HAND_OVER_TARGET, partition = self.links.view.place_of(group), "handing over");
+        tracing::debug!(target: HAND_OVER_TARGET, partition = self.links.view.name_of(group), "handing over");
     }
 
     fn first_commit(&mut self, group: GroupId, term: Term) {
-        tracing::debug!(target: HAND_OVER_TARGET, partition = self.links.view.place_of(group), %term, "first commit as leader");
+        tracing::debug!(target: HAND_OVER_TARGET, partition = self.links.view.name_of(group), %term, "first commit as leader");
     }
 
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {
-        let partition = self.links.view.place_of(group);
+        let partition = self.links.view.name_of(group);
         tracing::error!(partition, "alarm: {alarm}");
         self.links.view.note_alarm(group, &alarm);
     }
 
     fn group_failed(&mut self, group: GroupId, reason: &str) {
-        let partition = self.links.view.place_of(group);
+        let partition = self.links.view.name_of(group);
         tracing::error!(partition, reason, "replica closed: its storage failed");
         self.links.view.set_failed(group, reason.to_owned());
     }
@@ -492,25 +498,22 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     }
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
-        tracing::info!(partition = self.links.view.place_of(group), %through, "shipped segments installed");
+        tracing::info!(partition = self.links.view.name_of(group), %through, "shipped segments installed");
     }
 
     fn group_repaired(&mut self, group: GroupId) {
-        let partition = self.links.view.place_of(group);
+        let partition = self.links.view.name_of(group);
         tracing::info!(partition, "replica repaired: the damaged data was replaced from other replicas");
         self.links.view.set_repaired(group);
     }
 
     fn group_reopened(&mut self, group: GroupId) {
-        tracing::info!(
-            partition = self.links.view.place_of(group),
-            "replica opened after an earlier failure"
-        );
+        tracing::info!(partition = self.links.view.name_of(group), "replica opened after an earlier failure");
         self.links.view.set_repaired(group);
     }
 
     fn group_readmitted(&mut self, group: GroupId) {
-        tracing::info!(partition = self.links.view.place_of(group), "replica readmitted");
+        tracing::info!(partition = self.links.view.name_of(group), "replica readmitted");
         self.links.view.set_repaired(group);
     }
 
@@ -519,23 +522,23 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     }
 
     fn in_sync(&mut self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
-        tracing::debug!(partition = self.links.view.place_of(group), %term, ?nodes, "replicas in sync");
+        tracing::debug!(partition = self.links.view.name_of(group), %term, ?nodes, "replicas in sync");
         self.links.view.set_in_sync(group, term, nodes);
-        self.has_news = true;
+        self.leaders_changed = true;
     }
 
     fn behind(&mut self, group: GroupId, nodes: Vec<(NodeId, u64)>) {
         self.links.view.counts.set_behind(group, nodes);
     }
 
-    fn let_go(
+    fn log_trimmed(
         &mut self,
         group: GroupId,
         (from, up_to): (Offset, Offset),
         bytes: u64,
         reason: Option<TrimReason>,
     ) {
-        let partition = self.links.view.place_of(group);
+        let partition = self.links.view.name_of(group);
         match reason {
             Some(reason) => tracing::info!(partition, %from, %up_to, bytes, %reason, "deleted old records"),
             None => tracing::info!(partition, bytes, "the log now starts at a later snapshot"),

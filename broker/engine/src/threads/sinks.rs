@@ -1,7 +1,7 @@
 //! The response channels of the requests that shards hold. They are stored outside the shards, so that a request gets a
 //! response even if its shard is stuck.
 
-use crate::eager;
+use crate::inline_waker;
 use crate::limits;
 use crate::telemetry::latency::BatchTimer;
 use foldhash::HashMap;
@@ -10,7 +10,7 @@ use raftline_executor::fetch_budget::FetchShare;
 use raftline_executor::payload::{OutReply, Payload};
 use raftline_proto::ids::Term;
 use raftline_shard::types::{
-    CoordinatorError, DeleteError, Event, FetchError, ProduceError, Reply, RequestId,
+    ControllerError, DeleteError, Event, FetchError, ProduceError, Reply, RequestId,
 };
 use std::any::Any;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ struct ShardSinks {
     /// request is parked afterwards.
     stuck: AtomicBool,
     /// Notified when the shard becomes stuck.
-    bell: Notify,
+    became_stuck: Notify,
 }
 
 /// The type of response that a request expects.
@@ -98,7 +98,7 @@ impl Kind {
             Event::Barrier { .. } => Some(Self::Barrier),
             Event::ListOffset { .. } | Event::PeekOffset { .. } => Some(Self::Offset),
             Event::DeleteRecords { .. } => Some(Self::Delete),
-            Event::Coordinate { .. } => Some(Self::Coordinate),
+            Event::ControllerCommand { .. } => Some(Self::Coordinate),
             Event::Describe { .. } => Some(Self::Describe),
             Event::Transfer { .. } => Some(Self::Transfer),
             _ => None,
@@ -115,7 +115,7 @@ impl Kind {
             Self::Barrier => Reply::Assured(Err(not_leader())),
             Self::Snapshot => Reply::NoSnapshot,
             Self::Delete => Reply::RecordsDeleted(Err(DeleteError::LeadershipLost { leader: None })),
-            Self::Coordinate => Reply::Coordinated(Err(CoordinatorError::OutcomeUnknown)),
+            Self::Coordinate => Reply::Controller(Err(ControllerError::OutcomeUnknown)),
             Self::Describe => Reply::Described(None),
             Self::Transfer => Reply::Transferring(0),
         })
@@ -157,7 +157,7 @@ impl Sinks {
         for (number, sinks) in (0_u32..).zip(self.0.iter()) {
             let is_stuck = stuck.contains(&number);
             if !sinks.stuck.swap(is_stuck, Ordering::AcqRel) && is_stuck {
-                sinks.bell.notify_waiters();
+                sinks.became_stuck.notify_waiters();
                 let waiting = std::mem::take(&mut *sinks.waiting.lock());
                 for (sink, kind) in waiting.into_values() {
                     sink.send(kind.refusal());
@@ -175,7 +175,7 @@ impl Sinks {
     pub(crate) async fn until_stuck(&self, shard: usize) {
         let sinks = &self.0[shard];
         loop {
-            let rung = sinks.bell.notified();
+            let rung = sinks.became_stuck.notified();
             if sinks.stuck.load(Ordering::Acquire) {
                 return;
             }
@@ -196,10 +196,10 @@ impl TurnReplies {
 
     /// Sends the buffered replies in order.
     pub(crate) fn send(&mut self, sinks: &Sinks, shard: usize) {
-        let are_few = self.0.len() <= limits::REPLIES_WRITTEN_MAX;
+        let are_few = self.0.len() <= limits::INLINE_REPLIES_MAX;
         for (request, reply) in self.0.drain(..) {
             match sinks.take(shard, request) {
-                Some(sink) if are_few => eager::with_time(|| sink.send(reply)),
+                Some(sink) if are_few => inline_waker::with_inline_polling(|| sink.send(reply)),
                 Some(sink) => sink.send(reply),
                 // The shard was stuck, and the request has already received an error.
                 None => tracing::debug!(
@@ -245,9 +245,9 @@ mod tests {
         assert!(
             matches!(Kind::Delete.refusal(), OutReply::Shard(Reply::RecordsDeleted(Err(found))) if found == lost)
         );
-        let unknown = CoordinatorError::OutcomeUnknown;
+        let unknown = ControllerError::OutcomeUnknown;
         let changed = Kind::Coordinate.refusal();
-        assert!(matches!(changed, OutReply::Shard(Reply::Coordinated(Err(found))) if found == unknown));
+        assert!(matches!(changed, OutReply::Shard(Reply::Controller(Err(found))) if found == unknown));
     }
 
     #[tokio::test]

@@ -50,7 +50,7 @@ impl Tracer {
     }
 
     /// Observes the events at the start of a turn.
-    pub(crate) fn take_in(
+    pub(crate) fn begin_turn(
         &mut self,
         submissions: &mut [Submission],
         answers: &[Event<Payload>],
@@ -60,7 +60,7 @@ impl Tracer {
             answers
                 .iter()
                 .chain(submissions.iter().map(|it| &it.event))
-                .for_each(|event| batch.hear(event, now));
+                .for_each(|event| batch.observe_event(event, now));
         }
         for Submission { event, trace } in submissions {
             if let (Some(trace), Event::Produce { produce, payload }) = (trace.take(), event)
@@ -84,7 +84,7 @@ impl Tracer {
     /// Observes a turn's effects before they are performed.
     pub(crate) fn decided(&mut self, effects: &[Effect<Payload>], now: Monotonic) {
         for batch in &mut self.0 {
-            effects.iter().for_each(|effect| batch.see(effect, now));
+            effects.iter().for_each(|effect| batch.observe_effect(effect, now));
         }
     }
 
@@ -105,7 +105,7 @@ impl FollowedBatch {
         group == self.group && self.index.is_some_and(|index| entries.contains(&index))
     }
 
-    fn hear(&self, event: &Event<Payload>, now: Monotonic) {
+    fn observe_event(&self, event: &Event<Payload>, now: Monotonic) {
         let (group, durable, stage, node) = match *event {
             Event::LogDurable { group, last } => (group, last.index, SYNC_HERE, None),
             Event::Peer {
@@ -121,7 +121,7 @@ impl FollowedBatch {
         }
     }
 
-    fn see(&mut self, effect: &Effect<Payload>, now: Monotonic) {
+    fn observe_effect(&mut self, effect: &Effect<Payload>, now: Monotonic) {
         match effect {
             Effect::Append { entry, payload: Some(payload) }
                 if payload.bytes().as_ptr() == self.payload.as_ptr() =>

@@ -5,7 +5,7 @@
 //! process runs.
 
 use foldhash::HashMap;
-use raftline_executor::payload::LeaderNews;
+use raftline_executor::payload::LeaderAnnouncement;
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_raft::types::Role;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,9 +16,9 @@ pub struct Leaderships {
     /// The leader according to each local replica.
     own: HashMap<GroupId, GroupLeader>,
     /// The last term in which each local replica knew a leader.
-    heard_itself: HashMap<GroupId, Term>,
+    own_led_terms: HashMap<GroupId, Term>,
     /// The leaders that peers have announced.
-    heard: HashMap<GroupId, LeaderNews>,
+    announced: HashMap<GroupId, LeaderAnnouncement>,
     /// The in-sync replicas of groups led here, with the term in which they were determined.
     in_sync: HashMap<GroupId, (Term, Vec<NodeId>)>,
     /// The number of the last change of each group that is or was led here, for the broadcast to peers.
@@ -42,7 +42,7 @@ pub struct GroupLeader {
 impl Leaderships {
     /// Returns the group's known leader, or `None` if no information has arrived since the start.
     pub fn leader(&self, group: GroupId) -> Option<GroupLeader> {
-        let heard = self.heard.get(&group).map(|news| GroupLeader {
+        let heard = self.announced.get(&group).map(|news| GroupLeader {
             term: news.term,
             leader: news.leader,
             role: Role::Follower,
@@ -57,7 +57,7 @@ impl Leaderships {
             (Some(own), Some(heard))
                 if heard.term == own.term
                     && own.leader.is_none()
-                    && self.heard_itself.get(&group) != Some(&own.term) =>
+                    && self.own_led_terms.get(&group) != Some(&own.term) =>
             {
                 Some(GroupLeader { role: own.role, ..heard })
             }
@@ -76,32 +76,32 @@ impl Leaderships {
     /// 2. Its broker stops before any other replica learns it, and the leader of term 2 continues.
     /// 3. The client treats all metadata of term 2 as stale, and never finds a leader.
     pub fn led_term(&self, group: GroupId) -> Term {
-        let own = self.heard_itself.get(&group).copied();
-        own.max(self.heard.get(&group).map(|news| news.term)).unwrap_or_default()
+        let own = self.own_led_terms.get(&group).copied();
+        own.max(self.announced.get(&group).map(|news| news.term)).unwrap_or_default()
     }
 
     /// Returns the last announced leader, which may be unreachable now, unless the local replica knows a later term.
     pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
-        let heard = self.heard.get(&group)?;
+        let heard = self.announced.get(&group)?;
         heard.leader.filter(|_| self.own.get(&group).is_none_or(|own| own.term <= heard.term))
     }
 
     /// Returns the in-sync replicas according to the latest known leader, or `None` if no leader has reported them.
     pub fn in_sync(&self, group: GroupId) -> Option<&[NodeId]> {
         let own = self.in_sync.get(&group).map(|(term, nodes)| (*term, nodes.as_slice()));
-        let heard = self.heard.get(&group).map(|news| (news.term, news.in_sync.as_slice()));
+        let heard = self.announced.get(&group).map(|news| (news.term, news.in_sync.as_slice()));
         // On equal terms the last element wins, so the leader's own list overrides one that a peer forwarded.
         let known = heard.into_iter().chain(own).filter(|(_, nodes)| !nodes.is_empty());
         known.max_by_key(|(term, _)| *term).map(|(_, nodes)| nodes)
     }
 
     /// Returns true if the group's first leader is still awaited.
-    pub fn may_get_first(&self, group: GroupId) -> bool {
+    pub fn awaits_first_leader(&self, group: GroupId) -> bool {
         !self.settled.contains(&group)
     }
 
     /// Stops waiting for the group's first leader, which may not appear for a long time.
-    pub fn waited_for(&mut self, group: GroupId) {
+    pub fn stop_awaiting(&mut self, group: GroupId) {
         self.settled.insert(group);
     }
 
@@ -110,7 +110,7 @@ impl Leaderships {
         let before = self.own.insert(group, found);
         if found.leader.is_some() {
             self.settled.insert(group);
-            self.heard_itself.insert(group, found.term);
+            self.own_led_terms.insert(group, found.term);
         }
         let led = |known: &GroupLeader| known.role == Role::Leader;
         if led(&found) || before.as_ref().is_some_and(led) {
@@ -120,11 +120,11 @@ impl Leaderships {
 
     /// Records that the local replica is closed and gets no more updates.
     pub fn close_own(&mut self, group: GroupId) {
-        let term = self.heard_itself.remove(&group).unwrap_or_default();
+        let term = self.own_led_terms.remove(&group).unwrap_or_default();
         if self.own.remove(&group).is_some() {
             // Keep the replica's term as if a peer had announced it.
-            let news = LeaderNews { term, leader: None, in_sync: Vec::new() };
-            self.take_in(group, news, None);
+            let news = LeaderAnnouncement { term, leader: None, in_sync: Vec::new() };
+            self.merge(group, news, None);
         }
     }
 
@@ -135,22 +135,22 @@ impl Leaderships {
     }
 
     /// Records a peer's announcement. Returns true if it contained new information.
-    pub fn hear(&mut self, group: GroupId, news: LeaderNews, from: NodeId) -> bool {
-        self.take_in(group, news, Some(from))
+    pub fn record_announcement(&mut self, group: GroupId, news: LeaderAnnouncement, from: NodeId) -> bool {
+        self.merge(group, news, Some(from))
     }
 
     /// Handles a peer's belief that this broker leads the group. If it does not, the leader was an earlier process, and
     /// the end of that leadership is broadcast.
-    pub fn hear_of_itself(&mut self, group: GroupId, news: LeaderNews) {
+    pub fn deny_stale_leadership(&mut self, group: GroupId, news: LeaderAnnouncement) {
         let is_known = |own: &GroupLeader| own.role == Role::Leader && own.term >= news.term;
         if !self.own.get(&group).is_some_and(is_known) {
-            self.take_in(group, LeaderNews { leader: None, ..news }, None);
+            self.merge(group, LeaderAnnouncement { leader: None, ..news }, None);
             self.note_change(group);
         }
     }
 
-    fn take_in(&mut self, group: GroupId, mut news: LeaderNews, from: Option<NodeId>) -> bool {
-        if let Some(known) = self.heard.get(&group) {
+    fn merge(&mut self, group: GroupId, mut news: LeaderAnnouncement, from: Option<NodeId>) -> bool {
+        if let Some(known) = self.announced.get(&group) {
             let is_of_leader = from.is_some() && (from == news.leader || from == known.leader);
             let is_late = news.term < known.term || (news.term == known.term && !is_of_leader);
             if is_late || news == *known {
@@ -163,13 +163,13 @@ impl Leaderships {
         if news.leader.is_some() {
             self.settled.insert(group);
         }
-        self.heard.insert(group, news);
+        self.announced.insert(group, news);
         true
     }
 
     /// Forgets a removed broker's leaderships and in-sync replicas, which its replacement disk does not have.
     pub fn forget_node(&mut self, node: NodeId) {
-        for news in self.heard.values_mut() {
+        for news in self.announced.values_mut() {
             news.leader.take_if(|leader| *leader == node);
             news.in_sync.retain(|replica| *replica != node);
         }
@@ -177,12 +177,12 @@ impl Leaderships {
 
     /// Returns the number of groups that peers have announced.
     pub fn heard_count(&self) -> usize {
-        self.heard.len()
+        self.announced.len()
     }
 
     /// Forgets the announcements for all groups that are not in `there`.
     pub fn retain_heard(&mut self, there: &BTreeSet<GroupId>) {
-        self.heard.retain(|group, _| there.contains(group));
+        self.announced.retain(|group, _| there.contains(group));
         self.settled.retain(|group| there.contains(group) || self.own.contains_key(group));
     }
 
@@ -191,7 +191,7 @@ impl Leaderships {
     pub fn remove(&mut self, group: GroupId) {
         self.close_own(group);
         self.in_sync.remove(&group);
-        if self.heard.get(&group).is_none_or(|news| news.leader.is_none()) {
+        if self.announced.get(&group).is_none_or(|news| news.leader.is_none()) {
             self.settled.remove(&group);
         }
         if let Some(change) = self.changed_at.remove(&group) {
@@ -200,21 +200,21 @@ impl Leaderships {
     }
 
     /// Returns the announcements that follow change number `after`, in order and each with its change number.
-    pub fn news(&self, after: u64) -> impl Iterator<Item = (u64, GroupId, LeaderNews)> + '_ {
+    pub fn news(&self, after: u64) -> impl Iterator<Item = (u64, GroupId, LeaderAnnouncement)> + '_ {
         let later = self.changes.range(after.saturating_add(1)..);
         later.filter_map(|(change, group)| Some((*change, *group, self.news_of(*group)?)))
     }
 
     /// Returns this broker's announcement for a group.
-    pub fn news_of(&self, group: GroupId) -> Option<LeaderNews> {
+    pub fn news_of(&self, group: GroupId) -> Option<LeaderAnnouncement> {
         let known = self.leader(group)?;
         let in_sync = self.in_sync(group).unwrap_or_default().to_vec();
-        Some(LeaderNews { term: self.led_term(group), leader: known.leader, in_sync })
+        Some(LeaderAnnouncement { term: self.led_term(group), leader: known.leader, in_sync })
     }
 
     /// Returns all groups with any known state.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
-        let heard = self.heard.keys().filter(|group| !self.own.contains_key(group));
+        let heard = self.announced.keys().filter(|group| !self.own.contains_key(group));
         self.own.keys().chain(heard).copied()
     }
 
@@ -237,9 +237,9 @@ mod tests {
         GroupLeader { term: Term(term), leader: leader.map(NodeId), role }
     }
 
-    fn news(term: u64, leader: Option<u32>, in_sync: &[u32]) -> LeaderNews {
+    fn news(term: u64, leader: Option<u32>, in_sync: &[u32]) -> LeaderAnnouncement {
         let in_sync = in_sync.iter().copied().map(NodeId).collect();
-        LeaderNews { term: Term(term), leader: leader.map(NodeId), in_sync }
+        LeaderAnnouncement { term: Term(term), leader: leader.map(NodeId), in_sync }
     }
 
     /// Returns the reported term, leader and in-sync replicas.
@@ -253,15 +253,15 @@ mod tests {
     fn a_later_term_wins_and_an_earlier_one_changes_nothing() {
         let mut known = Leaderships::default();
         assert_eq!(known.leader(GROUP), None);
-        assert!(known.hear(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)));
+        assert!(known.record_announcement(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)));
         assert_eq!(told(&known), (4, Some(2), vec![2, 3]));
-        assert!(!known.hear(GROUP, news(3, Some(3), &[3]), NodeId(3)));
-        assert!(!known.hear(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)), "known already");
+        assert!(!known.record_announcement(GROUP, news(3, Some(3), &[3]), NodeId(3)));
+        assert!(!known.record_announcement(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)), "known already");
         known.set_own(GROUP, own(3, None, Role::Follower));
         assert_eq!(told(&known).0, 4, "a replica that is behind");
         known.set_own(GROUP, own(5, None, Role::Follower));
         assert_eq!(told(&known), (5, None, vec![2, 3]), "the in-sync replicas are kept");
-        known.hear(GROUP, news(6, Some(3), &[3]), NodeId(3));
+        known.record_announcement(GROUP, news(6, Some(3), &[3]), NodeId(3));
         assert_eq!(told(&known), (6, Some(3), vec![3]));
     }
 
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn leaders_own_in_sync_list_overrides_a_forwarded_one() {
         let mut known = Leaderships::default();
-        assert!(known.hear(GROUP, news(2, Some(1), &[1, 3]), NodeId(3)));
+        assert!(known.record_announcement(GROUP, news(2, Some(1), &[1, 3]), NodeId(3)));
         known.set_own(GROUP, own(2, Some(1), Role::Leader));
         known.set_in_sync(GROUP, Term(2), vec![NodeId(1), NodeId(3)]);
         known.set_in_sync(GROUP, Term(2), vec![NodeId(1), NodeId(2), NodeId(3)]);
@@ -289,21 +289,24 @@ mod tests {
     #[test]
     fn only_the_leader_itself_can_announce_its_resignation() {
         let mut known = Leaderships::default();
-        known.hear(GROUP, news(4, Some(2), &[2]), NodeId(2));
+        known.record_announcement(GROUP, news(4, Some(2), &[2]), NodeId(2));
         assert!(
-            !known.hear(GROUP, news(4, None, &[]), NodeId(3)),
+            !known.record_announcement(GROUP, news(4, None, &[]), NodeId(3)),
             "another peer cannot announce the resignation"
         );
-        assert!(known.hear(GROUP, news(4, None, &[]), NodeId(2)));
+        assert!(known.record_announcement(GROUP, news(4, None, &[]), NodeId(2)));
         assert_eq!(told(&known), (4, None, vec![2]));
-        assert!(!known.hear(GROUP, news(4, Some(2), &[2]), NodeId(3)), "a forwarded announcement is stale");
+        assert!(
+            !known.record_announcement(GROUP, news(4, Some(2), &[2]), NodeId(3)),
+            "a forwarded announcement is stale"
+        );
     }
 
     #[test]
     fn announced_leader_is_used_until_the_local_replica_loses_it() {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(1, None, Role::Follower));
-        known.hear(GROUP, news(1, Some(2), &[2]), NodeId(2));
+        known.record_announcement(GROUP, news(1, Some(2), &[2]), NodeId(2));
         assert_eq!(told(&known), (1, Some(2), vec![2]), "its first append is on the way");
         known.set_own(GROUP, own(1, Some(2), Role::Follower));
         known.set_own(GROUP, own(1, None, Role::PreCandidate));
@@ -314,10 +317,10 @@ mod tests {
     fn leadership_of_an_earlier_process_is_denied() {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(4, None, Role::Follower));
-        known.hear_of_itself(GROUP, news(4, Some(1), &[1, 2]));
+        known.deny_stale_leadership(GROUP, news(4, Some(1), &[1, 2]));
         assert_eq!(known.news(0).map(|(.., news)| news).collect::<Vec<_>>(), [news(4, None, &[1, 2])]);
         known.set_own(GROUP, own(5, Some(1), Role::Leader));
-        known.hear_of_itself(GROUP, news(5, Some(1), &[1]));
+        known.deny_stale_leadership(GROUP, news(5, Some(1), &[1]));
         assert_eq!(told(&known).1, Some(1), "it does lead");
     }
 
@@ -327,8 +330,11 @@ mod tests {
         known.set_own(GROUP, own(8, Some(1), Role::Leader));
         known.close_own(GROUP);
         assert_eq!(told(&known), (8, None, vec![]));
-        assert!(!known.hear(GROUP, news(7, Some(3), &[]), NodeId(3)), "the term is stale");
-        assert!(known.hear(GROUP, news(8, Some(2), &[2]), NodeId(2)), "another broker led this term");
+        assert!(!known.record_announcement(GROUP, news(7, Some(3), &[]), NodeId(3)), "the term is stale");
+        assert!(
+            known.record_announcement(GROUP, news(8, Some(2), &[2]), NodeId(2)),
+            "another broker led this term"
+        );
         assert_eq!(told(&known), (8, Some(2), vec![2]));
     }
 
@@ -337,15 +343,15 @@ mod tests {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(2, Some(1), Role::Leader));
         known.set_own(GROUP, own(3, Some(3), Role::Follower));
-        known.hear(GROUP, news(3, Some(3), &[2, 3]), NodeId(3));
+        known.record_announcement(GROUP, news(3, Some(3), &[2, 3]), NodeId(3));
         known.remove(GROUP);
         assert_eq!(told(&known), (3, Some(3), vec![2, 3]));
-        assert!(!known.may_get_first(GROUP));
+        assert!(!known.awaits_first_leader(GROUP));
         known.set_own(GROUP, own(5, Some(2), Role::Follower));
         known.remove(GROUP);
         assert_eq!(told(&known), (5, None, vec![2, 3]), "the new leader has not announced itself");
-        assert!(!known.hear(GROUP, news(4, Some(3), &[]), NodeId(3)), "the term is stale");
-        assert!(known.hear(GROUP, news(5, Some(2), &[2]), NodeId(2)));
+        assert!(!known.record_announcement(GROUP, news(4, Some(3), &[]), NodeId(3)), "the term is stale");
+        assert!(known.record_announcement(GROUP, news(5, Some(2), &[2]), NodeId(2)));
         assert_eq!(told(&known), (5, Some(2), vec![2]));
     }
 

@@ -49,8 +49,8 @@ async fn only_a_partitions_first_leader_is_awaited() {
     assert!(!waits(&view, &mut context), "it was waited for once");
     view.remove_group(GROUP);
     assert!(waits(&view, &mut context));
-    let news = LeaderNews { term: Term(5), leader: Some(NodeId(2)), in_sync: Vec::new() };
-    view.heard_of_leader(GROUP, news, NodeId(2));
+    let news = LeaderAnnouncement { term: Term(5), leader: Some(NodeId(2)), in_sync: Vec::new() };
+    view.record_announcement(GROUP, news, NodeId(2));
     assert!(!waits(&view, &mut context), "a peer leads it");
     view.remove_group(GROUP);
     assert!(!waits(&view, &mut context), "the peer still leads it");
@@ -77,18 +77,18 @@ async fn change_is_applied_everywhere_once_all_reachable_peers_report_it() {
     for peer in [2, 3] {
         view.set_liveness(NodeId(peer), &LivenessChange::Up, Monotonic::ZERO);
     }
-    view.heard_of_applied(NodeId(2), Index(7));
+    view.set_peer_applied(NodeId(2), Index(7));
     assert!(!known(7).await, "node 3 has not reported");
-    view.heard_of_applied(NodeId(3), Index(6));
+    view.set_peer_applied(NodeId(3), Index(6));
     assert!(!known(7).await);
-    view.heard_of_applied(NodeId(3), Index(8));
+    view.set_peer_applied(NodeId(3), Index(8));
     assert!(known(7).await);
-    view.heard_of_applied(NodeId(3), Index(5));
+    view.set_peer_applied(NodeId(3), Index(5));
     assert!(!known(7).await, "it was restarted");
     view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
     assert!(known(7).await, "it does not answer");
     view.set_liveness(NodeId(3), &LivenessChange::Up, Monotonic::ZERO);
-    view.heard_of_closed(NodeId(3), vec![GroupId::COORDINATOR]);
+    view.set_peer_closed(NodeId(3), vec![GroupId::COORDINATOR]);
     assert!(!known(7).await, "its copy of the metadata is closed, and it hears of changes from others");
     view.applied_everywhere(Index(7), Duration::ZERO).await;
 }
@@ -101,7 +101,7 @@ async fn broker_is_behind_when_a_peer_reports_a_higher_index() {
         waiting.poll(&mut Context::from_waker(Waker::noop())).is_ready()
     };
     assert!(!is_behind().await);
-    view.heard_of_applied(NodeId(2), Index(7));
+    view.set_peer_applied(NodeId(2), Index(7));
     assert!(is_behind().await);
     view.set_image(Arc::new(MetadataImage { applied: Index(7), ..MetadataImage::default() }));
     assert!(!is_behind().await);
@@ -112,9 +112,9 @@ async fn broker_is_behind_when_a_peer_reports_a_higher_index() {
 fn peers_latest_list_of_closed_replicas_replaces_the_previous_one() {
     let view = NodeView::default();
     assert!(!view.is_closed_on(NodeId(2), GROUP));
-    view.heard_of_closed(NodeId(2), vec![GROUP]);
+    view.set_peer_closed(NodeId(2), vec![GROUP]);
     assert!(view.is_closed_on(NodeId(2), GROUP) && !view.is_closed_on(NodeId(3), GROUP));
-    view.heard_of_closed(NodeId(2), Vec::new());
+    view.set_peer_closed(NodeId(2), Vec::new());
     assert!(!view.is_closed_on(NodeId(2), GROUP));
 }
 
@@ -150,9 +150,9 @@ fn conditions_alarms_and_slow_fsyncs_are_recorded() {
 #[test]
 fn a_group_has_the_name_of_its_partition() {
     let (view, _) = with_topic();
-    assert_eq!(view.place_of(GROUP), "t/0");
-    assert_eq!(view.place_of(GroupId::COORDINATOR), "the coordinator's log");
-    assert_eq!(view.place_of(GroupId(9)), "group 9");
+    assert_eq!(view.name_of(GROUP), "t/0");
+    assert_eq!(view.name_of(GroupId::COORDINATOR), "the coordinator's log");
+    assert_eq!(view.name_of(GroupId(9)), "group 9");
 }
 
 #[test]
@@ -165,9 +165,9 @@ fn silence_counts_from_the_later_of_peer_loss_and_startup() {
     assert_eq!(silence(20), 0);
     view.set_liveness(NodeId(2), &LivenessChange::Down, at(20));
     assert_eq!((silence(20), silence(25)), (0, 5));
-    assert_eq!((view.is_alive(NodeId(2)), view.alive().len(), view.visits().len()), (false, 0, 0));
+    assert_eq!((view.is_alive(NodeId(2)), view.alive().len(), view.peer_epochs().len()), (false, 0, 0));
     view.set_liveness(NodeId(2), &LivenessChange::Reset, at(26));
-    assert_eq!((silence(40), view.is_alive(NodeId(2)), view.visits().len()), (0, true, 1));
+    assert_eq!((silence(40), view.is_alive(NodeId(2)), view.peer_epochs().len()), (0, true, 1));
     view.set_liveness(NodeId(3), &LivenessChange::Down, at(2));
     assert_eq!(view.silence(NodeId(3), at(10), at(13)).as_secs(), 3, "the peer was lost before the start");
 }

@@ -7,7 +7,7 @@ use crate::payload::OutReply;
 const OTHER: GroupId = GroupId(9);
 
 /// Runs turns until every log has closed its files.
-fn rest(machine: &mut Machine) {
+fn run_until_idle(machine: &mut Machine) {
     while machine.executor.deadline().is_some() {
         machine.wait_for_deadline();
         machine.turn();
@@ -18,7 +18,7 @@ fn rest(machine: &mut Machine) {
 }
 
 /// Returns a machine with three idle logs of five entries, whose files are closed.
-fn three_at_rest() -> (Machine, [GroupId; 3]) {
+fn three_idle_logs() -> (Machine, [GroupId; 3]) {
     let mut machine = Machine::new();
     let groups = [GroupId(1), GroupId(2), GroupId(3)];
     for group in groups {
@@ -27,13 +27,13 @@ fn three_at_rest() -> (Machine, [GroupId; 3]) {
         machine.turn();
         machine.finish_sync();
     }
-    rest(&mut machine);
+    run_until_idle(&mut machine);
     (machine, groups)
 }
 
 #[test]
 fn clean_scrub_does_not_activate_idle_logs() {
-    let (mut machine, groups) = three_at_rest();
+    let (mut machine, groups) = three_idle_logs();
     for group in groups {
         let end = raftline_storage::Suspect { group, sequence: 1, at: u64::MAX };
         machine.executor.examine(end, &mut machine.world, &mut Vec::new());
@@ -49,7 +49,7 @@ fn reads_fail_without_closing_the_replica() {
     machine.append(1, &[1; 20]);
     machine.turn();
     machine.finish_sync();
-    rest(&mut machine);
+    run_until_idle(&mut machine);
     let mut fetch = |fail: bool| {
         machine.disk.set_descriptors_max(fail.then_some(0));
         machine.effects.push(world::read_effect(0, 20, 1, u64::MAX));
@@ -194,7 +194,7 @@ fn idle_log_is_truncated_without_a_free_descriptor() {
     machine.append(1, &[1; 5]);
     machine.turn();
     machine.finish_sync();
-    rest(&mut machine);
+    run_until_idle(&mut machine);
     machine.disk.set_descriptors_max(Some(machine.disk.descriptors()));
     machine.effects.push(Effect::Truncate { group: GROUP, from: Index(4) });
     machine.turn();
@@ -211,7 +211,7 @@ fn idle_log_is_truncated_without_a_free_descriptor() {
 /// Found by simulator seed 1009649: the first truncation used the spare descriptor, and no new spare could be opened.
 #[test]
 fn later_truncations_take_descriptors_from_other_logs() {
-    let (mut machine, groups) = three_at_rest();
+    let (mut machine, groups) = three_idle_logs();
     machine.disk.set_descriptors_max(Some(machine.disk.descriptors()));
     for group in groups {
         machine.effects.push(Effect::Truncate { group, from: Index(4) });
@@ -225,7 +225,7 @@ fn later_truncations_take_descriptors_from_other_logs() {
 #[test]
 fn several_logs_are_truncated_in_one_turn_without_a_free_descriptor() {
     for more in 0..8 {
-        let (mut machine, groups) = three_at_rest();
+        let (mut machine, groups) = three_idle_logs();
         machine.disk.set_descriptors_max(Some(machine.disk.descriptors() + more));
         machine.effects.extend(groups.map(|group| Effect::Truncate { group, from: Index(4) }));
         machine.turn();
@@ -248,7 +248,7 @@ fn logs_stay_within_the_open_file_limit() {
         machine.finish_sync();
     }
     let mut after = machine.after_kill();
-    after.executor = after.executor.holding(24);
+    after.executor = after.executor.with_files_max(24);
     let before = after.disk.descriptors();
     let mut most = 0;
     for group in (0..MANY).map(GroupId) {

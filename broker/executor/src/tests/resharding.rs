@@ -5,7 +5,7 @@ use crate::readmission::Readmitted;
 use crate::resharding::{Resharding, settle};
 use crate::shard_dirs::{self, ShardDirsError, is_on, shard_dir, staged_dir};
 use parking_lot::Mutex;
-use raftline_identity::Copies;
+use raftline_identity::CopyPolicy;
 use raftline_storage::sim::SimFile;
 use raftline_storage::{DiskFile, GroupState};
 
@@ -43,7 +43,7 @@ impl Directory {
             }
             if is_on(VOTELESS, shard, shards) {
                 state.set_hard_state(VOTELESS, GroupState::VOTES_UNKNOWN);
-                state.follow(Index(9));
+                state.advance_deletions(Index(9));
             }
             for index in 1..=2 {
                 groups_of(shard, shards).for_each(|group| machine.append_to_at(group, index, 1));
@@ -78,7 +78,7 @@ impl Directory {
 
     /// Reads the group states as the offline tools do.
     fn states(&self) -> BTreeMap<GroupId, GroupState> {
-        shard_dirs::check_promised(&self.disk, data(), &self.promised, Copies::Refused).unwrap();
+        shard_dirs::check_promised(&self.disk, data(), &self.promised, CopyPolicy::Refused).unwrap();
         let shards = shard_dirs::count(&self.promised);
         let dir = |shard| shard_dirs::current_dir(&self.disk, data(), shard, shards);
         (0..shards).flat_map(|shard| StateFile::inspect(&self.disk, &dir(shard), shard).unwrap()).collect()
@@ -102,12 +102,12 @@ fn start_on(disk: &impl Disk, identity: &Mutex<Vec<u64>>, wanted: u32) -> Result
     let promised = &identity.lock().clone();
     settle(disk, data(), promised)?;
     let resharding =
-        Resharding { disk, data_dir: data(), owner: Incarnation(1), promised, copies: Copies::Refused };
+        Resharding { disk, data_dir: data(), owner: Incarnation(1), promised, copies: CopyPolicy::Refused };
     let shards = resharding.run(wanted, |generations, _| {
         *identity.lock() = generations;
         Ok::<_, ShardDirsError>(())
     })?;
-    shard_dirs::check_promised(disk, data(), &identity.lock(), Copies::Refused)?;
+    shard_dirs::check_promised(disk, data(), &identity.lock(), CopyPolicy::Refused)?;
     shard_dirs::check(disk, data(), shards as usize)?;
     assert_eq!(
         disk.list(data())?.len(),
@@ -150,7 +150,7 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
                     for (shard, machine) in (0..).zip(&mut machines) {
                         if is_on(VOTELESS, shard, next) {
                             assert_eq!(machine.executor.followed(), Index(9), "{case}");
-                            assert!(machine.executor.voteless.groups.contains_key(&VOTELESS), "{case}");
+                            assert!(machine.executor.vote_recovery.groups.contains_key(&VOTELESS), "{case}");
                         }
                         for group in groups_of(shard, next) {
                             let OpenedGroup { hard_state, last, torn, .. } = machine.open(group).1;

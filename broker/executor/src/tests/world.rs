@@ -6,7 +6,7 @@ use crate::payload::{PeerBody, PeerMessage};
 use bytes::{Bytes, BytesMut};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{CoordinatorCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm};
+use raftline_shard::types::{ControllerCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm};
 use std::sync::Arc;
 
 /// The group that most tests use.
@@ -24,7 +24,7 @@ pub struct World {
     pub allocations: Vec<(GroupId, Allocation<SimDisk>)>,
     pub failed: Vec<GroupId>,
     pub deleted: Vec<GroupId>,
-    pub reports: Vec<CoordinatorCommand>,
+    pub reports: Vec<ControllerCommand>,
     pub syncs_failed: usize,
     pub peers_are_busy: bool,
     pub opens_elsewhere: bool,
@@ -38,7 +38,7 @@ pub struct World {
     pub removals: Vec<FileWork<SimDisk>>,
 }
 
-impl Outside<SimDisk> for World {
+impl Environment<SimDisk> for World {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
         assert_eq!(to, PEER);
         if self.peers_are_busy {
@@ -60,7 +60,7 @@ impl Outside<SimDisk> for World {
         self.may_journal
     }
 
-    fn report(&mut self, command: CoordinatorCommand) {
+    fn report(&mut self, command: ControllerCommand) {
         self.reports.push(command);
     }
 

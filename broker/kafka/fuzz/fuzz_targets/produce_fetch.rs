@@ -6,9 +6,11 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
-use raftline_kafka::fetch::{FetchAnswer, FetchPartitionAnswer, FetchRequest, FetchTopicAnswer};
+use raftline_kafka::fetch::{FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse};
 use raftline_kafka::kafka_protocol::{messages as theirs, protocol::Decodable};
-use raftline_kafka::produce::{ProduceAnswer, ProducePartitionAnswer, ProduceRequest, ProduceTopicAnswer};
+use raftline_kafka::produce::{
+    ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse,
+};
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((&version, body)) = bytes.split_first() else { return };
@@ -24,7 +26,8 @@ fn in_range(api: Api, version: u8) -> i16 {
 fn produce(version: i16, body: &Bytes) {
     let Ok(request) = ProduceRequest::decode(version, body) else { return };
     // Our decoder has validated the counts, so the crate's decoder cannot over-allocate.
-    let theirs = theirs::ProduceRequest::decode(&mut body.clone(), version).expect("our decoder is at least as strict");
+    let theirs = theirs::ProduceRequest::decode(&mut body.clone(), version)
+        .expect("our decoder is at least as strict");
     assert_eq!(request.timeout_ms, theirs.timeout_ms);
     assert_eq!(request.topics.len(), theirs.topic_data.len());
     for (topic, theirs) in request.topics.iter().zip(&theirs.topic_data) {
@@ -32,34 +35,34 @@ fn produce(version: i16, body: &Bytes) {
         let ours = topic.partitions.iter().map(|partition| (partition.index, &partition.records));
         assert!(ours.eq(theirs.partition_data.iter().map(|partition| (partition.index, &partition.records))));
     }
-    let topics = request.topics.into_iter().map(|topic| ProduceTopicAnswer {
+    let topics = request.topics.into_iter().map(|topic| ProduceTopicResponse {
         name: topic.name,
         id: topic.id,
         partitions: topic
             .partitions
             .iter()
-            .map(|partition| ProducePartitionAnswer::of_error(partition.index, ErrorCode::InvalidRecord))
+            .map(|partition| ProducePartitionResponse::of_error(partition.index, ErrorCode::InvalidRecord))
             .collect(),
     });
-    let answer = ProduceAnswer { topics: topics.collect(), ..ProduceAnswer::default() };
+    let answer = ProduceResponse { topics: topics.collect(), ..ProduceResponse::default() };
     assert!(!answer.encode(version, 7).is_empty());
 }
 
 fn fetch(version: i16, body: Bytes) {
     let Ok(request) = FetchRequest::decode(version, &body) else { return };
-    let topics = request.topics.into_iter().map(|topic| FetchTopicAnswer {
+    let topics = request.topics.into_iter().map(|topic| FetchTopicResponse {
         name: topic.name,
         id: topic.id,
         partitions: topic
             .partitions
             .iter()
-            .map(|partition| FetchPartitionAnswer {
+            .map(|partition| FetchPartitionResponse {
                 records: vec![body.clone()],
-                ..FetchPartitionAnswer::of_error(partition.index, ErrorCode::None)
+                ..FetchPartitionResponse::of_error(partition.index, ErrorCode::None)
             })
             .collect(),
     });
-    let answer = FetchAnswer {
+    let answer = FetchResponse {
         throttle_ms: 0,
         error: ErrorCode::None,
         session_id: request.session_id,

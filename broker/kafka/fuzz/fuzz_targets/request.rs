@@ -4,20 +4,20 @@
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use raftline_kafka::api::{Api, Served};
+use raftline_kafka::api::{Api, ServedApis};
 use raftline_kafka::frame::Splitter;
 use raftline_kafka::limits::FRAME_BYTES_MAX;
 use raftline_kafka::messages::{self, Body, DecodeError};
 use raftline_kafka::request::{self, Header, Request};
 
-const SERVED: Served = Served::new(&[
+const SERVED: ServedApis = ServedApis::new(&[
     Api::Produce.up_to(13),
     Api::Fetch.up_to(18),
-    Api::Metadata.advised(),
-    Api::JoinGroup.advised(),
-    Api::ApiVersions.advised(),
-    Api::CreateTopics.advised(),
-    Api::ConsumerGroupHeartbeat.advised(),
+    Api::Metadata.recommended(),
+    Api::JoinGroup.recommended(),
+    Api::ApiVersions.recommended(),
+    Api::CreateTopics.recommended(),
+    Api::ConsumerGroupHeartbeat.recommended(),
 ]);
 
 fuzz_target!(|bytes: &[u8]| {

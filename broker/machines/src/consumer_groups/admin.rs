@@ -1,6 +1,6 @@
 //! Admin requests that describe, list and delete groups.
 
-use super::leading::{Leading, ProtocolState};
+use super::leader::{LeaderContext, ProtocolState};
 use super::types::{ClassicDescription, GroupError, GroupListing, GroupResponse, GroupType, ListGroups};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_shard::types::RequestId;
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Describes a classic group. A group that has only offsets is reported as an empty classic group.
     pub(super) fn describe(&mut self, group: &str, request: RequestId) {
         let described = match self.groups.get(group) {

@@ -2,7 +2,7 @@
 //! targets always produce the same target assignment.
 
 use super::consumer::Topics;
-use super::expressions::Matches;
+use super::expression_cache::Matches;
 use super::record::{Assignment, ConsumerMemberValue};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -49,7 +49,7 @@ pub(super) fn assign(
     earlier: &BTreeMap<String, Assignment>,
     topics: &Topics,
 ) -> BTreeMap<String, Assignment> {
-    let shares = Shares::new(members, matches, topics);
+    let shares = AssignmentBuilder::new(members, matches, topics);
     match assignor {
         Assignor::Uniform => shares.uniform(earlier),
         Assignor::Range => shares.range(),
@@ -57,7 +57,7 @@ pub(super) fn assign(
 }
 
 /// The working state of one assignment. Members are numbered, so that inner loops avoid string comparisons.
-struct Shares<'a> {
+struct AssignmentBuilder<'a> {
     ids: Vec<&'a String>,
     /// Each member's sort key for the range assignor. Static members use their instance id, to keep their position when
     /// their member id changes.
@@ -68,7 +68,7 @@ struct Shares<'a> {
     loads: Vec<usize>,
 }
 
-impl<'a> Shares<'a> {
+impl<'a> AssignmentBuilder<'a> {
     fn new(
         members: &'a BTreeMap<String, ConsumerMemberValue>,
         matches: &Matches,
@@ -96,7 +96,7 @@ impl<'a> Shares<'a> {
     }
 
     fn range(mut self) -> BTreeMap<String, Assignment> {
-        let mut target = self.nothing();
+        let mut target = self.empty_target();
         let topics = core::mem::take(&mut self.topics);
         for (topic, (count, mut subscribers)) in topics {
             subscribers.sort_by_key(|number| self.ranks[*number]);
@@ -118,10 +118,10 @@ impl<'a> Shares<'a> {
     /// that improves the balance. A member loses its last partitions first, as with Kafka's assignor.
     fn uniform(mut self, earlier: &BTreeMap<String, Assignment>) -> BTreeMap<String, Assignment> {
         let topics = core::mem::take(&mut self.topics);
-        let mut owners = self.kept(&topics, earlier);
+        let mut owners = self.previous_owners(&topics, earlier);
         for ((topic, _), owner) in &mut owners {
             if owner.is_none() {
-                *owner = topics.get(topic).and_then(|(_, subscribers)| self.least(subscribers));
+                *owner = topics.get(topic).and_then(|(_, subscribers)| self.least_loaded(subscribers));
                 if let Some(number) = *owner {
                     self.loads[number] += 1;
                 }
@@ -131,7 +131,8 @@ impl<'a> Shares<'a> {
             let mut moved = false;
             for ((topic, _), owner) in owners.iter_mut().rev() {
                 let subscribers = topics.get(topic).map(|(_, subscribers)| subscribers.as_slice());
-                let (Some(from), Some(to)) = (*owner, subscribers.and_then(|all| self.least(all))) else {
+                let (Some(from), Some(to)) = (*owner, subscribers.and_then(|all| self.least_loaded(all)))
+                else {
                     continue;
                 };
                 if self.loads[from] >= self.loads[to] + 2 {
@@ -145,7 +146,7 @@ impl<'a> Shares<'a> {
                 break;
             }
         }
-        let mut target = self.nothing();
+        let mut target = self.empty_target();
         for ((topic, partition), owner) in owners {
             if let Some(owner) = owner {
                 let assignment = target.entry(self.ids[owner].clone()).or_default();
@@ -156,7 +157,7 @@ impl<'a> Shares<'a> {
     }
 
     /// Maps every partition to its previous owner, if that member still subscribes to the topic.
-    fn kept(
+    fn previous_owners(
         &mut self,
         topics: &BTreeMap<&'a String, (i32, Vec<usize>)>,
         earlier: &BTreeMap<String, Assignment>,
@@ -182,11 +183,11 @@ impl<'a> Shares<'a> {
         owners
     }
 
-    fn least(&self, subscribers: &[usize]) -> Option<usize> {
+    fn least_loaded(&self, subscribers: &[usize]) -> Option<usize> {
         subscribers.iter().copied().min_by_key(|number| self.loads[*number])
     }
 
-    fn nothing(&self) -> BTreeMap<String, Assignment> {
+    fn empty_target(&self) -> BTreeMap<String, Assignment> {
         self.ids.iter().map(|id| ((*id).clone(), Assignment::new())).collect()
     }
 }
@@ -198,7 +199,7 @@ const BALANCE_ROUNDS_MAX: usize = 16;
 mod tests {
     use super::*;
     use crate::consumer_groups::testing::Random;
-    use crate::machine::TopicFacts;
+    use crate::machine::TopicSummary;
     use alloc::collections::BTreeSet;
     use alloc::format;
 
@@ -210,7 +211,7 @@ mod tests {
 
     fn topics(counts: &[(&str, i32)]) -> Topics {
         let image = |(name, partitions): &(&str, i32)| {
-            (String::from(*name), TopicFacts { partitions: *partitions, id: 1 })
+            (String::from(*name), TopicSummary { partitions: *partitions, id: 1 })
         };
         counts.iter().map(image).collect()
     }
@@ -292,7 +293,7 @@ mod tests {
                 .iter()
                 .map(|name| {
                     let partitions = i32::try_from(rng.below(9)).expect("small");
-                    (String::from(*name), TopicFacts { partitions, id: 1 })
+                    (String::from(*name), TopicSummary { partitions, id: 1 })
                 })
                 .collect();
             let mut members = BTreeMap::new();

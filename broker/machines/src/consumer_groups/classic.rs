@@ -13,7 +13,7 @@ mod rebalance;
 mod sync;
 mod view;
 
-pub(super) use convert::Migrating;
+pub(super) use convert::MigratedMember;
 
 use super::record::{ClassicMemberValue, ClassicValue, GroupRecord};
 use super::types::GroupProtocol;
@@ -51,21 +51,21 @@ pub(super) struct ClassicGroup {
     state_timestamp: Timestamp,
 }
 
-/// Kafka's group states, except `Dead`: a dead group is removed from the map.
+/// Kafka's group states, except `Dropped`: a dead group is removed from the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClassicState {
     Empty,
     /// The group is waiting for its members to send JoinGroup.
-    PreparingRebalance(Joining),
+    PreparingRebalance(JoinPhase),
     /// All members have joined, and the group is waiting for the leader's assignment.
-    CompletingRebalance(Assigning),
+    CompletingRebalance(AssignmentProgress),
     /// The assignment is committed and available to all members.
     Stable,
 }
 
 /// The timing of the join phase of a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Joining {
+struct JoinPhase {
     deadline: Monotonic,
     /// Set if the group was empty, so that it waits for more members (`group.initial.rebalance.delay.ms`).
     initial: Option<InitialDelay>,
@@ -81,7 +81,7 @@ struct InitialDelay {
 
 /// The progress of the group leader's assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Assigning {
+enum AssignmentProgress {
     Awaited,
     /// The assignment is appended but not yet committed.
     Storing,
@@ -244,7 +244,7 @@ impl Member {
     }
 
     /// Restarts the session timeout, unless one of the member's requests is waiting.
-    fn alive(&mut self, now: Monotonic) {
+    fn renew_session(&mut self, now: Monotonic) {
         if self.joining.is_none() && self.syncing.is_none() {
             self.session = Some(now + self.session_timeout);
         }

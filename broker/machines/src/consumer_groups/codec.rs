@@ -79,7 +79,7 @@ impl GroupRecord {
 ///
 /// # Errors
 /// The same as [`GroupRecord::decode`].
-pub(super) fn committed<'a>(
+pub(super) fn decode_offset_commit<'a>(
     key: &'a [u8],
     value: Option<&[u8]>,
 ) -> Result<Option<(&'a str, &'a str, i32, OffsetValue)>, RecordError> {

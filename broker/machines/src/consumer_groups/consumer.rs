@@ -14,29 +14,29 @@
 
 mod classic;
 mod convert;
-mod following;
 mod heartbeat;
 mod leave;
 mod reconcile;
+mod topic_tracker;
 mod view;
 
-pub(super) use following::TopicsChange;
+pub(super) use topic_tracker::TopicsChange;
 
-use super::expressions::Catalog;
+use super::expression_cache::Catalog;
 use super::limits::GroupsConfig;
 use super::record::{ConsumerValue, GroupRecord, MemberState};
 use super::store::ConsumerState;
-use crate::machine::TopicFacts;
+use crate::machine::TopicSummary;
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
-use following::Following;
 use raftline_proto::time::{Monotonic, Timestamp};
+use topic_tracker::TopicTracker;
 
 /// The cluster's topics, by name.
-pub(super) type Topics = BTreeMap<String, TopicFacts>;
+pub(super) type Topics = BTreeMap<String, TopicSummary>;
 
 /// The planned state and the member sessions of one KIP-848 group.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub(super) struct ConsumerGroup {
     state: ConsumerState,
     /// Deadlines by member id. Invariant: one entry for each member in `state`.
     sessions: BTreeMap<String, Session>,
-    following: Following,
+    tracker: TopicTracker,
 }
 
 /// The deadlines after which a member is removed.
@@ -62,8 +62,9 @@ struct Session {
 impl ConsumerGroup {
     /// Creates a group with no members and no records.
     pub fn new(id: String) -> Self {
-        let (state, sessions, following) = (ConsumerState::default(), BTreeMap::new(), Following::default());
-        Self { id, state, sessions, following }
+        let (state, sessions, following) =
+            (ConsumerState::default(), BTreeMap::new(), TopicTracker::default());
+        Self { id, state, sessions, tracker: following }
     }
 
     /// Restores a group from its committed state. All sessions restart at `now`.
@@ -78,17 +79,17 @@ impl ConsumerGroup {
         };
         let sessions = state.members.iter().map(session).collect();
         let following = if config.filters_topics {
-            Following::awaiting_filters(&state.members)
+            TopicTracker::awaiting_filters(&state.members)
         } else {
-            Following::default()
+            TopicTracker::default()
         };
-        Self { id: id.to_owned(), state: state.clone(), sessions, following }
+        Self { id: id.to_owned(), state: state.clone(), sessions, tracker: following }
     }
 
     /// Reverts the group to `committed` after a rejected append. The remaining members keep their sessions, and no
     /// overdue work is retried before `again`.
     #[must_use]
-    pub fn taken_back(self, mut committed: Self, again: Monotonic) -> Self {
+    pub fn reverted_to(self, mut committed: Self, again: Monotonic) -> Self {
         for (id, session) in &mut committed.sessions {
             let Some(earlier) = self.sessions.get(id) else {
                 // The rejected append would have removed this member.
@@ -100,9 +101,9 @@ impl ConsumerGroup {
             session.revoke_by = session.revoke_by.map(|by| earlier.revoke_by.map_or(by, |by| by.max(again)));
             session.rejoin_by = earlier.rejoin_by.map(|by| by.max(again));
         }
-        committed.following = self.following;
+        committed.tracker = self.tracker;
         if !committed.is_empty() {
-            committed.following.look_again(again);
+            committed.tracker.schedule_check(again);
         }
         committed
     }
@@ -124,7 +125,7 @@ impl ConsumerGroup {
             let calls = session.revoke_by.into_iter().chain(session.rejoin_by);
             calls.chain([session.ends])
         });
-        ends.chain(self.following.deadline()).min()
+        ends.chain(self.tracker.deadline()).min()
     }
 
     /// Returns the time of the last epoch bump, for offset retention.
@@ -165,7 +166,7 @@ impl ConsumerGroup {
     }
 
     /// Bumps the group epoch, which makes the target assignment stale.
-    fn move_epoch(&mut self, catalog: &mut Catalog<'_>, now: Timestamp, plan: &mut Vec<GroupRecord>) {
+    fn bump_epoch(&mut self, catalog: &mut Catalog<'_>, now: Timestamp, plan: &mut Vec<GroupRecord>) {
         let value = ConsumerValue {
             epoch: self.group_value().epoch.saturating_add(1),
             topics_digest: self.topics_digest(catalog),

@@ -1,6 +1,6 @@
 //! Deletes the offsets of empty groups after the retention period, and then the groups themselves.
 
-use super::leading::{Leading, ProtocolState};
+use super::leader::{LeaderContext, ProtocolState};
 use super::limits::EXPIRED_RECORDS_MAX;
 use super::offsets::offset_record;
 use super::record::GroupRecord;
@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::time::Timestamp;
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     /// Appends a limited number of tombstones for expired offsets and groups. Returns whether more may remain.
     pub(super) fn expire(&mut self) -> bool {
         let mut tombstones = self.old_offsets();
@@ -51,7 +51,7 @@ impl Leading<'_> {
                 }
                 // Retention counts from the commit or from the time the group became empty, whichever is later.
                 let since = since.map_or(value.commit_timestamp, |since| since.max(value.commit_timestamp));
-                if self.is_old(since) && !self.turn.log.is_under_way(id, &key) {
+                if self.is_old(since) && !self.turn.log.is_pending(id, &key) {
                     tombstones.push(offset_record(id, key, None));
                 }
             }

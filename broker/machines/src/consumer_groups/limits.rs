@@ -1,7 +1,7 @@
 //! The group coordinator's configuration and limits. Each limit names the Kafka error returned for exceeding it.
 
 use crate::limits::SNAPSHOT_AFTER;
-use crate::machine::Pace;
+use crate::machine::RuntimeConfig;
 use core::time::Duration;
 
 /// The operator's settings. Each field names the equivalent Kafka config.
@@ -86,8 +86,8 @@ impl GroupsConfig {
     /// Returns the runtime's settings. The append timeout is shorter than the commit timeout, so that a stuck append is
     /// rolled back before waiting requests time out with an unknown outcome.
     #[must_use]
-    pub fn pace(&self) -> Pace {
-        Pace { patience: self.commit_timeout * 4 / 5, snapshot_after: self.snapshot_after }
+    pub fn runtime_config(&self) -> RuntimeConfig {
+        RuntimeConfig { append_timeout: self.commit_timeout * 4 / 5, snapshot_after: self.snapshot_after }
     }
 }
 
@@ -182,13 +182,13 @@ pub const CACHED_FILTERS_MAX: usize = 8;
 pub const ASSIGNED_PARTITIONS_MAX: usize = 200_000;
 
 /// The most responses that wait for a commit. Error: `COORDINATOR_LOAD_IN_PROGRESS`, which clients retry.
-pub const WITHHELD_MAX: usize = 65_536;
+pub const COMMIT_WAITERS_MAX: usize = 65_536;
 
 /// The most tombstones that one expiry pass writes. The rest is left for the next pass.
 pub const EXPIRED_RECORDS_MAX: usize = 1_000;
 
 /// The delay after a rejected append before its group retries overdue work, such as a session expiry or topic change.
-pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+pub const ROLLBACK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The longest time that a new member's JoinGroup may wait, like Kafka's `NewMemberJoinTimeoutMs`. After that, the
 /// member is removed and a retry counts as a new member.

@@ -1,10 +1,10 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete. A commit is validated against the group's current state, and is
 //! acknowledged once its records are committed. A fetch sees only committed offsets.
 
-use super::committed::CommittedOffsets;
+use super::committed_offsets::CommittedOffsets;
 use super::consumer::Topics;
-use super::expressions::{Catalog, TopicNames};
-use super::leading::{Leading, ProtocolState};
+use super::expression_cache::{Catalog, TopicNames};
+use super::leader::{LeaderContext, ProtocolState};
 use super::limits::{GROUP_OFFSETS_MAX, GROUPS_MAX, OFFSET_METADATA_BYTES_MAX};
 use super::record::{GroupRecord, OffsetValue};
 use super::store::OffsetKey;
@@ -17,14 +17,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_shard::types::RequestId;
 
-impl Leading<'_> {
+impl LeaderContext<'_> {
     pub(super) fn commit_offsets(&mut self, commit: OffsetCommit, request: RequestId) {
         if let Err(error) = self.check_commit(&commit) {
             self.turn.refuse(request, error);
             return;
         }
         let metadata_bytes_max = self.turn.config.offset_metadata_bytes_max.min(OFFSET_METADATA_BYTES_MAX);
-        let mut room = self.offsets_room(&commit.group);
+        let mut room = self.offset_capacity(&commit.group);
         let mut records = Vec::with_capacity(commit.offsets.len());
         let mut outcomes = Vec::with_capacity(commit.offsets.len());
         for asked in commit.offsets {
@@ -129,7 +129,7 @@ impl Leading<'_> {
     }
 
     /// Appends tombstones for the offsets of deleted topics, in all groups.
-    pub(super) fn forget_topics(&mut self, gone: &BTreeSet<String>) {
+    pub(super) fn delete_topic_offsets(&mut self, gone: &BTreeSet<String>) {
         let affected = self
             .store
             .offsets
@@ -176,7 +176,7 @@ impl Leading<'_> {
     }
 
     /// Returns the number of offsets that the group may still add.
-    fn offsets_room(&self, group: &str) -> usize {
+    fn offset_capacity(&self, group: &str) -> usize {
         let offsets = self.turn.log.planned_offsets_max(self.store, group);
         let groups = self.store.offsets.len() + self.turn.log.groups_len();
         if offsets == 0 && groups >= GROUPS_MAX {

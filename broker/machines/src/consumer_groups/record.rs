@@ -177,7 +177,7 @@ impl CurrentValue {
     /// Epochs 0 (joining) and -2 (temporarily left) are not valid assignment epochs. A partition that is known only
     /// from such an epoch counts as newly assigned.
     #[must_use]
-    pub(super) fn after(self, before: &Self) -> Self {
+    pub(super) fn with_epochs_from(self, before: &Self) -> Self {
         let mut earlier_epochs = PartitionEpochs::new();
         for (topic, partitions) in self.assigned.iter().chain(&self.revoking) {
             for partition in partitions {

@@ -43,7 +43,7 @@ const RECORD: u8 = 2;
 const OFFSET_BYTES: usize = 28;
 
 /// The encoder of one snapshot part.
-struct Packer {
+struct PartEncoder {
     writer: Writer,
     bytes_max: usize,
     records: u64,
@@ -51,19 +51,19 @@ struct Packer {
 
 impl Groups {
     /// Encodes the snapshot part that follows `after`.
-    pub(super) fn packed(&self, after: Option<&Cursor>, bytes_max: usize) -> StatePart<Cursor> {
-        let mut packer = Packer { writer: Writer::new(), bytes_max, records: 0 };
-        let next = self.pack(after, &mut packer);
+    pub(super) fn encode_snapshot_part(&self, after: Option<&Cursor>, bytes_max: usize) -> StatePart<Cursor> {
+        let mut packer = PartEncoder { writer: Writer::new(), bytes_max, records: 0 };
+        let next = self.fill_part(after, &mut packer);
         StatePart { state: packer.writer.into_bytes(), records: packer.records, next }
     }
 
     /// Fills `packer` with the state that follows `after`. Returns the last item written, or `None` at the end of the
     /// state.
-    fn pack(&self, after: Option<&Cursor>, packer: &mut Packer) -> Option<Cursor> {
+    fn fill_part(&self, after: Option<&Cursor>, packer: &mut PartEncoder) -> Option<Cursor> {
         let place = match after {
-            None => self.pack_offsets("", None, packer),
+            None => self.fill_offsets("", None, packer),
             Some(Cursor::Offset { group, topic, partition }) => {
-                self.pack_offsets(group, Some((topic, *partition)), packer)
+                self.fill_offsets(group, Some((topic, *partition)), packer)
             }
             Some(Cursor::Classic { .. } | Cursor::Consumer { .. }) => None,
         };
@@ -108,7 +108,12 @@ impl Groups {
         None
     }
 
-    fn pack_offsets(&self, from: &str, done: Option<(&str, i32)>, packer: &mut Packer) -> Option<Cursor> {
+    fn fill_offsets(
+        &self,
+        from: &str,
+        done: Option<(&str, i32)>,
+        packer: &mut PartEncoder,
+    ) -> Option<Cursor> {
         for (group, offsets) in self.store.offsets.range::<str, _>((Included(from), Unbounded)) {
             for (topic, partitions) in offsets.after(done.filter(|_| group == from)) {
                 if let Some(partition) = packer.offsets(group, topic, partitions) {
@@ -120,7 +125,7 @@ impl Groups {
     }
 
     /// Loads a snapshot part, overwriting existing entries. Returns the number of records that it represents.
-    pub(super) fn unpack(&mut self, part: &[u8]) -> Result<u64, String> {
+    pub(super) fn load_snapshot_part(&mut self, part: &[u8]) -> Result<u64, String> {
         let mut reader = Reader::new(part);
         let mut records = 0;
         let failed = |error: CursorError| format!("the group coordinator's snapshot is corrupt: {error}");
@@ -154,7 +159,7 @@ impl Groups {
     }
 }
 
-impl Packer {
+impl PartEncoder {
     fn is_full(&self) -> bool {
         self.writer.len() >= self.bytes_max
     }

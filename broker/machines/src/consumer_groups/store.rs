@@ -1,6 +1,6 @@
 //! The state built from committed records. It is the same on every replica, and is all that a new leader starts with.
 
-use super::committed::CommittedOffsets;
+use super::committed_offsets::CommittedOffsets;
 use super::record::{
     Assignment, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord, OffsetValue,
 };

@@ -65,7 +65,7 @@ impl GroupRequest {
     pub const fn freshness(&self) -> Freshness {
         let reads =
             matches!(self, Self::OffsetFetch(_) | Self::Describe { .. } | Self::ConsumerDescribe { .. });
-        if reads { Freshness::Linearizable } else { Freshness::AsKnown }
+        if reads { Freshness::Linearizable } else { Freshness::Local }
     }
 
     /// Returns the id of the addressed group, or `None` for ListGroups.

@@ -7,7 +7,7 @@
 //!
 //! The state machine has applied every write that it acknowledged, so there is no index to wait for.
 
-use super::{Action, Actions, LogQuestion, Runtime};
+use super::{Action, Actions, LogRequest, Runtime};
 use crate::limits::READS_WAITING_MAX;
 use crate::machine::{Freshness, Machine};
 use alloc::vec::Vec;
@@ -36,12 +36,12 @@ impl<R> fmt::Debug for Reads<R> {
 }
 
 impl<M: Machine> Runtime<M> {
-    /// Handles the result of [`LogQuestion::Confirm`]. On an error, the waiting reads fail with a retriable error.
+    /// Handles the result of [`LogRequest::Confirm`]. On an error, the waiting reads fail with a retriable error.
     pub fn confirmed(&mut self, now: Now, outcome: &Result<(), FetchError>, actions: &mut Actions<M>) {
         for (id, request) in mem::take(&mut self.reads.covered) {
             match outcome {
-                Ok(()) => self.asked(now, id, request, Freshness::AsKnown, actions),
-                Err(_) => actions.push(Action::Respond { request: id, answer: M::loading() }),
+                Ok(()) => self.handle_request(now, id, request, Freshness::Local, actions),
+                Err(_) => actions.push(Action::Respond { request: id, answer: M::loading_answer() }),
             }
         }
         self.confirm(actions);
@@ -49,7 +49,7 @@ impl<M: Machine> Runtime<M> {
 
     pub(super) fn park_read(&mut self, id: RequestId, request: M::Request, actions: &mut Actions<M>) {
         if self.reads.later.len() >= READS_WAITING_MAX {
-            actions.push(Action::Respond { request: id, answer: M::loading() });
+            actions.push(Action::Respond { request: id, answer: M::loading_answer() });
             return;
         }
         self.reads.later.push((id, request));
@@ -58,13 +58,13 @@ impl<M: Machine> Runtime<M> {
 
     pub(super) fn refuse_reads(&mut self, actions: &mut Actions<M>) {
         let all = self.reads.covered.drain(..).chain(self.reads.later.drain(..));
-        actions.extend(all.map(|(request, _)| Action::Respond { request, answer: M::loading() }));
+        actions.extend(all.map(|(request, _)| Action::Respond { request, answer: M::loading_answer() }));
     }
 
     fn confirm(&mut self, actions: &mut Actions<M>) {
         if self.reads.covered.is_empty() && !self.reads.later.is_empty() {
             self.reads.covered = mem::take(&mut self.reads.later);
-            actions.push(Action::Ask(LogQuestion::Confirm));
+            actions.push(Action::Ask(LogRequest::Confirm));
         }
     }
 }

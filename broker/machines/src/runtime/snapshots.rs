@@ -14,9 +14,9 @@ pub(super) struct Snapshots<P> {
     /// The number of records that the last snapshot represents.
     size: u64,
     /// The snapshot that is being written, if any.
-    under_way: Option<SnapshotInProgress<P>>,
+    in_progress: Option<SnapshotInProgress<P>>,
     /// True after a snapshot part was written. Queued records then take priority.
-    was_last: bool,
+    wrote_part_last: bool,
 }
 
 #[derive(Debug)]
@@ -40,31 +40,31 @@ pub(super) struct Part {
 
 impl<P> Snapshots<P> {
     pub fn new(after: u64) -> Self {
-        Self { after, since: 0, size: 0, under_way: None, was_last: false }
+        Self { after, since: 0, size: 0, in_progress: None, wrote_part_last: false }
     }
 
     /// Records that the last snapshot represents `size` records, and that `since` records follow it.
-    pub fn found(&mut self, size: u64, since: u64) {
+    pub fn set_baseline(&mut self, size: u64, since: u64) {
         (self.size, self.since) = (size, since);
     }
 
     /// Counts newly committed records.
-    pub fn note(&mut self, records: usize) {
-        self.was_last = false;
+    pub fn count_records(&mut self, records: usize) {
+        self.wrote_part_last = false;
         self.since += records as u64;
-        if let Some(under_way) = &mut self.under_way {
+        if let Some(under_way) = &mut self.in_progress {
             under_way.since += records as u64;
         }
     }
 
     /// Returns the next snapshot part, if one is due. `others_wait` says whether records are queued for appending.
     pub fn next<M: Machine<Cursor = P>>(&mut self, machine: &M, others_wait: bool) -> Option<Part> {
-        let is_due = self.under_way.is_some() || self.since >= self.after.max(self.size);
-        if !is_due || others_wait && self.was_last {
+        let is_due = self.in_progress.is_some() || self.since >= self.after.max(self.size);
+        if !is_due || others_wait && self.wrote_part_last {
             return None;
         }
         let under_way =
-            self.under_way.get_or_insert(SnapshotInProgress { parts: 0, cursor: None, size: 0, since: 0 });
+            self.in_progress.get_or_insert(SnapshotInProgress { parts: 0, cursor: None, size: 0, since: 0 });
         let StatePart { state, records, next } =
             machine.snapshot(under_way.cursor.as_ref(), SNAPSHOT_PART_BYTES);
         let (number, is_last) = (under_way.parts, next.is_none());
@@ -76,15 +76,15 @@ impl<P> Snapshots<P> {
 
     /// Marks the last part as committed, and completes the snapshot if no part remains.
     pub fn written(&mut self) {
-        self.was_last = true;
-        if let Some(SnapshotInProgress { cursor: None, size, since, .. }) = self.under_way {
-            self.found(size, since);
-            self.under_way = None;
+        self.wrote_part_last = true;
+        if let Some(SnapshotInProgress { cursor: None, size, since, .. }) = self.in_progress {
+            self.set_baseline(size, since);
+            self.in_progress = None;
         }
     }
 
     /// Abandons the snapshot after a rejected part. The next attempt starts after another full interval.
     pub fn refused(&mut self) {
-        (self.since, self.under_way) = (0, None);
+        (self.since, self.in_progress) = (0, None);
     }
 }

@@ -11,14 +11,14 @@ use raftline_proto::time::Monotonic;
 /// The append in flight and the batches that wait behind it.
 #[derive(Debug)]
 pub(super) struct Writer<R> {
-    under_way: Option<PendingAppend<R>>,
+    in_flight: Option<PendingAppend<R>>,
     /// The state machine's batches, in order.
     queued: VecDeque<Vec<R>>,
     /// Batches that rewrite legacy records. They are appended before `queued`.
     rewritten: VecDeque<Vec<KeyValue>>,
     /// Whether the last append was rejected, so that only changes of this status are reported.
     is_refused: bool,
-    patience: Duration,
+    append_timeout: Duration,
 }
 
 /// The content of one batch.
@@ -44,7 +44,7 @@ struct PendingAppend<R> {
 impl<R: PartialEq> Writer<R> {
     pub fn new(patience: Duration) -> Self {
         let (queued, rewritten) = (VecDeque::new(), VecDeque::new());
-        Self { under_way: None, queued, rewritten, is_refused: false, patience }
+        Self { in_flight: None, queued, rewritten, is_refused: false, append_timeout: patience }
     }
 
     pub fn queue(&mut self, records: Vec<R>) {
@@ -57,29 +57,29 @@ impl<R: PartialEq> Writer<R> {
     }
 
     /// Returns the time at which the append in flight times out.
-    pub fn patience_ends(&self) -> Option<Monotonic> {
-        let waited_for = self.under_way.as_ref().filter(|under_way| !under_way.is_given_up);
-        waited_for.map(|under_way| under_way.since + self.patience)
+    pub fn append_deadline(&self) -> Option<Monotonic> {
+        let waited_for = self.in_flight.as_ref().filter(|under_way| !under_way.is_given_up);
+        waited_for.map(|under_way| under_way.since + self.append_timeout)
     }
 
     /// Marks the append in flight as timed out. New records are rejected until its outcome is known.
     pub fn give_up(&mut self) {
-        if let Some(under_way) = &mut self.under_way {
+        if let Some(under_way) = &mut self.in_flight {
             under_way.is_given_up = true;
         }
     }
 
     /// Returns whether records are queued behind an append that timed out.
     pub fn is_stuck(&self) -> bool {
-        !self.queued.is_empty() && self.under_way.as_ref().is_some_and(|under_way| under_way.is_given_up)
+        !self.queued.is_empty() && self.in_flight.as_ref().is_some_and(|under_way| under_way.is_given_up)
     }
 
     /// Completes the append in flight as committed, and returns its content.
     ///
     /// # Errors
     /// Fails if the append had timed out, because the state machine has already rolled it back.
-    pub fn made(&mut self) -> Result<Appended<R>, Halt> {
-        let Some(PendingAppend { what, is_given_up, .. }) = self.under_way.take() else {
+    pub fn complete(&mut self) -> Result<Appended<R>, Halt> {
+        let Some(PendingAppend { what, is_given_up, .. }) = self.in_flight.take() else {
             return Ok(Appended::Records(Vec::new()));
         };
         // A late snapshot part is harmless, because it contains no rolled-back changes.
@@ -93,14 +93,14 @@ impl<R: PartialEq> Writer<R> {
     }
 
     /// Completes the append in flight as rejected, and returns its content.
-    pub fn not_made(&mut self) -> Option<Appended<R>> {
-        self.under_way.take().map(|under_way| under_way.what)
+    pub fn reject(&mut self) -> Option<Appended<R>> {
+        self.in_flight.take().map(|under_way| under_way.what)
     }
 
     /// Returns whether a snapshot part may be appended next. All legacy records must be rewritten first, because a
     /// leader that starts from a snapshot would not see the remaining ones.
     pub fn may_snapshot(&self) -> bool {
-        self.under_way.is_none() && !self.is_refused && self.rewritten.is_empty()
+        self.in_flight.is_none() && !self.is_refused && self.rewritten.is_empty()
     }
 
     /// Returns whether records are waiting to be appended.
@@ -110,23 +110,23 @@ impl<R: PartialEq> Writer<R> {
 
     /// Marks a snapshot part as the append in flight.
     pub fn begin_snapshot(&mut self, now: Monotonic) {
-        self.under_way = Some(PendingAppend { what: Appended::Snapshot, since: now, is_given_up: false });
+        self.in_flight = Some(PendingAppend { what: Appended::Snapshot, since: now, is_given_up: false });
     }
 
     /// Records that an append succeeded. Returns true if the previous one had failed.
-    pub fn can_write(&mut self) -> bool {
+    pub fn mark_writable(&mut self) -> bool {
         core::mem::take(&mut self.is_refused)
     }
 
     /// Records that an append failed, and drops the queued records. Returns true if the previous one had succeeded.
-    pub fn cannot_write(&mut self) -> bool {
+    pub fn mark_unwritable(&mut self) -> bool {
         self.queued.clear();
         !core::mem::replace(&mut self.is_refused, true)
     }
 
     /// Returns the next batch, unless one is in flight. Queued batches are combined up to `APPEND_BYTES`.
     pub fn next(&mut self, now: Monotonic, encode: impl Fn(&R) -> KeyValue) -> Option<Vec<KeyValue>> {
-        if self.under_way.is_some() {
+        if self.in_flight.is_some() {
             return None;
         }
         // After a rejection, the rewrite is retried only when new records are queued.
@@ -141,7 +141,7 @@ impl<R: PartialEq> Writer<R> {
         if encoded.is_empty() {
             return None;
         }
-        self.under_way = Some(PendingAppend { what, since: now, is_given_up: false });
+        self.in_flight = Some(PendingAppend { what, since: now, is_given_up: false });
         Some(encoded)
     }
 

@@ -2,8 +2,8 @@
 
 use crate::world::*;
 use raftline_machines::consumer_groups::limits::{
-    GROUP_OFFSETS_MAX, GROUPS_MAX, LEAVING_MAX, MEMBER_BYTES_MAX, PENDING_MEMBERS_MAX, PROTOCOLS_MAX,
-    REQUEST_PARTITIONS_MAX, WITHHELD_MAX,
+    COMMIT_WAITERS_MAX, GROUP_OFFSETS_MAX, GROUPS_MAX, LEAVING_MAX, MEMBER_BYTES_MAX, PENDING_MEMBERS_MAX,
+    PROTOCOLS_MAX, REQUEST_PARTITIONS_MAX,
 };
 use raftline_machines::consumer_groups::types::{
     CommitOffset, GroupProtocol, GroupRequest, GroupResponse, JoinGroup, LeaveGroup, LeavingMember,
@@ -28,7 +28,7 @@ fn sized(bytes: usize) -> Vec<GroupProtocol> {
 
 #[test]
 fn member_protocol_count_and_size_are_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let protocols = (0..=PROTOCOLS_MAX).map(|number| protocol(&number.to_string(), &[])).collect();
     assert_eq!(code(&world.call(GroupRequest::Join(JoinGroup { protocols, ..join("") }))), 42);
     let protocols = sized(MEMBER_BYTES_MAX);
@@ -38,7 +38,7 @@ fn member_protocol_count_and_size_are_limited() {
 
 #[test]
 fn total_member_metadata_is_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let big = |fresh_id: u128| JoinGroup {
         protocols: sized(MEMBER_BYTES_MAX - 5),
         member_id_rule: MemberIdRule::NotRequired,
@@ -53,7 +53,7 @@ fn total_member_metadata_is_limited() {
 
 #[test]
 fn assignment_size_is_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let id = world.id();
     let request = world.ask(GroupRequest::Join(join(&id)));
     let generation = joined(world.take(request)).generation;
@@ -65,7 +65,7 @@ fn assignment_size_is_limited() {
 
 #[test]
 fn pending_member_ids_are_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     for _ in 0..PENDING_MEMBERS_MAX {
         world.id();
     }
@@ -76,7 +76,7 @@ fn pending_member_ids_are_limited() {
 
 #[test]
 fn group_count_is_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let to = |number: usize| JoinGroup { group: format!("g{number}"), ..join("") };
     for number in 0..GROUPS_MAX {
         assert_eq!(code(&world.call(GroupRequest::Join(to(number)))), 79);
@@ -95,7 +95,7 @@ fn group_count_is_limited() {
 
 #[test]
 fn offsets_per_request_and_per_group_are_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let too_many = many(0, REQUEST_PARTITIONS_MAX + 1);
     assert_eq!(code(&world.call(GroupRequest::OffsetCommit(too_many))), 42);
     for first in (0..GROUP_OFFSETS_MAX).step_by(REQUEST_PARTITIONS_MAX) {
@@ -110,7 +110,7 @@ fn offsets_per_request_and_per_group_are_limited() {
 
 #[test]
 fn members_per_leave_group_are_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let leaving = LeavingMember { member_id: "x".into(), instance_id: None };
     let members = vec![leaving; LEAVING_MAX + 1];
     assert_eq!(code(&world.call(GroupRequest::Leave(LeaveGroup { group: G.into(), members }))), 42);
@@ -118,11 +118,11 @@ fn members_per_leave_group_are_limited() {
 
 #[test]
 fn responses_waiting_for_a_commit_are_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.commits = false;
     let one = || GroupRequest::OffsetCommit(commit("", -1, 0, 1));
     let first = world.ask(one());
-    for _ in 1..WITHHELD_MAX {
+    for _ in 1..COMMIT_WAITERS_MAX {
         world.ask(one());
     }
     assert_eq!(code(&world.call(one())), 14);

@@ -18,7 +18,7 @@ fn static_join(instance: &str, member_id: &str, fresh_id: u128) -> JoinGroup {
 
 #[test]
 fn a_new_member_gets_an_id_and_then_a_generation() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let id = world.id();
     assert!(id.starts_with("client-0000"), "{id}");
     let request = world.ask(GroupRequest::Join(join(&id)));
@@ -30,7 +30,7 @@ fn a_new_member_gets_an_id_and_then_a_generation() {
 
 #[test]
 fn old_client_joins_without_requesting_an_id() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let old = JoinGroup { member_id_rule: MemberIdRule::NotRequired, ..join("") };
     let request = world.ask(GroupRequest::Join(old));
     assert_eq!(joined(world.take(request)).generation, 1);
@@ -58,7 +58,7 @@ fn initial_rebalance_delay_waits_for_more_members() {
 
 #[test]
 fn invalid_joins_are_rejected() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let short = JoinGroup { session_timeout_ms: 5_999, ..join("") };
     let long = JoinGroup { session_timeout_ms: 30 * 60_000 + 1, ..join("") };
     let negative = JoinGroup { session_timeout_ms: -1, ..join("") };
@@ -80,7 +80,7 @@ fn invalid_joins_are_rejected() {
 
 #[test]
 fn full_classic_group_rejects_new_members() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.config.members_max = 2;
     world.fail_over();
     world.pair();
@@ -105,7 +105,7 @@ fn most_preferred_common_protocol_is_selected() {
 
 #[test]
 fn sync_group_waits_for_the_assignment_to_commit() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let id = world.id();
     let request = world.ask(GroupRequest::Join(join(&id)));
     let generation = joined(world.take(request)).generation;
@@ -121,7 +121,7 @@ fn sync_group_waits_for_the_assignment_to_commit() {
 
 #[test]
 fn assignment_commit_timeout_fails_sync_and_rebalances() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let id = world.id();
     let request = world.ask(GroupRequest::Join(join(&id)));
     let generation = joined(world.take(request)).generation;
@@ -136,7 +136,7 @@ fn assignment_commit_timeout_fails_sync_and_rebalances() {
 
 #[test]
 fn invalid_syncs_and_heartbeats_are_rejected() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     assert_eq!(code(&world.call(GroupRequest::Sync(sync("nobody", 1, &[])))), 25);
     assert_eq!(code(&world.call(heartbeat("nobody", 1))), 25);
     let (first, _, generation) = world.pair();
@@ -153,7 +153,7 @@ fn invalid_syncs_and_heartbeats_are_rejected() {
 
 #[test]
 fn follower_rejoin_rebalances_only_if_its_metadata_changed() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     let again = world.call(GroupRequest::Join(join(&second)));
     let again = joined(Some(again));
@@ -173,7 +173,7 @@ fn follower_rejoin_rebalances_only_if_its_metadata_changed() {
 
 #[test]
 fn leader_rejoin_starts_a_rebalance() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     let request = world.ask(GroupRequest::Join(join(&first)));
     assert!(world.take(request).is_none());
@@ -183,7 +183,7 @@ fn leader_rejoin_starts_a_rebalance() {
 
 #[test]
 fn classic_member_is_removed_after_its_session_timeout() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     for _ in 0..3 {
         world.pass(seconds(5));
@@ -196,7 +196,7 @@ fn classic_member_is_removed_after_its_session_timeout() {
 
 #[test]
 fn member_that_misses_the_rebalance_timeout_is_removed() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     let request = world.ask(GroupRequest::Join(join(&first)));
     for _ in 0..11 {
@@ -209,7 +209,7 @@ fn member_that_misses_the_rebalance_timeout_is_removed() {
 
 #[test]
 fn leader_that_never_syncs_is_removed() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, _) = world.pair();
     let one = world.ask(GroupRequest::Join(join(&first)));
     let two = world.ask(GroupRequest::Join(join(&second)));
@@ -230,7 +230,7 @@ fn leader_that_never_syncs_is_removed() {
 
 #[test]
 fn leaving_starts_a_rebalance_and_the_last_one_empties_the_group() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     assert_eq!(code(&world.call(leave("nobody"))), 0);
     assert_eq!(code(&world.call(leave(&second))), 0);
@@ -246,7 +246,7 @@ fn leaving_starts_a_rebalance_and_the_last_one_empties_the_group() {
 
 #[test]
 fn unused_member_id_delays_a_rebalance_only_until_it_expires() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, _, generation) = world.pair();
     let pending = world.id();
     assert_eq!(
@@ -263,7 +263,7 @@ fn unused_member_id_delays_a_rebalance_only_until_it_expires() {
 
 #[test]
 fn superseded_join_fails_with_rebalance_in_progress() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, _, _) = world.pair();
     let earlier = world.ask(GroupRequest::Join(join(&first)));
     let later = world.ask(GroupRequest::Join(join(&first)));
@@ -289,7 +289,7 @@ fn static_pair(world: &mut World) -> (String, String, i32) {
 
 #[test]
 fn static_member_restarts_without_a_rebalance() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (one, two, generation) = static_pair(&mut world);
     assert!(one.starts_with("i1-"), "{one}");
     let request = world.ask(GroupRequest::Join(static_join("i2", "", 21)));
@@ -310,7 +310,7 @@ fn static_member_restarts_without_a_rebalance() {
 
 #[test]
 fn restarted_static_leader_skips_the_assignment() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (one, _, generation) = static_pair(&mut world);
     let request = world.ask(GroupRequest::Join(static_join("i1", "", 21)));
     let back = joined(world.take(request));
@@ -326,7 +326,7 @@ fn restarted_static_leader_skips_the_assignment() {
 
 #[test]
 fn waiting_static_member_is_fenced_by_its_successor() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (one, _, _) = static_pair(&mut world);
     let earlier = world.ask(GroupRequest::Join(static_join("i1", &one, 30)));
     let later = world.ask(GroupRequest::Join(static_join("i1", "", 31)));
@@ -341,7 +341,7 @@ fn waiting_static_member_is_fenced_by_its_successor() {
 
 #[test]
 fn static_members_leave_by_instance_id() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (_, two, _) = static_pair(&mut world);
     let leaving = |member_id: &str, instance: &str| LeavingMember {
         member_id: member_id.into(),
@@ -357,7 +357,7 @@ fn static_members_leave_by_instance_id() {
 
 #[test]
 fn classic_group_survives_failover_with_new_sessions() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     let before = world.call(GroupRequest::Describe { group: G.into() });
     world.fail_over();
@@ -371,14 +371,14 @@ fn classic_group_survives_failover_with_new_sessions() {
 
 #[test]
 fn resigning_fails_waiting_requests_with_not_coordinator() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     let join_waits = world.ask(GroupRequest::Join(join(&first)));
     world.commits = false;
     let commit_waits = world.ask(GroupRequest::OffsetCommit(commit(&second, generation, 0, 5)));
     let mut outputs = Vec::new();
     world.groups.resign(&mut outputs);
-    world.carry_out(outputs);
+    world.perform(outputs);
     for request in [join_waits, commit_waits] {
         assert_eq!(world.take(request).map(|answer| code(&answer)), Some(16));
     }
@@ -389,7 +389,7 @@ fn resigning_fails_waiting_requests_with_not_coordinator() {
 #[test]
 fn list_groups_filters_by_state_and_type() {
     use raftline_machines::consumer_groups::types::ListGroups;
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.pair();
     let list = |world: &mut World, states: &[&str], types: &[&str]| {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Creates a coordinator that knows one topic, `t`, with this many partitions.
 pub fn world(partitions: i32) -> World {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.topics(&[("t", partitions, 1)]);
     world
 }
@@ -41,7 +41,7 @@ pub fn beat(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat {
     }
 }
 
-pub fn entering(member_id: &str) -> ConsumerHeartbeat {
+pub fn join_beat(member_id: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         rebalance_timeout_ms: 60_000,
         subscribed_topics: Some(vec!["t".into()]),
@@ -86,8 +86,8 @@ pub fn describe(world: &mut World) -> ConsumerDescription {
 
 /// Creates a stable group in which members `a` and `b` own two partitions each.
 pub fn pair(world: &mut World) {
-    assert_eq!(say(world, entering("a")), "1 [0, 1, 2, 3]");
-    assert_eq!(say(world, entering("b")), "2 []", "a still owns all partitions");
+    assert_eq!(say(world, join_beat("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(world, join_beat("b")), "2 []", "a still owns all partitions");
     assert_eq!(say(world, beat("a", 1)), "1 [0, 1]", "a must revoke two partitions");
     assert_eq!(say(world, beat("b", 2)), "2");
     assert_eq!(say(world, owning("a", 1, &[0, 1])), "2", "a revoked them");
@@ -102,14 +102,14 @@ fn partitions_move_only_after_they_are_revoked() {
     assert_eq!(say(&mut world, beat("a", 2)), "2", "an unchanged assignment is not resent");
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 2)), "2");
-    assert_eq!(say(&mut world, entering("b")), "2 [2, 3]", "a rejoining member gets its full assignment");
+    assert_eq!(say(&mut world, join_beat("b")), "2 [2, 3]", "a rejoining member gets its full assignment");
 }
 
 #[test]
 fn unrevoked_partitions_stay_until_the_rebalance_timeout() {
     let mut world = world(4);
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
-    assert_eq!(say(&mut world, entering("b")), "2 []");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("b")), "2 []");
     assert_eq!(say(&mut world, beat("a", 1)), "1 [0, 1]");
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1, 2, 3])), "1", "not yet");
     assert_eq!(describe(&mut world).state, "Reconciling");
@@ -130,13 +130,13 @@ fn unrevoked_partitions_stay_until_the_rebalance_timeout() {
 fn heartbeat_response_waits_for_its_records_to_commit() {
     let mut world = world(4);
     world.commits = false;
-    let joins = world.ask(GroupRequest::ConsumerHeartbeat(entering("a")));
-    let retries = world.ask(GroupRequest::ConsumerHeartbeat(entering("a")));
+    let joins = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("a")));
+    let retries = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("a")));
     assert!(world.take(joins).is_none() && world.take(retries).is_none());
     world.commit_all();
     assert_eq!(world.take(joins).map(short).as_deref(), Some("1 [0, 1, 2, 3]"));
     assert_eq!(world.take(retries).map(short).as_deref(), Some("1 [0, 1, 2, 3]"));
-    let late = world.ask(GroupRequest::ConsumerHeartbeat(entering("b")));
+    let late = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("b")));
     world.fail_over();
     assert_eq!(world.take(late).map(short).as_deref(), Some("error 16"));
     assert_eq!(describe(&mut world).members.len(), 1);
@@ -161,24 +161,24 @@ fn previous_epoch_is_accepted_after_a_lost_response() {
     );
     assert_eq!(say(&mut world, beat("a", 1)), "error 110");
     assert_eq!(say(&mut world, beat("a", 4)), "error 110");
-    assert_eq!(say(&mut world, entering("a")), "3 [0, 1, 2, 3]", "a fenced member joins again");
+    assert_eq!(say(&mut world, join_beat("a")), "3 [0, 1, 2, 3]", "a fenced member joins again");
 }
 
 #[test]
 fn invalid_heartbeats_are_rejected() {
-    let mut world = World::prompt();
-    assert_eq!(say(&mut world, entering("a")), "error 14", "topics are not known yet");
+    let mut world = World::without_delay();
+    assert_eq!(say(&mut world, join_beat("a")), "error 14", "topics are not known yet");
     world.topics(&[("t", 4, 1)]);
     assert_eq!(say(&mut world, beat("a", 1)), "error 69");
     assert_eq!(say(&mut world, beat("a", -1)), "error 69");
     let bad = [
-        (ConsumerHeartbeat { group: String::new(), ..entering("a") }, 42),
-        (ConsumerHeartbeat { rebalance_timeout_ms: -1, ..entering("a") }, 42),
-        (ConsumerHeartbeat { subscribed_topics: None, ..entering("a") }, 42),
-        (ConsumerHeartbeat { owned: None, ..entering("a") }, 42),
-        (ConsumerHeartbeat { owned: owns(&[1]), ..entering("a") }, 42),
-        (ConsumerHeartbeat { server_assignor: Some("none".into()), ..entering("a") }, 112),
-        (ConsumerHeartbeat { subscribed_regex: Some("t.*(".into()), ..entering("a") }, 128),
+        (ConsumerHeartbeat { group: String::new(), ..join_beat("a") }, 42),
+        (ConsumerHeartbeat { rebalance_timeout_ms: -1, ..join_beat("a") }, 42),
+        (ConsumerHeartbeat { subscribed_topics: None, ..join_beat("a") }, 42),
+        (ConsumerHeartbeat { owned: None, ..join_beat("a") }, 42),
+        (ConsumerHeartbeat { owned: owns(&[1]), ..join_beat("a") }, 42),
+        (ConsumerHeartbeat { server_assignor: Some("none".into()), ..join_beat("a") }, 112),
+        (ConsumerHeartbeat { subscribed_regex: Some("t.*(".into()), ..join_beat("a") }, 128),
         (beat("a", -2), 42),
         (beat("a", -3), 42),
         (beat("", 1), 42),
@@ -191,7 +191,7 @@ fn invalid_heartbeats_are_rejected() {
         69,
         "no group was created"
     );
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     assert_eq!(say(&mut world, beat("b", 1)), "error 25");
     assert_eq!(say(&mut world, beat("b", -1)), "error 25");
 }
@@ -200,7 +200,7 @@ fn invalid_heartbeats_are_rejected() {
 fn coordinator_generates_the_member_id_for_v0_clients() {
     let mut world = world(1);
     let Ok(GroupResponse::ConsumerHeartbeat(answer)) =
-        world.call(GroupRequest::ConsumerHeartbeat(entering("")))
+        world.call(GroupRequest::ConsumerHeartbeat(join_beat("")))
     else {
         panic!("joined")
     };
@@ -212,9 +212,9 @@ fn coordinator_generates_the_member_id_for_v0_clients() {
 fn full_consumer_group_rejects_new_members() {
     let mut world = World::new(GroupsConfig { members_max: 1, ..GroupsConfig::default() });
     world.topics(&[("t", 4, 1)]);
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
-    assert_eq!(say(&mut world, entering("b")), "error 81");
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("b")), "error 81");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
 }
 
 #[test]
@@ -234,19 +234,19 @@ fn consumer_is_removed_after_its_session_timeout() {
 #[test]
 fn static_member_keeps_its_partitions_after_a_temporary_leave() {
     let mut world = world(4);
-    assert_eq!(say(&mut world, instance("i1", entering("a"))), "1 [0, 1, 2, 3]");
-    assert_eq!(say(&mut world, instance("i2", entering("b"))), "2 []");
+    assert_eq!(say(&mut world, instance("i1", join_beat("a"))), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, instance("i2", join_beat("b"))), "2 []");
     assert_eq!(say(&mut world, instance("i1", beat("a", 1))), "1 [0, 1]");
     assert_eq!(say(&mut world, instance("i1", owning("a", 1, &[0, 1]))), "2");
     assert_eq!(say(&mut world, instance("i2", beat("b", 2))), "2 [2, 3]");
-    assert_eq!(say(&mut world, instance("i2", entering("c"))), "error 111", "b has not left");
+    assert_eq!(say(&mut world, instance("i2", join_beat("c"))), "error 111", "b has not left");
     assert_eq!(say(&mut world, instance("i2", beat("c", 2))), "error 82");
     assert_eq!(say(&mut world, instance("i2", beat("c", -1))), "error 82");
     assert_eq!(say(&mut world, instance("i3", beat("b", -2))), "error 25");
     assert_eq!(say(&mut world, instance("i2", beat("b", -2))), "-2");
     assert_eq!(say(&mut world, instance("i1", beat("a", 2))), "2", "other members do not rebalance");
     world.fail_over();
-    assert_eq!(say(&mut world, instance("i2", entering("c"))), "2 [2, 3]", "it is back under another id");
+    assert_eq!(say(&mut world, instance("i2", join_beat("c"))), "2 [2, 3]", "it is back under another id");
     assert_eq!(say(&mut world, instance("i2", beat("b", 2))), "error 82");
     assert_eq!(say(&mut world, instance("i2", beat("c", -2))), "-2");
     world.pass(Duration::from_secs(44));
@@ -258,14 +258,14 @@ fn static_member_keeps_its_partitions_after_a_temporary_leave() {
 #[test]
 fn changes_to_subscribed_topics_bump_the_epoch() {
     let mut world = world(1);
-    assert_eq!(say(&mut world, entering("a")), "1 [0]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0]");
     world.topics(&[("t", 2, 1), ("u", 9, 2)]);
     assert_eq!(say(&mut world, beat("a", 1)), "2 [0, 1]");
     world.topics(&[("t", 2, 1)]);
     assert_eq!(say(&mut world, beat("a", 2)), "2", "it did not read u");
     // A topic gains partitions during a failover, and the next leader notices.
     world.topics =
-        Some([("t".into(), raftline_machines::machine::TopicFacts { partitions: 3, id: 1 })].into());
+        Some([("t".into(), raftline_machines::machine::TopicSummary { partitions: 3, id: 1 })].into());
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 2)), "3 [0, 1, 2]");
     world.topics(&[]);
@@ -276,7 +276,7 @@ fn changes_to_subscribed_topics_bump_the_epoch() {
 #[test]
 fn recreated_topic_has_no_committed_offsets() {
     let mut world = world(1);
-    assert_eq!(say(&mut world, entering("a")), "1 [0]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0]");
     world.call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5))).expect("committed");
     world.topics(&[("t", 1, 2)]);
     assert!(offsets(&mut world).is_empty());
@@ -295,9 +295,9 @@ fn recreated_topic_has_no_committed_offsets() {
 
 #[test]
 fn range_assignor_is_used_if_most_members_request_it() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.topics(&[("t", 3, 1)]);
-    let range = |id: &str| ConsumerHeartbeat { server_assignor: Some("range".into()), ..entering(id) };
+    let range = |id: &str| ConsumerHeartbeat { server_assignor: Some("range".into()), ..join_beat(id) };
     assert_eq!(say(&mut world, range("a")), "1 [0, 1, 2]");
     assert_eq!(say(&mut world, range("b")), "2 []");
     assert_eq!(say(&mut world, beat("a", 1)), "1 [0, 1]");
@@ -307,7 +307,7 @@ fn range_assignor_is_used_if_most_members_request_it() {
 #[test]
 fn offset_requests_check_the_member_and_its_epoch() {
     let mut world = world(4);
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     let from = |member_id: &str, epoch: i32| GroupRequest::OffsetCommit(commit(member_id, epoch, 0, 1));
     assert_eq!(code(&world.call(from("a", 1))), 0);
     assert_eq!(code(&world.call(from("a", 0))), 113);
@@ -345,12 +345,12 @@ fn offset_requests_check_the_member_and_its_epoch() {
 fn empty_group_can_change_protocol_and_keeps_its_offsets() {
     let mut world = world(4);
     let (first, second, _) = world.pair();
-    assert_eq!(say(&mut world, entering("a")), "error 69", "it has classic members");
+    assert_eq!(say(&mut world, join_beat("a")), "error 69", "it has classic members");
     for member in [&first, &second] {
         world.call(leave(member)).expect("left");
     }
     world.call(GroupRequest::OffsetCommit(commit("", -1, 0, 5))).expect("committed");
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     assert_eq!(code(&world.call(GroupRequest::Join(join("")))), 23);
     assert_eq!(code(&world.call(GroupRequest::Describe { group: G.into() })), 69);
     world.fail_over();
@@ -359,13 +359,13 @@ fn empty_group_can_change_protocol_and_keeps_its_offsets() {
     world.pair();
     assert_eq!(offsets(&mut world), ["t-0=5"], "offsets belong to the group whatever its type");
     world.fail_over();
-    assert_eq!(say(&mut world, entering("a")), "error 69");
+    assert_eq!(say(&mut world, join_beat("a")), "error 69");
 }
 
 #[test]
 fn empty_consumer_group_expires_after_the_retention() {
     let mut world = world(4);
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     world.call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5))).expect("committed");
     let day = Duration::from_secs(24 * 60 * 60);
     for _ in 0..(8 * 24 * 90) {

@@ -2,7 +2,7 @@
 //! topics change, leaders fail over and commits are delayed. A partition must never have two owners.
 
 use crate::ledger::Ledger;
-use crate::random::{Failing, Random, seeds};
+use crate::random::{Random, SeedReporter, seeds};
 use crate::world::*;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::record::{Assignment, CurrentValue, GroupRecord};
@@ -145,7 +145,7 @@ impl Model {
     }
 
     fn step(&mut self) {
-        self.world.commits = self.rng.one_in(60);
+        self.world.commits = self.rng.percent_chance(60);
         let at = self.rng.index(self.clients.len());
         match self.rng.below(100) {
             0..60 => self.act(at),
@@ -170,8 +170,8 @@ impl Model {
                 client.full = true;
             }
             96..98 => {
-                self.partitions = (self.partitions + i32::from(self.rng.one_in(50))).min(12);
-                self.has_u = self.rng.one_in(50);
+                self.partitions = (self.partitions + i32::from(self.rng.percent_chance(50))).min(12);
+                self.has_u = self.rng.percent_chance(50);
                 self.tell_topics();
             }
             _ => self.leave(at),
@@ -186,7 +186,7 @@ impl Model {
 
     /// Advances one client by one protocol step.
     fn act(&mut self, at: usize) {
-        let lost = self.rng.one_in(10);
+        let lost = self.rng.percent_chance(10);
         let client = &mut self.clients[at];
         if let Some((request, partition, offset)) = client.commit
             && let Some(answer) = self.world.take(request)
@@ -402,7 +402,7 @@ fn one_owner_each(currents: &BTreeMap<String, CurrentValue>) {
 fn no_partition_ever_has_two_owners() {
     let (mut taken, mut refused) = (0, 0);
     for seed in seeds(300) {
-        let _failing = Failing(seed);
+        let _failing = SeedReporter(seed);
         let mut model = Model::new(seed);
         for _ in 0..400 {
             model.step();

@@ -1,6 +1,6 @@
 //! Tests subscriptions by regular expression in KIP-848 groups.
 
-use crate::consumer::{beat, describe, entering, owning};
+use crate::consumer::{beat, describe, join_beat, owning};
 use crate::world::*;
 use raftline_machines::consumer_groups::limits::{EXPRESSION_BYTES_MAX, GroupsConfig, MATCHED_TOPICS_MAX};
 use raftline_machines::consumer_groups::types::{
@@ -12,7 +12,7 @@ use std::time::Duration;
 const TOPICS: [(&str, i32, u128); 3] = [("orders", 2, 1), ("orders-v2", 1, 2), ("reorders", 1, 3)];
 
 fn world() -> World {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.topics(&TOPICS);
     world
 }
@@ -23,7 +23,7 @@ fn joining(member_id: &str, names: &[&str], regex: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         subscribed_topics: Some(names),
         subscribed_regex: Some(regex.into()),
-        ..entering(member_id)
+        ..join_beat(member_id)
     }
 }
 
@@ -101,13 +101,16 @@ fn expression_can_be_changed_and_removed() {
 #[test]
 fn member_can_join_with_only_an_expression() {
     let mut world = world();
-    let only =
-        ConsumerHeartbeat { subscribed_topics: None, subscribed_regex: Some("re.*".into()), ..entering("a") };
+    let only = ConsumerHeartbeat {
+        subscribed_topics: None,
+        subscribed_regex: Some("re.*".into()),
+        ..join_beat("a")
+    };
     assert_eq!(say(&mut world, only), "1: reorders{0}");
-    let neither = ConsumerHeartbeat { subscribed_topics: None, ..entering("b") };
+    let neither = ConsumerHeartbeat { subscribed_topics: None, ..join_beat("b") };
     assert_eq!(say(&mut world, neither), "error 42");
     let nothing =
-        ConsumerHeartbeat { subscribed_topics: None, subscribed_regex: Some("".into()), ..entering("b") };
+        ConsumerHeartbeat { subscribed_topics: None, subscribed_regex: Some("".into()), ..join_beat("b") };
     assert_eq!(say(&mut world, nothing), "2:", "it is a member and reads nothing");
 }
 
@@ -126,7 +129,7 @@ fn named_topics_are_assigned_before_those_of_a_new_expression() {
 /// The old leader stored the expression, but crashed before it took effect.
 #[test]
 fn pending_expression_takes_effect_after_failover() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.topics(&[("t", 1, 1), ("u", 3, 2)]);
     let named = |member_id: &str, name: &str| joining(member_id, &[name], "");
     assert_eq!(say(&mut world, named("a", "t")), "1: t{0}");
@@ -155,7 +158,7 @@ fn expression_is_rematched_when_topics_change() {
     assert_eq!(say(&mut world, released), "3");
     // A topic is created during a failover, and the next leader notices.
     let grown = [("orders", 1), ("orders-v4", 6)];
-    let image = |id| raftline_machines::machine::TopicFacts { partitions: 1, id };
+    let image = |id| raftline_machines::machine::TopicSummary { partitions: 1, id };
     world.topics = Some(grown.into_iter().map(|(name, id)| (name.into(), image(id))).collect());
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 3)), "3: orders{0}");
@@ -209,7 +212,7 @@ fn restarted_static_member_keeps_its_expression() {
     let fixed = |beat: ConsumerHeartbeat| ConsumerHeartbeat { instance_id: Some("i".into()), ..beat };
     assert_eq!(say(&mut world, fixed(joining("a", &[], "re.*"))), "1: reorders{0}");
     assert_eq!(say(&mut world, fixed(beat("a", -2))), "-2");
-    let back = ConsumerHeartbeat { subscribed_topics: Some(Vec::new()), ..entering("b") };
+    let back = ConsumerHeartbeat { subscribed_topics: Some(Vec::new()), ..join_beat("b") };
     assert_eq!(say(&mut world, fixed(back)), "1: reorders{0}", "the expression is inherited");
     assert_eq!(describe(&mut world).members[0].subscribed_regex.as_deref(), Some("re.*"));
 }
@@ -217,7 +220,7 @@ fn restarted_static_member_keeps_its_expression() {
 /// As in Kafka, only permissions can hide an internal topic from a member.
 #[test]
 fn internal_topics_are_matched_like_others() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.topics(&[("__consumer_offsets", 1, 1), ("t", 1, 2)]);
     assert_eq!(say(&mut world, joining("a", &[], ".*")), "1: __consumer_offsets{0} t{0}");
     assert_eq!(say(&mut world, joining("b", &[], "[^_].*")), "2:");
@@ -274,7 +277,7 @@ fn offsets_of_matched_topics_cannot_be_deleted() {
 
 #[test]
 fn matched_topics_are_limited() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let names: Vec<String> = (0..MATCHED_TOPICS_MAX + 2).map(|number| format!("t{number:05}")).collect();
     let topics: Vec<(&str, i32, u128)> = names.iter().map(|name| (name.as_str(), 1, 1)).collect();
     world.topics(&topics);

@@ -1,6 +1,6 @@
 //! Tests offset commits whose epoch was superseded by a concurrent heartbeat (KIP-1251).
 
-use crate::consumer::{beat, entering, instance, owning, pair, say, world};
+use crate::consumer::{beat, instance, join_beat, owning, pair, say, world};
 use crate::world::*;
 use raftline_machines::consumer_groups::record::{CurrentValue, GroupRecord, PartitionEpochs};
 use raftline_machines::consumer_groups::types::{GroupRequest, OffsetCommit};
@@ -37,7 +37,7 @@ fn older_epoch_can_commit_partitions_owned_since_then() {
     assert_eq!(committing(&mut world, "a", 2, &[2]), 113);
     assert_eq!(committing(&mut world, "a", 3, &[2]), 0);
     // A member still owns the partitions that it must revoke.
-    assert_eq!(say(&mut world, entering("c")), "4 []");
+    assert_eq!(say(&mut world, join_beat("c")), "4 []");
     assert_eq!(say(&mut world, owning("a", 3, &[0, 1, 2, 3])), "3 [0, 1]");
     assert_eq!(committing(&mut world, "a", 1, &[0, 1]), 0);
     assert_eq!(committing(&mut world, "a", 2, &[2, 3]), 113);
@@ -47,10 +47,10 @@ fn older_epoch_can_commit_partitions_owned_since_then() {
 #[test]
 fn partition_being_revoked_keeps_its_assignment_epoch() {
     let mut world = world(4);
-    assert_eq!(say(&mut world, entering("a")), "1 [0, 1, 2, 3]");
+    assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     world.topics(&[("t", 6, 1)]);
     assert_eq!(say(&mut world, beat("a", 1)), "2 [0, 1, 2, 3, 4, 5]");
-    assert_eq!(say(&mut world, entering("b")), "3 []");
+    assert_eq!(say(&mut world, join_beat("b")), "3 []");
     assert_eq!(say(&mut world, beat("a", 2)), "2 [0, 1, 2]");
     for _ in 0..2 {
         assert_eq!(committing(&mut world, "a", 1, &[0, 3]), 0, "partition 3 is not revoked yet");
@@ -79,7 +79,7 @@ fn record_without_assignment_epochs_uses_the_member_epoch() {
     world.fail_over();
     assert_eq!(committing(&mut world, "a", 1, &[0]), 113, "it may have got it in 2");
     assert_eq!(committing(&mut world, "a", 2, &[0]), 0);
-    assert_eq!(say(&mut world, entering("c")), "3 []");
+    assert_eq!(say(&mut world, join_beat("c")), "3 []");
     assert_eq!(say(&mut world, beat("a", 2)), "3");
     assert_eq!(committing(&mut world, "a", 1, &[0]), 113);
     assert_eq!(committing(&mut world, "a", 2, &[0]), 0);
@@ -88,7 +88,7 @@ fn record_without_assignment_epochs_uses_the_member_epoch() {
 #[test]
 fn static_member_with_a_new_id_cannot_commit_with_older_epochs() {
     let mut world = world(2);
-    let entering = |id: &str| instance("i", entering(id));
+    let entering = |id: &str| instance("i", join_beat(id));
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1]");
     world.topics(&[("t", 3, 1)]);
     assert_eq!(say(&mut world, instance("i", beat("a", 1))), "2 [0, 1, 2]");

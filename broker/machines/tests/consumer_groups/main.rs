@@ -1,17 +1,17 @@
 //! Tests of the group coordinator: scripted scenarios for each rule, and randomised models that check its invariants.
 
-mod anything;
 mod bounds;
 mod classic;
 mod consumer;
 mod consumer_model;
 mod expressions;
-mod held;
+mod held_heartbeats;
 mod late_commits;
 mod ledger;
-mod migrating;
+mod migration;
 mod model;
 mod offsets;
 mod random;
-mod refused;
+mod random_requests;
+mod rejected_appends;
 mod world;

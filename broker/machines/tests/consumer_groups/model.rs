@@ -2,7 +2,7 @@
 //! commits are delayed. The invariants must always hold, and the group must stabilise once the faults stop.
 
 use crate::ledger::Ledger;
-use crate::random::{Failing, Random, seeds};
+use crate::random::{Random, SeedReporter, seeds};
 use crate::world::*;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::types::{
@@ -43,14 +43,14 @@ struct Model {
 
 impl Client {
     fn join(&self, fresh_id: u128, rng: &mut Random) -> GroupRequest {
-        let metadata = ["t", "u"][usize::from(rng.one_in(10))];
-        let rule = if rng.one_in(80) { MemberIdRule::Required } else { MemberIdRule::NotRequired };
+        let metadata = ["t", "u"][usize::from(rng.percent_chance(10))];
+        let rule = if rng.percent_chance(80) { MemberIdRule::Required } else { MemberIdRule::NotRequired };
         GroupRequest::Join(JoinGroup {
             instance_id: self.instance_id.clone(),
             fresh_id,
             protocols: vec![protocol("range", &[metadata])],
             member_id_rule: rule,
-            can_skip_assignment: rng.one_in(50),
+            can_skip_assignment: rng.percent_chance(50),
             ..join(&self.member_id)
         })
     }
@@ -85,7 +85,7 @@ impl Model {
     }
 
     fn step(&mut self) {
-        self.world.commits = self.rng.one_in(60);
+        self.world.commits = self.rng.percent_chance(60);
         match self.rng.below(100) {
             0..60 => {
                 let at = self.rng.index(self.clients.len());
@@ -250,7 +250,7 @@ impl Model {
 #[test]
 fn classic_invariants_hold_under_random_faults() {
     for seed in seeds(300) {
-        let _failing = Failing(seed);
+        let _failing = SeedReporter(seed);
         let mut model = Model::new(seed);
         for _ in 0..400 {
             model.step();

@@ -34,7 +34,7 @@ fn codes(answer: &Answer) -> Vec<i16> {
 
 #[test]
 fn offset_is_visible_and_acknowledged_only_after_its_commit() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.commits = false;
     let request = world.ask(standalone(0, 5));
     assert!(world.take(request).is_none());
@@ -48,7 +48,7 @@ fn offset_is_visible_and_acknowledged_only_after_its_commit() {
 
 #[test]
 fn missing_offset_is_fetched_as_minus_one() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.call(standalone(0, 5)).expect("committed");
     let partitions = Some(vec![at("t", 1), at("t", 0), at("u", 0)]);
     let fetch = OffsetFetch { group: G.into(), member_id: None, member_epoch: -1, partitions };
@@ -64,7 +64,7 @@ fn missing_offset_is_fetched_as_minus_one() {
 
 #[test]
 fn members_can_commit_only_in_the_current_generation() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let from =
         |member_id: &str, generation: i32| GroupRequest::OffsetCommit(commit(member_id, generation, 0, 1));
     assert_eq!(code(&world.call(from("nobody", 3))), 22, "no such group");
@@ -87,7 +87,7 @@ fn members_can_commit_only_in_the_current_generation() {
 
 #[test]
 fn offset_commit_keeps_the_session_alive() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, _, generation) = world.pair();
     for offset in 0..4 {
         world.pass(Duration::from_secs(6));
@@ -97,7 +97,7 @@ fn offset_commit_keeps_the_session_alive() {
 
 #[test]
 fn oversized_metadata_fails_only_its_partition() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let mut request = commit("", -1, 0, 1);
     let mut long = request.offsets[0].clone();
     long.topic_partition.partition = 1;
@@ -109,7 +109,7 @@ fn oversized_metadata_fails_only_its_partition() {
 
 #[test]
 fn offsets_of_subscribed_topics_cannot_be_deleted() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     assert_eq!(code(&world.call(delete(&[at("t", 0)]))), 69);
     let (first, second, generation) = world.pair();
     world.call(GroupRequest::OffsetCommit(commit(&first, generation, 0, 1))).expect("committed");
@@ -128,7 +128,7 @@ fn offsets_of_subscribed_topics_cannot_be_deleted() {
 
 #[test]
 fn deleting_a_group_also_deletes_its_pending_offsets() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     assert_eq!(code(&world.call(delete_group())), 69);
     world.call(standalone(0, 5)).expect("committed");
     world.commits = false;
@@ -145,7 +145,7 @@ fn deleting_a_group_also_deletes_its_pending_offsets() {
 
 #[test]
 fn offsets_of_an_empty_group_expire() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.call(standalone(0, 5)).expect("committed");
     world.pass(4 * DAY);
     world.call(standalone(1, 6)).expect("committed");
@@ -158,9 +158,9 @@ fn offsets_of_an_empty_group_expire() {
 
 #[test]
 fn offsets_do_not_expire_while_the_clock_is_untrusted() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     world.call(standalone(0, 5)).expect("committed");
-    world.expiry = Expiry::Held;
+    world.expiry = Expiry::Paused;
     world.pass(400 * DAY);
     assert_eq!(offsets(&mut world), ["t-0=5"]);
     world.expiry = Expiry::Allowed;
@@ -170,7 +170,7 @@ fn offsets_do_not_expire_while_the_clock_is_untrusted() {
 
 #[test]
 fn retention_starts_when_the_group_becomes_empty() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let (first, second, generation) = world.pair();
     world.call(GroupRequest::OffsetCommit(commit(&first, generation, 0, 1))).expect("committed");
     world.call(leave(&second)).expect("left");
@@ -194,7 +194,7 @@ fn retention_starts_when_the_group_becomes_empty() {
 
 #[test]
 fn many_offsets_expire_over_several_passes() {
-    let mut world = World::prompt();
+    let mut world = World::without_delay();
     let mut request = commit("", -1, 0, 1);
     request.offsets = (0..2_500)
         .map(|partition| {

@@ -23,7 +23,7 @@ impl Random {
     }
 
     /// Returns true with a probability of `percent` in 100.
-    pub fn one_in(&mut self, percent: u64) -> bool {
+    pub fn percent_chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 }
@@ -37,9 +37,9 @@ pub fn seeds(count: u64) -> std::ops::Range<u64> {
 }
 
 /// A guard that prints the seed if the test panics.
-pub struct Failing(pub u64);
+pub struct SeedReporter(pub u64);
 
-impl Drop for Failing {
+impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("failing seed: run again with RAFTLINE_SEED={}", self.0);

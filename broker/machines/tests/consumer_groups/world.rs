@@ -8,7 +8,7 @@ use raftline_machines::consumer_groups::types::{
     Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch, SyncGroup, Synced,
     TopicPartition,
 };
-use raftline_machines::machine::{Expiry, Machine, StatePart, TopicFacts};
+use raftline_machines::machine::{Expiry, Machine, StatePart, TopicSummary};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::types::RequestId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,7 +32,7 @@ pub struct World {
     pub answers: BTreeMap<RequestId, Answer>,
     pub unanswered: usize,
     /// The topics last reported to the coordinator.
-    pub topics: Option<BTreeMap<String, TopicFacts>>,
+    pub topics: Option<BTreeMap<String, TopicSummary>>,
     next: u64,
 }
 
@@ -59,7 +59,7 @@ impl World {
     }
 
     /// Creates a coordinator with no initial rebalance delay.
-    pub fn prompt() -> Self {
+    pub fn without_delay() -> Self {
         Self::new(GroupsConfig { initial_rebalance_delay: Duration::ZERO, ..GroupsConfig::default() })
     }
 
@@ -74,7 +74,7 @@ impl World {
         let mut outputs = Vec::new();
         self.unanswered += 1;
         self.groups.handle(self.now, id, request, &mut outputs);
-        self.carry_out(outputs);
+        self.perform(outputs);
         id
     }
 
@@ -93,16 +93,16 @@ impl World {
     /// Replaces the cluster's topics. Each is given as name, partition count and id.
     pub fn topics(&mut self, topics: &[(&str, i32, u128)]) {
         let image = |(name, partitions, id): &(&str, i32, u128)| {
-            ((*name).into(), TopicFacts { partitions: *partitions, id: *id })
+            ((*name).into(), TopicSummary { partitions: *partitions, id: *id })
         };
-        let topics: BTreeMap<String, TopicFacts> = topics.iter().map(image).collect();
+        let topics: BTreeMap<String, TopicSummary> = topics.iter().map(image).collect();
         let mut outputs = Vec::new();
         let earlier = self.topics.replace(topics.clone()).unwrap_or_default();
-        let mut changed: BTreeMap<String, Option<TopicFacts>> =
+        let mut changed: BTreeMap<String, Option<TopicSummary>> =
             earlier.into_keys().filter(|name| !topics.contains_key(name)).map(|name| (name, None)).collect();
         changed.extend(topics.into_iter().map(|(name, topic)| (name, Some(topic))));
         self.groups.topics_changed(self.now, changed, &mut outputs);
-        self.carry_out(outputs);
+        self.perform(outputs);
     }
 
     /// Commits the oldest pending record. Returns false if there is none.
@@ -136,7 +136,7 @@ impl World {
         self.uncommitted.clear();
         self.batches.clear();
         let mut outputs = Vec::new();
-        self.groups.refused(self.now, &mut outputs);
+        self.groups.roll_back(self.now, &mut outputs);
         self.take_outputs(outputs);
     }
 
@@ -147,7 +147,7 @@ impl World {
             self.set_clock(deadline.max(self.now.monotonic));
             let mut outputs = Vec::new();
             self.groups.tick(self.now, self.expiry, &mut outputs);
-            self.carry_out(outputs);
+            self.perform(outputs);
             let next = self.groups.next_deadline();
             assert!(next.is_none_or(|next| next > self.now.monotonic), "a tick leaves nothing due");
         }
@@ -161,7 +161,7 @@ impl World {
         self.groups.resign(&mut outputs);
         self.uncommitted.clear();
         self.batches.clear();
-        self.carry_out(outputs);
+        self.perform(outputs);
         let mut groups = Groups::new(self.config.clone());
         for record in &self.log {
             groups.apply(self.now, record, &mut Vec::new());
@@ -196,7 +196,7 @@ impl World {
             self.groups.topics_changed(self.now, all.collect(), &mut outputs);
         }
         self.groups.lead(self.now, &mut outputs);
-        self.carry_out(outputs);
+        self.perform(outputs);
     }
 
     /// Returns the last record of each key, in log order.
@@ -214,7 +214,7 @@ impl World {
         self.now.wall.0 += i64::try_from(passed.as_millis()).expect("a while");
     }
 
-    pub fn carry_out(&mut self, outputs: Vec<GroupOutput>) {
+    pub fn perform(&mut self, outputs: Vec<GroupOutput>) {
         self.take_outputs(outputs);
         if self.refuses && !self.uncommitted.is_empty() {
             self.refuse();

@@ -5,8 +5,8 @@ use raftline_identity::{FILE_NAME, Identity, IdentityError};
 use std::sync::Arc;
 
 /// Updates the marker whenever the record count has changed, for as long as the process runs.
-pub(super) async fn keep(identity: Arc<Identity>) {
-    let mut looks = tokio::time::interval(limits::RECORDED_NOTE_INTERVAL);
+pub(super) async fn keep_updated(identity: Arc<Identity>) {
+    let mut looks = tokio::time::interval(limits::ROLLBACK_MARKER_INTERVAL);
     let mut noted = None;
     loop {
         looks.tick().await;
@@ -15,7 +15,7 @@ pub(super) async fn keep(identity: Arc<Identity>) {
             continue;
         }
         let own = Arc::clone(&identity);
-        let written = tokio::task::spawn_blocking(move || own.witness()).await;
+        let written = tokio::task::spawn_blocking(move || own.write_rollback_marker()).await;
         match written {
             Ok(Ok(())) => noted = Some(recorded),
             Ok(Err(error)) => tracing::debug!(%error, "failed to write the rollback marker"),
@@ -26,7 +26,7 @@ pub(super) async fn keep(identity: Arc<Identity>) {
 
 /// Returns when the identity file has disappeared. The directory was then emptied or moved, and further writes would be
 /// lost when the process exits.
-pub(super) async fn until_gone(identity: &Identity) -> IdentityError {
+pub(super) async fn wait_for_identity_loss(identity: &Identity) -> IdentityError {
     let mut looks = tokio::time::interval(limits::LISTING_INTERVAL);
     loop {
         looks.tick().await;

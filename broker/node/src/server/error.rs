@@ -50,7 +50,7 @@ pub enum ServeError {
     Signals(std::io::Error),
     /// This node's metadata replica cannot be read.
     #[error("this node's copy of the cluster's metadata (group 0) cannot be used: {reason}")]
-    Coordinator { reason: String },
+    Metadata { reason: String },
     /// The data directory is a copy, which this token would adopt.
     #[error("{reason}: start with --adopt-copy-token {token}")]
     Copy { reason: String, token: String },
@@ -68,7 +68,7 @@ pub enum ServeError {
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.
     #[error("refused by the cluster: {0}")]
-    Unwanted(String),
+    Rejected(String),
     /// A listener failed, or a file in the data directory could not be written.
     #[error("{action}: {error}")]
     Io {

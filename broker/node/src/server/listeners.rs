@@ -24,7 +24,7 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    pub(super) fn told(&self) -> Ready {
+    pub(super) fn advertised_addresses(&self) -> Ready {
         let kafka = self.kafka.iter().map(|one| (one.name.clone(), one.advertised.clone())).collect();
         let http = self.http.as_ref().map(|(_, advertised)| advertised.clone());
         Ready { grpc: self.advertised.clone(), kafka, http }

@@ -6,7 +6,7 @@ use raftline_config::Config;
 use raftline_engine::EngineError;
 use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_identity as identity;
-use raftline_identity::{Copies, Identity, IdentityError};
+use raftline_identity::{CopyPolicy, Identity, IdentityError};
 use raftline_peer::forwarding::runs_first_release;
 use std::path::Path;
 use tokio::task::JoinSet;
@@ -31,30 +31,30 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
 }
 
 /// Decides from `--adopt-copy` and `--adopt-copy-token` whether this start accepts a copied directory.
-pub(super) fn copy_policy(config: &Config) -> Copies {
-    if config.copies == Copies::Taken {
+pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
+    if config.copies == CopyPolicy::Adopted {
         tracing::warn!(
             "--adopt-copy disables the check for outdated copies of the data directory, which can lose acknowledged records. Remove it \
              after this start, or use --adopt-copy-token, which works only once"
         );
-        return Copies::Taken;
+        return CopyPolicy::Adopted;
     }
     match &config.copy_token {
-        Some(token) if *token == identity::copy_token(&config.data_dir) => Copies::Taken,
+        Some(token) if *token == identity::copy_token(&config.data_dir) => CopyPolicy::Adopted,
         Some(_) => {
             tracing::info!(
                 "--adopt-copy-token does not match this data directory, or was already used, and has no effect"
             );
-            Copies::Refused
+            CopyPolicy::Refused
         }
-        None => Copies::Refused,
+        None => CopyPolicy::Refused,
     }
 }
 
 /// Adds the token to an error that adopting the copy would resolve.
 pub(super) fn with_copy_token(error: ServeError, data_dir: &Path) -> ServeError {
     match error {
-        ServeError::Identity(IdentityError::Copied { .. } | IdentityError::WrittenOver { .. })
+        ServeError::Identity(IdentityError::Copied { .. } | IdentityError::Overwritten { .. })
         | ServeError::Resharding(ShardDirsError::Copied { .. })
         | ServeError::Engine(EngineError::ShardDirs(ShardDirsError::Copied { .. })) => {
             ServeError::Copy { reason: error.to_string(), token: identity::copy_token(data_dir) }

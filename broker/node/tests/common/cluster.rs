@@ -1,6 +1,6 @@
 //! A test cluster of three brokers in one process, over real sockets.
 
-use super::{Client, Running, configured};
+use super::{Client, RunningBroker, configured};
 use raftline_broker::config::Config;
 use raftline_broker::free_addresses::free_addresses;
 use std::path::{Path, PathBuf};
@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 pub struct Cluster {
     pub addresses: Vec<String>,
     pub directories: Vec<PathBuf>,
-    pub nodes: Vec<Option<Running>>,
+    pub nodes: Vec<Option<RunningBroker>>,
     /// Extra command-line arguments for every broker.
-    pub more: &'static [&'static str],
+    pub extra_args: &'static [&'static str],
 }
 
 impl Cluster {
@@ -21,8 +21,12 @@ impl Cluster {
 
     pub async fn start_with(directory: &Path, more: &'static [&'static str]) -> Self {
         let directories = (1..=3).map(|node| directory.join(format!("n{node}"))).collect();
-        let mut cluster =
-            Self { addresses: free_addresses(3).unwrap(), directories, nodes: vec![None, None, None], more };
+        let mut cluster = Self {
+            addresses: free_addresses(3).unwrap(),
+            directories,
+            nodes: vec![None, None, None],
+            extra_args: more,
+        };
         for node in 1..=3 {
             cluster.start_node(node).await;
         }
@@ -30,7 +34,7 @@ impl Cluster {
     }
 
     pub async fn start_node(&mut self, node: usize) {
-        self.nodes[node - 1] = Some(Running::start(self.config(node)).await);
+        self.nodes[node - 1] = Some(RunningBroker::start(self.config(node)).await);
     }
 
     /// Builds a broker's configuration.
@@ -43,7 +47,7 @@ impl Cluster {
             .collect();
         let id = node.to_string();
         let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-        args.extend(self.more);
+        args.extend(self.extra_args);
         args.extend(["--data-dir", self.directories[node - 1].to_str().unwrap()]);
         args.extend(peers.iter().map(String::as_str));
         configured(&args)

@@ -7,17 +7,17 @@ use tokio::net::TcpStream;
 
 /// A client for the HTTP listener at this address.
 #[derive(Clone, Debug)]
-pub struct Door(pub String);
+pub struct HttpClient(pub String);
 
 /// An HTTP response. The headers are in lower case.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     pub headers: String,
     pub body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
@@ -28,7 +28,7 @@ impl Answer {
     }
 }
 
-impl Door {
+impl HttpClient {
     /// Sends raw bytes, and reads until the connection is closed.
     pub async fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(&self.0).await.unwrap();
@@ -39,7 +39,7 @@ impl Door {
         String::from_utf8_lossy(&answer).into_owned()
     }
 
-    pub async fn ask(&self, method: &str, path: impl Display, body: &str) -> Answer {
+    pub async fn ask(&self, method: &str, path: impl Display, body: &str) -> HttpResponse {
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             self.0,
@@ -48,15 +48,15 @@ impl Door {
         let answer = self.raw(request.as_bytes()).await;
         let (headers, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {answer}"));
         let status = headers.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap();
-        Answer { status, headers: headers.to_lowercase(), body: body.to_owned() }
+        HttpResponse { status, headers: headers.to_lowercase(), body: body.to_owned() }
     }
 
-    pub async fn get(&self, path: impl Display) -> Answer {
+    pub async fn get(&self, path: impl Display) -> HttpResponse {
         self.ask("GET", path, "").await
     }
 
     /// Posts a schema.
-    pub async fn send(&self, path: impl Display, schema: &Value) -> Answer {
+    pub async fn send(&self, path: impl Display, schema: &Value) -> HttpResponse {
         self.ask("POST", path, &schema.to_string()).await
     }
 }

@@ -28,16 +28,16 @@ use tonic::transport::{Channel, Endpoint};
 pub const ANY: &str = "127.0.0.1:0";
 
 /// The timeout for every wait. Nothing in these tests takes long, so reaching it is a failure.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub type Client = BrokerClient<Channel>;
 
 /// A broker that runs in this process.
-pub struct Running {
+pub struct RunningBroker {
     pub address: String,
     pub client: Client,
     /// A client of the HTTP listener, if the broker has one.
-    pub http: Option<http::Door>,
+    pub http: Option<http::HttpClient>,
     pub stop: Stop,
     serving: JoinHandle<Result<(), ServeError>>,
 }
@@ -52,21 +52,21 @@ pub fn configured(args: &[&str]) -> Config {
 }
 
 /// Starts a single broker on ephemeral ports.
-pub async fn lone(directory: &Path, more: &[&str]) -> Running {
+pub async fn start_single_broker(directory: &Path, more: &[&str]) -> RunningBroker {
     let data_dir = directory.to_str().unwrap();
     let own = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
     let args = [&own, more].concat();
-    Running::start(configured(&args)).await
+    RunningBroker::start(configured(&args)).await
 }
 
-impl Running {
+impl RunningBroker {
     /// Starts a broker and waits until it listens.
     pub async fn start(config: Config) -> Self {
-        Self::start_behind(Arc::new(OpenGate), config).await
+        Self::start_with_gate(Arc::new(OpenGate), config).await
     }
 
     /// Like `start`, with a custom gate that sees every request.
-    pub async fn start_behind(gate: Arc<dyn Gate>, config: Config) -> Self {
+    pub async fn start_with_gate(gate: Arc<dyn Gate>, config: Config) -> Self {
         let address_file = config.data_dir.join(ADDRESS_FILE);
         let http_file = config.data_dir.join(HTTP_ADDRESS_FILE);
         let stop = Stop::default();
@@ -80,24 +80,25 @@ impl Running {
             }
         };
         let address = tokio::select! {
-            address = tokio::time::timeout(PATIENCE, listening) => address.expect("the broker starts"),
+            address = tokio::time::timeout(TEST_TIMEOUT, listening) => address.expect("the broker starts"),
             ended = &mut serving => panic!("the broker ended: {ended:?}"),
         };
         let client = connect(&address).await;
-        let http =
-            std::fs::read_to_string(http_file).ok().map(|address| http::Door(address.trim().to_owned()));
+        let http = std::fs::read_to_string(http_file)
+            .ok()
+            .map(|address| http::HttpClient(address.trim().to_owned()));
         Self { address, client, http, stop, serving }
     }
 
     /// Waits until the broker exits by itself.
     pub async fn ended(self) -> Result<(), ServeError> {
-        tokio::time::timeout(PATIENCE, self.serving).await.expect("the broker ends").unwrap()
+        tokio::time::timeout(TEST_TIMEOUT, self.serving).await.expect("the broker ends").unwrap()
     }
 
     /// Stops the broker gracefully.
     pub async fn stop(self) -> Result<(), ServeError> {
-        self.stop.in_order.cancel();
-        tokio::time::timeout(PATIENCE, self.serving).await.expect("the broker stops").unwrap()
+        self.stop.graceful.cancel();
+        tokio::time::timeout(TEST_TIMEOUT, self.serving).await.expect("the broker stops").unwrap()
     }
 }
 
@@ -139,7 +140,7 @@ pub async fn leaders(client: &mut Client, topic: &str) -> Vec<u32> {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, known).await.expect("every partition gets a leader")
+    tokio::time::timeout(TEST_TIMEOUT, known).await.expect("every partition gets a leader")
 }
 
 /// Builds a batch of these values, with timestamps one millisecond apart from `timestamp`.
@@ -171,12 +172,12 @@ pub fn values(reply: &api::FetchReply) -> Vec<String> {
 }
 
 /// The client side of a produce stream.
-pub struct Producing {
+pub struct ProduceStream {
     pub requests: mpsc::Sender<ProduceRequest>,
     pub replies: tonic::Streaming<ProduceReply>,
 }
 
-impl Producing {
+impl ProduceStream {
     pub async fn open(client: &mut Client) -> Self {
         let (requests, outgoing) = mpsc::channel(64);
         let replies = client.produce(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
@@ -190,7 +191,7 @@ impl Producing {
     }
 
     pub async fn reply(&mut self) -> ProduceReply {
-        let reply = tokio::time::timeout(PATIENCE, self.replies.message()).await.expect("a reply comes");
+        let reply = tokio::time::timeout(TEST_TIMEOUT, self.replies.message()).await.expect("a reply comes");
         reply.unwrap().expect("the stream is open")
     }
 
@@ -204,7 +205,7 @@ impl Producing {
     }
 
     /// Sends one batch, and returns the error that it is expected to cause.
-    pub async fn refusal(&mut self, request: ProduceRequest) -> api::Error {
+    pub async fn produce_error(&mut self, request: ProduceRequest) -> api::Error {
         self.requests.send(request).await.unwrap();
         match self.reply().await.result.unwrap() {
             api::produce_reply::Result::Produced(produced) => panic!("taken: {produced:?}"),

@@ -1,6 +1,6 @@
 //! The ACL APIs on a broker without an authorizer.
 
-use crate::client::{Lone, text};
+use crate::client::{SingleBroker, text};
 use crate::every_version::served;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -15,7 +15,7 @@ const ALLOW: i8 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acl_apis_return_security_disabled() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     let mut tried = 0;
     for version in served(&mut connection, ApiKey::DescribeAcls).await {

@@ -1,6 +1,6 @@
 //! The requests that Kafka's admin tools and UIs send about the cluster and its brokers.
 
-use crate::client::{Connection, Lone, name, text};
+use crate::client::{Connection, SingleBroker, name, text};
 use crate::common::create;
 use crate::every_version::served;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -26,7 +26,7 @@ async fn configs(connection: &mut Connection, kind: i8, resource: &str) -> BTree
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn describe_quorum_reports_the_metadata_group() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let request = |topic| {
         let topic =
@@ -57,7 +57,7 @@ async fn describe_quorum_reports_the_metadata_group() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn list_config_resources_names_topics_and_brokers() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let mut list = async |version, types: &[i8]| {
         let request = ListConfigResourcesRequest::default().with_resource_types(types.to_vec());
@@ -86,7 +86,7 @@ async fn broker_options_are_reported_under_kafkas_names() {
         ("default-max-message-bytes", "message.max.bytes", "5000"),
     ];
     let flags = options.map(|(flag, _, value)| format!("--{flag}={value}"));
-    let mut lone = Lone::with_flags(&flags.each_ref().map(String::as_str)).await;
+    let mut lone = SingleBroker::with_flags(&flags.each_ref().map(String::as_str)).await;
     create(&mut lone.broker.client, "t", 1, &[("retention.bytes", "7")]).await;
     let mut connection = lone.connect().await;
     let broker = configs(&mut connection, BROKER, "1").await;

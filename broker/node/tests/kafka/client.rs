@@ -1,7 +1,7 @@
 //! A low-level Kafka test client. It sends raw frames, or messages that the `kafka-protocol` crate encodes and decodes.
 #![allow(dead_code, reason = "every test takes what it needs")]
 
-use crate::common::{PATIENCE, Running, configured};
+use crate::common::{RunningBroker, TEST_TIMEOUT, configured};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -24,21 +24,21 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 /// A single broker with a Kafka listener.
-pub struct Lone {
-    pub broker: Running,
+pub struct SingleBroker {
+    pub broker: RunningBroker,
     /// The address of the Kafka listener.
     pub kafka: String,
     pub directory: tempfile::TempDir,
 }
 
-impl Lone {
+impl SingleBroker {
     pub async fn start() -> Self {
         Self::with_flags(&[]).await
     }
 
     pub async fn with_flags(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let broker = crate::common::lone(directory.path(), flags).await;
+        let broker = crate::common::start_single_broker(directory.path(), flags).await;
         let kafka = kafka_address(directory.path());
         Self { broker, kafka, directory }
     }
@@ -64,7 +64,7 @@ impl Lone {
         let data_dir = self.directory.path().to_str().unwrap();
         let addresses = ["--grpc", "127.0.0.1:0", "--kafka", "127.0.0.1:0"];
         let args = [&["--dev", "--data-dir", data_dir, "--http", "127.0.0.1:0"], &addresses[..]].concat();
-        let mut broker = Running::start(configured(&args)).await;
+        let mut broker = RunningBroker::start(configured(&args)).await;
         crate::common::leaders(&mut broker.client, topic).await;
         let kafka = kafka_address(self.directory.path());
         Self { broker, kafka, directory: self.directory }
@@ -114,7 +114,7 @@ impl Connection {
             self.stream.read_exact(&mut frame).await.ok()?;
             Some(Bytes::from(frame))
         };
-        timeout(PATIENCE, read).await.expect("an answer or the end comes in time")
+        timeout(TEST_TIMEOUT, read).await.expect("an answer or the end comes in time")
     }
 
     /// Returns true if no data arrives within `time`.

@@ -1,7 +1,7 @@
 //! Validation of compressed batches on the Kafka and gRPC APIs, and the limits on its cost.
 
-use crate::client::{Lone, only_produced, produce};
-use crate::common::{Producing, create};
+use crate::client::{SingleBroker, only_produced, produce};
+use crate::common::{ProduceStream, create};
 use bytes::Bytes;
 use raftline_kafka::error::ErrorCode;
 use raftline_proto::api;
@@ -67,12 +67,13 @@ fn malformed_batches() -> Vec<(String, Bytes)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn malformed_compressed_batches_are_rejected_on_both_apis() {
-    let mut lone = Lone::with_topic("t", 1).await;
-    let (mut kafka, mut grpc) = (lone.connect().await, Producing::open(&mut lone.broker.client).await);
+    let mut lone = SingleBroker::with_topic("t", 1).await;
+    let (mut kafka, mut grpc) = (lone.connect().await, ProduceStream::open(&mut lone.broker.client).await);
     for (case, batch) in malformed_batches() {
         let answer = kafka.produce(7, "t", 0, batch.clone()).await;
         assert_eq!(answer.error_code, ErrorCode::InvalidRecord.code(), "{case}");
-        let error = grpc.refusal(api::ProduceRequest { topic: "t".into(), batch, ..<_>::default() }).await;
+        let error =
+            grpc.produce_error(api::ProduceRequest { topic: "t".into(), batch, ..<_>::default() }).await;
         assert_eq!(error.code(), api::ErrorCode::InvalidBatch, "{case}");
     }
     assert_eq!(kafka.produce(7, "t", 0, zeros(Codec::Gzip, 1, 200)).await.base_offset, 0);
@@ -82,7 +83,7 @@ async fn malformed_compressed_batches_are_rejected_on_both_apis() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compressed_validation_can_be_disabled_except_on_compacted_topics() {
-    let mut lone = Lone::start().await;
+    let mut lone = SingleBroker::start().await;
     let trusting = ("raftline.validate.compressed", "false");
     create(&mut lone.broker.client, "trusting", 1, &[trusting]).await;
     create(&mut lone.broker.client, "compacted", 1, &[trusting, ("cleanup.policy", "compact")]).await;
@@ -100,7 +101,7 @@ async fn compressed_validation_can_be_disabled_except_on_compacted_topics() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_request_decompresses_a_bounded_amount() {
-    let mut lone = Lone::start().await;
+    let mut lone = SingleBroker::start().await;
     create(&mut lone.broker.client, "t", 10, &[("cleanup.policy", "compact")]).await;
     let mut kafka = lone.connect().await;
     let mut errors = async |partitions: Vec<i32>| {
@@ -122,10 +123,10 @@ async fn one_request_decompresses_a_bounded_amount() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_batches_keep_their_order_wherever_they_are_validated() {
-    let mut lone = Lone::with_topic("t", 2).await;
+    let mut lone = SingleBroker::with_topic("t", 2).await;
     let batches = [zeros(Codec::Zstd, 1, 4 << 20), zeros(Codec::None, 1, 10), zeros(Codec::Lz4, 1, 200)];
     let batches = || (0..12).zip(batches.iter().cycle().cloned());
-    let (mut kafka, mut grpc) = (lone.connect().await, Producing::open(&mut lone.broker.client).await);
+    let (mut kafka, mut grpc) = (lone.connect().await, ProduceStream::open(&mut lone.broker.client).await);
     let mut sent = Vec::new();
     for (number, batch) in batches() {
         sent.push(kafka.send(9, &produce(-1, "t", 0, batch.clone())).await);

@@ -1,7 +1,7 @@
 //! Kafka connections: the order of responses, and the invalid input that closes a connection without affecting others.
 
-use crate::client::{Connection, Lone, fetch, frame, name, produce, sized};
-use crate::common::{PATIENCE, batch, create};
+use crate::client::{Connection, SingleBroker, fetch, frame, name, produce, sized};
+use crate::common::{TEST_TIMEOUT, batch, create};
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -13,10 +13,10 @@ use raftline_kafka::limits::{FRAME_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use std::time::Duration;
 
 /// A well-behaved connection, used to check that the broker still works.
-struct Other(Connection);
+struct HealthyConnection(Connection);
 
-impl Other {
-    async fn open(lone: &Lone) -> Self {
+impl HealthyConnection {
+    async fn open(lone: &SingleBroker) -> Self {
         Self(lone.connect().await)
     }
 
@@ -30,7 +30,7 @@ impl Other {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_are_in_request_order() {
-    let lone = Lone::with_topic("t", 2).await;
+    let lone = SingleBroker::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let metadata = MetadataRequest::default().with_topics(None);
     let mut numbers = Vec::new();
@@ -66,7 +66,7 @@ async fn responses_are_in_request_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_produces_can_be_pipelined() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let mut numbers = Vec::new();
     for _ in 0..200 {
@@ -81,7 +81,7 @@ async fn many_produces_can_be_pipelined() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_may_arrive_byte_by_byte() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     for byte in frame(0, 7, &ApiVersionsRequest::default()) {
         connection.send_bytes(&[byte]).await;
@@ -93,8 +93,8 @@ async fn request_may_arrive_byte_by_byte() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsupported_api_or_version_closes_the_connection() {
-    let lone = Lone::with_topic("t", 1).await;
-    let mut other = Other::open(&lone).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut other = HealthyConnection::open(&lone).await;
     // Unknown APIs, an inter-broker API, and supported APIs in versions that are too new or too old.
     for (key, version) in [(999, 0), (-1, 0), (4, 0), (3, 14), (3, -1), (0, 2), (0, 14), (1, 3), (1, 19)] {
         let mut connection = lone.connect().await;
@@ -113,8 +113,8 @@ async fn unsupported_api_or_version_closes_the_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_frame_size_closes_the_connection() {
-    let lone = Lone::with_topic("t", 1).await;
-    let mut other = Other::open(&lone).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut other = HealthyConnection::open(&lone).await;
     let too_large = i32::try_from(FRAME_BYTES_MAX).unwrap() + 1;
     for size in [-1, i32::MIN, too_large, i32::MAX, i32::from_be_bytes(*b"GET ")] {
         let mut connection = lone.connect().await;
@@ -128,8 +128,8 @@ async fn invalid_frame_size_closes_the_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn truncated_request_closes_the_connection() {
-    let lone = Lone::with_topic("t", 1).await;
-    let mut other = Other::open(&lone).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut other = HealthyConnection::open(&lone).await;
     let metadata = frame(9, 7, &MetadataRequest::default().with_topics(None));
     let list = frame(1, 7, &ListOffsetsRequest::default());
     let shorter = sized(&metadata[4..metadata.len() - 1]);
@@ -145,7 +145,7 @@ async fn truncated_request_closes_the_connection() {
 /// librdkafka 2.16 sends such trailing bytes when it asks for all topics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trailing_bytes_in_a_frame_are_ignored() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let metadata = frame(13, 7, &MetadataRequest::default().with_topics(None));
     connection.send_bytes(&sized(&[&metadata[4..], &[1, 0, 0]].concat())).await;
@@ -155,8 +155,8 @@ async fn trailing_bytes_in_a_frame_are_ignored() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn absurd_counts_and_lengths_close_the_connection() {
-    let lone = Lone::with_topic("t", 1).await;
-    let mut other = Other::open(&lone).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut other = HealthyConnection::open(&lone).await;
     let header = |key: i16, version: i16| {
         let mut request = BytesMut::new();
         request.put_i16(key);
@@ -207,8 +207,8 @@ async fn absurd_counts_and_lengths_close_the_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_partial_frames_do_not_block_other_clients() {
-    let lone = Lone::with_topic("t", 1).await;
-    let mut other = Other::open(&lone).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut other = HealthyConnection::open(&lone).await;
     let request = frame(9, 1, &produce(-1, "t", 0, batch(0, &["never"])));
     let mut silent = Vec::new();
     for bytes in [1, 4, 5, request.len() / 2, request.len() - 1] {
@@ -240,8 +240,8 @@ async fn stalled_partial_frames_do_not_block_other_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disconnects_during_long_polls_do_not_affect_other_clients() {
-    let lone = Lone::with_topic("t", 1).await;
-    let mut other = Other::open(&lone).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut other = HealthyConnection::open(&lone).await;
     for _ in 0..50 {
         let mut connection = lone.connect().await;
         connection.send(11, &fetch("t", &[(0, 0, i32::MAX)]).with_max_wait_ms(600_000)).await;
@@ -253,7 +253,7 @@ async fn disconnects_during_long_polls_do_not_affect_other_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn multi_topic_change_completes_after_its_client_disconnects() {
-    let mut lone = Lone::start().await;
+    let mut lone = SingleBroker::start().await;
     let topics: Vec<String> = (0..8).map(|nth| format!("t{nth}")).collect();
     for topic in &topics {
         create(&mut lone.broker.client, topic, 1, &[]).await;
@@ -272,7 +272,7 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
         let all = MetadataRequest::default().with_topics(None);
         while !connection.ask(9, &all).await.topics.is_empty() {}
     };
-    tokio::time::timeout(PATIENCE, all_gone).await.expect("every topic of the request is deleted");
+    tokio::time::timeout(TEST_TIMEOUT, all_gone).await.expect("every topic of the request is deleted");
 
     // The same applies to topics that a Metadata request auto-creates.
     let wanted = topics.iter().map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
@@ -284,13 +284,13 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
         let all = MetadataRequest::default().with_topics(None);
         while connection.ask(9, &all).await.topics.len() < topics.len() {}
     };
-    tokio::time::timeout(PATIENCE, all_there).await.expect("every topic of the request is created");
+    tokio::time::timeout(TEST_TIMEOUT, all_there).await.expect("every topic of the request is created");
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_do_not_read_responses_do_not_hold_the_produce_budget() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let (mut other, large) = (lone.connect().await, batch(0, &[&"x".repeat(1_000_000)]));
     for _ in 0..16 {
         other.produce(9, "t", 0, large.clone()).await;

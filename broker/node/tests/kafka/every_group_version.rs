@@ -1,8 +1,8 @@
 //! The consumer group APIs in every version. Each round uses its own group, whose only member joins, commits and leaves
 //! with that round's versions.
 
-use crate::client::{Connection, Lone, name, text};
-use crate::common::{PATIENCE, create};
+use crate::client::{Connection, SingleBroker, name, text};
+use crate::common::{TEST_TIMEOUT, create};
 use crate::every_version::served;
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -64,11 +64,11 @@ impl Member {
                 }
             }
         };
-        timeout(PATIENCE, found).await.expect("the group gets a coordinator");
+        timeout(TEST_TIMEOUT, found).await.expect("the group gets a coordinator");
     }
 
     /// Retries a request until the coordinator is available and has loaded its log.
-    async fn patiently<R: Request>(
+    async fn ask_until_available<R: Request>(
         &mut self,
         version: i16,
         request: &R,
@@ -82,7 +82,7 @@ impl Member {
                 }
             }
         };
-        timeout(PATIENCE, answered).await.expect("the coordinator becomes available")
+        timeout(TEST_TIMEOUT, answered).await.expect("the coordinator becomes available")
     }
 
     async fn join(&mut self) {
@@ -98,7 +98,7 @@ impl Member {
         if version >= 1 {
             request = request.with_rebalance_timeout_ms(10_000);
         }
-        let mut answer = self.patiently(version, &request, |answer| answer.error_code).await;
+        let mut answer = self.ask_until_available(version, &request, |answer| answer.error_code).await;
         if version >= 4 {
             assert_eq!(answer.error_code, 79, "version {version}: first a member's id is given");
             assert!(!answer.member_id.is_empty());
@@ -228,7 +228,7 @@ impl Member {
             .with_include_authorized_operations(version >= 3);
         // The unknown group belongs to another partition of the internal topic, whose coordinator may still be
         // starting.
-        let answer = self.patiently(version, &request, |answer| answer.groups[1].error_code).await;
+        let answer = self.ask_until_available(version, &request, |answer| answer.groups[1].error_code).await;
         let found = &answer.groups[0];
         assert_eq!(
             (found.error_code, &*found.group_state, found.members.len()),
@@ -244,7 +244,9 @@ impl Member {
 
     async fn listed(&mut self) -> bool {
         let version = self.version(ApiKey::ListGroups).await;
-        let answer = self.patiently(version, &ListGroupsRequest::default(), |answer| answer.error_code).await;
+        let answer = self
+            .ask_until_available(version, &ListGroupsRequest::default(), |answer| answer.error_code)
+            .await;
         assert_eq!(answer.error_code, 0, "version {version}");
         let found = answer.groups.iter().find(|found| found.group_id == self.group);
         assert!(found.is_none_or(|found| version < 4 || !found.group_state.is_empty()));
@@ -278,7 +280,7 @@ impl Member {
         let version = self.version(ApiKey::DeleteGroups).await;
         let names = vec![self.group.clone(), GroupId(text("unknown"))];
         let request = DeleteGroupsRequest::default().with_groups_names(names);
-        let answer = self.patiently(version, &request, |answer| answer.results[1].error_code).await;
+        let answer = self.ask_until_available(version, &request, |answer| answer.results[1].error_code).await;
         let codes: Vec<_> = answer.results.iter().map(|result| result.error_code).collect();
         assert!(matches!(codes[..], [0 | 69, 69]), "version {version}: {codes:?}");
     }
@@ -286,7 +288,7 @@ impl Member {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn classic_group_apis_work_in_every_version() {
-    let lone = Lone::with_topic("t", 2).await;
+    let lone = SingleBroker::with_topic("t", 2).await;
     for round in 0..=9 {
         let group = GroupId(text(&format!("round-{round}")));
         let mut member = Member::of(lone.connect().await, group, round);
@@ -308,7 +310,7 @@ async fn classic_group_apis_work_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumer_protocol_apis_work_in_every_version() {
-    let lone = Lone::with_topic("t", 2).await;
+    let lone = SingleBroker::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::ConsumerGroupHeartbeat).await {
         let group = GroupId(text(&format!("new-{version}")));
@@ -322,7 +324,7 @@ async fn consumer_protocol_apis_work_in_every_version() {
             .with_rebalance_timeout_ms(10_000)
             .with_subscribed_topic_names(Some(vec![name("t")]))
             .with_topic_partitions(Some(Vec::new()));
-        let answer = member.patiently(version, &request, |answer| answer.error_code).await;
+        let answer = member.ask_until_available(version, &request, |answer| answer.error_code).await;
         assert_eq!(answer.error_code, 0, "version {version}: {:?}", answer.error_message);
         let member_id = answer.member_id.clone().unwrap();
         let assigned = answer.assignment.unwrap();
@@ -331,7 +333,8 @@ async fn consumer_protocol_apis_work_in_every_version() {
         for described in served(&mut connection, ApiKey::ConsumerGroupDescribe).await {
             let request = ConsumerGroupDescribeRequest::default()
                 .with_group_ids(vec![group.clone(), GroupId(text("unknown"))]);
-            let answer = member.patiently(described, &request, |answer| answer.groups[1].error_code).await;
+            let answer =
+                member.ask_until_available(described, &request, |answer| answer.groups[1].error_code).await;
             let found = &answer.groups[0];
             assert_eq!((found.error_code, found.members.len()), (0, 1), "version {described}");
             assert_eq!(found.members[0].member_id, member_id);
@@ -349,7 +352,7 @@ async fn consumer_protocol_apis_work_in_every_version() {
 /// KIP-1251: a member commits with the epoch that it knows, although a heartbeat has advanced the epoch since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
-    let mut lone = Lone::with_topic("t", 2).await;
+    let mut lone = SingleBroker::with_topic("t", 2).await;
     let group = GroupId(text("crossing"));
     let mut member = Member::of(lone.connect().await, group.clone(), 1);
     member.find_coordinator().await;
@@ -363,12 +366,13 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
         .with_rebalance_timeout_ms(10_000)
         .with_subscribed_topic_names(Some(vec![name("t"), name("u")]))
         .with_topic_partitions(Some(Vec::new()));
-    let answer = member.patiently(1, &joining, |answer| answer.error_code).await;
+    let answer = member.ask_until_available(1, &joining, |answer| answer.error_code).await;
     assert_eq!((answer.error_code, answer.member_epoch), (0, 1));
     create(&mut lone.broker.client, "u", 1, &[]).await;
-    let moved =
-        async { while member.patiently(1, &beat(1), |answer| answer.error_code).await.member_epoch == 1 {} };
-    timeout(PATIENCE, moved).await.expect("the new topic advances the epoch");
+    let moved = async {
+        while member.ask_until_available(1, &beat(1), |answer| answer.error_code).await.member_epoch == 1 {}
+    };
+    timeout(TEST_TIMEOUT, moved).await.expect("the new topic advances the epoch");
     member.id = text("AAAAAAAAAAAAAAAAAAAAAQ");
     let one = OffsetCommitRequestPartition::default().with_partition_index(0).with_committed_offset(7);
     // Each case is the topics, the commit's epoch and the expected code. The member had `t` in epoch 1, and got `u` in

@@ -2,8 +2,8 @@
 //! without trailing bytes and has the expected content.
 
 use crate::client::{
-    Connection, Lone, batches, fetch, fetch_by_id, name, only_fetched, only_produced, produce, produce_by_id,
-    text,
+    Connection, SingleBroker, batches, fetch, fetch_by_id, name, only_fetched, only_produced, produce,
+    produce_by_id, text,
 };
 use crate::common::batch;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -36,7 +36,7 @@ pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_advertised_api_is_tested() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
     let tried =
@@ -57,7 +57,7 @@ async fn every_advertised_api_is_tested() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn api_versions_works_in_every_version() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     // The crate cannot encode version 5, which `handshake.rs` sends by hand.
     for version in served(&mut connection, ApiKey::ApiVersions).await.filter(|version| *version != 5) {
@@ -75,7 +75,7 @@ async fn api_versions_works_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_works_in_every_version() {
-    let lone = Lone::with_topic("t", 2).await;
+    let lone = SingleBroker::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::Metadata).await {
         let check = |answer: &MetadataResponse| {
@@ -142,7 +142,7 @@ async fn metadata_works_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn produce_and_fetch_work_in_every_version() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let (id, unknown_id) = (connection.topic_id("t").await, Uuid::from_u128(7));
     let mut end = 0;
@@ -197,7 +197,7 @@ async fn produce_and_fetch_work_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn list_offsets_works_in_every_version() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(1_000, &["a", "b", "c"])).await;
     // Each query is the first version that supports it, the requested timestamp, and the expected offset and timestamp.
@@ -236,7 +236,7 @@ async fn list_offsets_works_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offset_for_leader_epoch_works_in_every_version() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(1_000, &["a", "b", "c"])).await;
     let metadata = connection.ask(9, &MetadataRequest::default().with_topics(None)).await;
@@ -267,7 +267,7 @@ async fn offset_for_leader_epoch_works_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn init_producer_id_works_in_every_version() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     let mut ids = Vec::new();
     for version in served(&mut connection, ApiKey::InitProducerId).await {
@@ -286,7 +286,7 @@ async fn init_producer_id_works_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn create_and_delete_topics_work_in_every_version() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     let deletes = served(&mut connection, ApiKey::DeleteTopics).await;
     let creates = served(&mut connection, ApiKey::CreateTopics).await;
@@ -356,7 +356,7 @@ async fn create_and_delete_topics_work_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn create_partitions_works_in_every_version() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let mut count = 1;
     for version in served(&mut connection, ApiKey::CreatePartitions).await {
@@ -381,7 +381,7 @@ async fn create_partitions_works_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn config_apis_work_in_every_version() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::AlterConfigs).await {
         let value = format!("{}", 5_000 + version);
@@ -461,7 +461,7 @@ async fn described(connection: &mut Connection, config: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn describe_log_dirs_works_in_every_version() {
-    let lone = Lone::with_topic("t", 2).await;
+    let lone = SingleBroker::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let sizes = |answer: &DescribeLogDirsResponse| -> Vec<(i32, i64)> {
         let topics = answer.results[0].topics.iter().filter(|topic| topic.name == name("t"));
@@ -510,7 +510,7 @@ async fn describe_log_dirs_works_in_every_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn describe_cluster_works_in_every_version() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::DescribeCluster).await {
         let request = DescribeClusterRequest::default();

@@ -1,7 +1,7 @@
 //! ApiVersions at the byte level: the response that a client must parse before it knows the broker's versions (KIP-35,
 //! KIP-511).
 
-use crate::client::{Connection, Lone, sized, text};
+use crate::client::{Connection, SingleBroker, sized, text};
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 
@@ -18,7 +18,7 @@ async fn ask(connection: &mut Connection, version: i16, body: &[u8]) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_supported_version_has_its_own_response_format() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     let mut plain = ask(&mut connection, 0, &[]).await;
     assert_eq!(plain.get_i16(), 0);
@@ -49,7 +49,7 @@ async fn each_supported_version_has_its_own_response_format() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsupported_version_gets_the_supported_range() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     for version in [6, 99, i16::MAX, -1] {
         let answer = ask(&mut connection, version, b"\0\x05test\x041.0\0").await;
@@ -63,7 +63,7 @@ async fn unsupported_version_gets_the_supported_range() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_client_software_name_gets_an_error_and_keeps_the_connection() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     for named in ["", "a client", "-client", "client_"] {
         let request = ApiVersionsRequest::default()
@@ -78,7 +78,7 @@ async fn invalid_client_software_name_gets_an_error_and_keeps_the_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn version_5_detects_a_connection_to_the_wrong_broker() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let own = connection.ask(12, &MetadataRequest::default()).await.cluster_id.unwrap();
     let own = Some(&*own);

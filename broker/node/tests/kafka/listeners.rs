@@ -1,7 +1,7 @@
 //! Multiple listeners: every response that contains broker addresses gives those of the listener that the client used.
 
 use crate::client::{Connection, only_produced, produce, text};
-use crate::common::{PATIENCE, Running, batch, configured, create};
+use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured, create};
 use kafka_protocol::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse, ProduceRequest,
 };
@@ -13,14 +13,14 @@ use tokio::time::timeout;
 
 /// Three brokers with an `inside` listener. Only the first two also have an `outside` listener, which advertises
 /// another host name.
-struct Three {
-    brokers: Vec<Running>,
+struct TwoListenerCluster {
+    brokers: Vec<RunningBroker>,
     directories: Vec<PathBuf>,
 }
 
 const OUTSIDE_ALSO: [usize; 2] = [1, 2];
 
-impl Three {
+impl TwoListenerCluster {
     async fn start(directory: &Path) -> Self {
         let addresses = free_addresses(3).unwrap();
         let peers: Vec<String> =
@@ -38,7 +38,7 @@ impl Three {
                 args.extend(["--kafka", "INSIDE=127.0.0.1:0"]);
             }
             args.extend(peers.iter().map(String::as_str));
-            brokers.push(Running::start(configured(&args)).await);
+            brokers.push(RunningBroker::start(configured(&args)).await);
         }
         Self { brokers, directories }
     }
@@ -67,7 +67,7 @@ async fn metadata(connection: &mut Connection, version: i16) -> MetadataResponse
     connection.ask(version, &MetadataRequest::default().with_topics(None)).await
 }
 
-fn told(answer: &MetadataResponse) -> BTreeSet<String> {
+fn advertised(answer: &MetadataResponse) -> BTreeSet<String> {
     let brokers = answer.brokers.iter();
     brokers.map(|broker| format!("{}={}:{}", broker.node_id.0, &*broker.host, broker.port)).collect()
 }
@@ -75,7 +75,7 @@ fn told(answer: &MetadataResponse) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_gets_the_addresses_of_the_listener_that_it_used() {
     let directory = tempfile::tempdir().unwrap();
-    let three = Three::start(directory.path()).await;
+    let three = TwoListenerCluster::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
     create(&mut client, "t", 1, &[]).await;
     for (node, listener) in [(1, "inside"), (2, "inside"), (3, "inside"), (1, "outside"), (2, "outside")] {
@@ -84,12 +84,12 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
         let complete = async {
             loop {
                 let answer = metadata(&mut connection, 12).await;
-                if told(&answer) == all {
+                if advertised(&answer) == all {
                     return;
                 }
             }
         };
-        timeout(PATIENCE, complete).await.unwrap_or_else(|_| panic!("{node} {listener}: never {all:?}"));
+        timeout(TEST_TIMEOUT, complete).await.unwrap_or_else(|_| panic!("{node} {listener}: never {all:?}"));
         let described = connection.ask(1, &DescribeClusterRequest::default().with_endpoint_type(1)).await;
         let described: BTreeSet<String> = described
             .brokers
@@ -114,9 +114,9 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
                 }
             }
         };
-        timeout(PATIENCE, found).await.expect("a coordinator is found");
+        timeout(TEST_TIMEOUT, found).await.expect("a coordinator is found");
     }
-    only_what_is_reached_leads_outside(&three).await;
+    check_leader_visibility(&three).await;
     for broker in three.brokers {
         broker.stop().await.unwrap();
     }
@@ -124,7 +124,7 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
 
 /// Moves the leadership to the broker without an outside listener and then to one with it, and checks the responses on
 /// both listeners.
-async fn only_what_is_reached_leads_outside(three: &Three) {
+async fn check_leader_visibility(three: &TwoListenerCluster) {
     for to in [3_usize, 1] {
         lead(three, to).await;
         for (node, listener) in [(2, "inside"), (2, "outside")] {
@@ -157,7 +157,7 @@ async fn only_what_is_reached_leads_outside(three: &Three) {
 }
 
 /// Transfers partition 0 of `t` to broker `to`, and waits until broker 2 knows the new leader.
-async fn lead(three: &Three, to: usize) {
+async fn lead(three: &TwoListenerCluster, to: usize) {
     let to_node = Some(u32::try_from(to).unwrap());
     let mut inside = three.connect(2, "inside").await;
     let moved = async {
@@ -171,5 +171,5 @@ async fn lead(three: &Three, to: usize) {
             }
         }
     };
-    timeout(PATIENCE, moved).await.expect("the leadership moves");
+    timeout(TEST_TIMEOUT, moved).await.expect("the leadership moves");
 }

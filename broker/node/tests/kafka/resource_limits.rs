@@ -1,8 +1,8 @@
 //! Large and numerous requests against a broker process that runs under a memory cap.
 
 use crate::client::{Connection, kafka_address, produce};
-use crate::common::http::Door;
-use crate::common::{ANY, PATIENCE, Producing, connect, create};
+use crate::common::http::HttpClient;
+use crate::common::{ANY, ProduceStream, TEST_TIMEOUT, connect, create};
 use crate::secure::until;
 use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
@@ -109,7 +109,7 @@ async fn unfinished_grpc_messages_share_a_budget() {
     }
     // One principal's share holds at most 16 of these messages. Failed waiters may pass their turn to a few more.
     for _ in 0..100 {
-        let failed = timeout(PATIENCE, calls.join_next()).await.unwrap().unwrap();
+        let failed = timeout(TEST_TIMEOUT, calls.join_next()).await.unwrap().unwrap();
         assert_eq!(failed.unwrap(), Code::ResourceExhausted);
     }
     broker.assert_peak_below(400).await;
@@ -121,9 +121,9 @@ async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
     let (mut client, batch) = (connect(&broker.grpc).await, Bytes::from(vec![1; 24 * MIB]));
     let mut idle = Vec::new();
     for _ in 0..16 {
-        let (mut stream, mut kafka) = (Producing::open(&mut client).await, broker.kafka().await);
+        let (mut stream, mut kafka) = (ProduceStream::open(&mut client).await, broker.kafka().await);
         let request = api::ProduceRequest { topic: "t".into(), batch: batch.clone(), ..<_>::default() };
-        assert_eq!(stream.refusal(request).await.code(), api::ErrorCode::NotAuthorized);
+        assert_eq!(stream.produce_error(request).await.code(), api::ErrorCode::NotAuthorized);
         assert_eq!(kafka.produce(9, "t", 0, batch.clone()).await.error_code, 29);
         idle.push((stream, kafka));
     }
@@ -133,7 +133,7 @@ async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_http_bodies_share_a_budget() {
     let broker = Capped::start(&[]).await;
-    let (http, mut uploads) = (Door(broker.address(HTTP_ADDRESS_FILE).await), JoinSet::new());
+    let (http, mut uploads) = (HttpClient(broker.address(HTTP_ADDRESS_FILE).await), JoinSet::new());
     let head = format!(
         "POST /subjects/s/versions HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         http.0,

@@ -1,14 +1,14 @@
 //! Security tests, and the fixture for them: a broker with authentication and ACLs on all its APIs.
 
-mod administering;
-mod auditing;
-mod logging_in;
-mod rights;
-mod throttling;
+mod admin_apis;
+mod audit;
+mod authentication;
+mod permissions;
+mod quotas;
 mod tls;
 
 use crate::client::{Connection, text};
-use crate::common::{PATIENCE, Running, configured};
+use crate::common::{RunningBroker, TEST_TIMEOUT, configured};
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use raftline_broker::clock::Clock;
@@ -27,13 +27,13 @@ use tokio::net::TcpStream;
 /// The other Kafka listeners are `open`, `tls`, `mtls` and `optional`.
 ///
 /// The broker has the topic `t`, and the user `ann` with the password `pencil`. Any other user can log in with a token.
-pub struct Secured {
-    pub broker: Running,
+pub struct SecuredBroker {
+    pub broker: RunningBroker,
     pub issuer: TokenIssuer,
     directory: tempfile::TempDir,
 }
 
-impl Secured {
+impl SecuredBroker {
     /// Starts the broker. Each of `flags` replaces the default flag of the same name, and `@` stands for the test's
     /// directory.
     pub async fn start(flags: &str) -> Self {
@@ -41,7 +41,7 @@ impl Secured {
         certificates(directory.path(), 365);
         certificates(&directory.path().join("other"), 3);
         std::fs::write(directory.path().join("jwks"), issuer.jwks()).unwrap();
-        let broker = Running::start(config(directory.path(), flags)).await;
+        let broker = RunningBroker::start(config(directory.path(), flags)).await;
         let secured = Self { broker, issuer, directory };
         secured.create("t").await;
         secured.set_password("pencil").await;
@@ -65,7 +65,7 @@ impl Secured {
         bearer(&self.issuer, user, 3600.0)
     }
 
-    pub fn by<T>(&self, user: &str, message: T) -> tonic::Request<T> {
+    pub fn request_as<T>(&self, user: &str, message: T) -> tonic::Request<T> {
         with_header(&self.bearer(user), message)
     }
 
@@ -75,7 +75,7 @@ impl Secured {
 
     pub async fn connect(&self, user: &str) -> Connection {
         let mut connection = Connection::open(&self.kafka("sasl")).await;
-        assert_eq!(connection.show_token(&self.bearer(user)).await.error_code, 0);
+        assert_eq!(connection.log_in_with_token(&self.bearer(user)).await.error_code, 0);
         connection
     }
 
@@ -104,7 +104,8 @@ impl Secured {
     pub async fn create(&self, topic: &str) {
         let request = api::CreateTopicRequest { name: topic.into(), partitions: 1, ..<_>::default() };
         let made =
-            until(async || self.grpc().create_topic(self.by("root", request.clone())).await.ok()).await;
+            until(async || self.grpc().create_topic(self.request_as("root", request.clone())).await.ok())
+                .await;
         assert_eq!(made.into_inner().error, None);
     }
 
@@ -118,7 +119,10 @@ impl Secured {
             )
         });
         let request = api::SetUserRequest { name: "ann".into(), credentials: credentials.collect() };
-        assert_eq!(self.grpc().set_user(self.by("root", request)).await.unwrap().into_inner().error, None);
+        assert_eq!(
+            self.grpc().set_user(self.request_as("root", request)).await.unwrap().into_inner().error,
+            None
+        );
     }
 
     /// Creates ACLs for `user`. `rights` has the form `read topic:t, alter cluster`.
@@ -138,7 +142,10 @@ impl Secured {
             )
         });
         let request = api::AlterAclsRequest { create: create.collect(), delete: Vec::new() };
-        assert_eq!(self.grpc().alter_acls(self.by("root", request)).await.unwrap().into_inner().error, None);
+        assert_eq!(
+            self.grpc().alter_acls(self.request_as("root", request)).await.unwrap().into_inner().error,
+            None
+        );
     }
 }
 
@@ -162,12 +169,12 @@ impl Connection {
         .await
     }
 
-    pub async fn show_token(&mut self, bearer: &str) -> SaslAuthenticateResponse {
+    pub async fn log_in_with_token(&mut self, bearer: &str) -> SaslAuthenticateResponse {
         assert_eq!(self.handshake(1, "OAUTHBEARER").await, 0);
         self.authenticate(2, &format!("n,,\x01auth={bearer}\x01\x01")).await
     }
 
-    pub async fn show_password(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
+    pub async fn log_in_with_password(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
         assert_eq!(self.handshake(1, "PLAIN").await, 0);
         self.authenticate(2, &format!("\0{user}\0{password}")).await
     }
@@ -216,6 +223,6 @@ pub async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
             return answer;
         }
         ticks.tick().await;
-        assert!(began.elapsed() < PATIENCE, "the condition was not met in time");
+        assert!(began.elapsed() < TEST_TIMEOUT, "the condition was not met in time");
     }
 }

@@ -1,8 +1,8 @@
 //! Topic configs through the Kafka API: their types, sources and defaults, round trips, validation errors, and the
 //! effects that clients can see.
 
-use crate::client::{Connection, Lone, text};
-use crate::common::{Producing, batch, create};
+use crate::client::{Connection, SingleBroker, text};
+use crate::common::{ProduceStream, batch, create};
 use bytes::Bytes;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -17,8 +17,8 @@ use raftline_proto::batch::{BatchHeader, BatchView, Builder, Codec};
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
-use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::coordinator::configs::CONFIG_KEYS;
+use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
+use raftline_shard::controller::configs::CONFIG_KEYS;
 use serde_json::json;
 
 const TOPIC: i8 = 2;
@@ -88,7 +88,7 @@ async fn set(connection: &mut Connection, operation: i8, name: &str, value: &str
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn described_configs_can_be_written_back() {
-    let mut lone = Lone::start().await;
+    let mut lone = SingleBroker::start().await;
     create(&mut lone.broker.client, "t", 1, &[("retention.ms", "5000"), ("raftline.durability", "leader")])
         .await;
     let mut connection = lone.connect().await;
@@ -138,7 +138,7 @@ async fn described_configs_can_be_written_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsupported_configs_are_rejected_with_the_reason() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let unknown = unknown("no.such.thing");
     let cases = [
@@ -229,14 +229,14 @@ fn idempotent(sequence: u32) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_append_time_topic_stamps_records_with_the_append_time() {
-    let mut lone = Lone::start().await;
+    let mut lone = SingleBroker::start().await;
     create(&mut lone.broker.client, "t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     let mut connection = lone.connect().await;
     let plain = connection.produce(9, "t", 0, batch(5, &["a", "b"])).await;
     assert_eq!(plain.error_code, 0, "{plain:?}");
     let packed = connection.produce(9, "t", 0, idempotent(0)).await;
     // The gRPC API stamps records in the same way.
-    Producing::open(&mut lone.broker.client).await.produce("t", 0, batch(9, &["c"])).await;
+    ProduceStream::open(&mut lone.broker.client).await.produce("t", 0, batch(9, &["c"])).await;
     // A retry gets the timestamp that is in the log, however late it arrives.
     let again = connection.produce(9, "t", 0, idempotent(0)).await;
     assert_eq!((again.base_offset, again.log_append_time_ms), (2, packed.log_append_time_ms));
@@ -257,7 +257,7 @@ async fn log_append_time_topic_stamps_records_with_the_append_time() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn produce_succeeds_with_every_topic_durability() {
     for durability in ["quorum", "memory", "leader", "none"] {
-        let mut lone = Lone::start().await;
+        let mut lone = SingleBroker::start().await;
         create(&mut lone.broker.client, "t", 1, &[("raftline.durability", durability)]).await;
         let mut connection = lone.connect().await;
         let produced = connection.produce(9, "t", 0, batch(5, &["a"])).await;
@@ -268,7 +268,7 @@ async fn produce_succeeds_with_every_topic_durability() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_configs_have_sources_and_documentation() {
-    let lone = Lone::start().await;
+    let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     for with_documentation in [true, false] {
         let resource = DescribeConfigsResource::default()
@@ -320,7 +320,7 @@ fn written(values: &[&[u8]], codec: Codec) -> Bytes {
 /// the Kafka and gRPC APIs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
-    let mut lone = Lone::with_topic("t", 1).await;
+    let mut lone = SingleBroker::with_topic("t", 1).await;
     let registry = lone.broker.http.clone().unwrap();
     let register = async |subject: &str, schema: serde_json::Value| {
         let answer = registry.send(format!("/subjects/{subject}/versions"), &schema).await;
@@ -352,11 +352,11 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         assert_eq!((code, blamed), (87, vec![1]), "{why}");
     }
     assert_eq!(produce(&mut connection, &[unknown], Codec::None).await.0, 87);
-    let mut producing = Producing::open(&mut lone.broker.client).await;
+    let mut producing = ProduceStream::open(&mut lone.broker.client).await;
     producing.produce("t", 0, written(&[a], Codec::None)).await;
     let request =
         ProduceRequest { topic: "t".into(), batch: written(&[b], Codec::None), ..ProduceRequest::default() };
-    let refused = producing.refusal(request).await;
+    let refused = producing.produce_error(request).await;
     assert!(refused.message.contains("schema 2"), "{refused:?}");
 
     let strategy = "confluent.value.subject.name.strategy";

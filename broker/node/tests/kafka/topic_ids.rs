@@ -1,7 +1,8 @@
 //! Topic ids (KIP-516): each topic has its own id, which survives restarts and is never reused.
 
 use crate::client::{
-    Connection, Lone, batches, fetch, fetch_by_id, name, only_fetched, only_produced, produce, produce_by_id,
+    Connection, SingleBroker, batches, fetch, fetch_by_id, name, only_fetched, only_produced, produce,
+    produce_by_id,
 };
 use crate::common::{batch, create};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -28,7 +29,7 @@ async fn lookup(connection: &mut Connection, version: i16, id: Uuid) -> (i16, Op
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topic_id_survives_a_restart_and_can_be_looked_up() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let id = connection.topic_id("t").await;
     for _ in 0..3 {
@@ -47,7 +48,7 @@ async fn topic_id_survives_a_restart_and_can_be_looked_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topic_id_is_never_reused() {
-    let lone = Lone::with_topic("t", 1).await;
+    let lone = SingleBroker::with_topic("t", 1).await;
     let mut client = lone.broker.client.clone();
     let mut connection = lone.connect().await;
     let mut old = Vec::new();
@@ -81,7 +82,7 @@ async fn topic_id_is_never_reused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_deleted_by_name_and_by_id_in_one_request() {
-    let lone = Lone::with_topic("a", 1).await;
+    let lone = SingleBroker::with_topic("a", 1).await;
     let mut client = lone.broker.client.clone();
     create(&mut client, "b", 1, &[]).await;
     let mut connection = lone.connect().await;

@@ -21,7 +21,7 @@ fn hello() -> PeerFrame {
 }
 
 fn encoded(frames: impl IntoIterator<Item = PeerFrame>) -> Vec<u8> {
-    let mut outgoing = Outgoing::default();
+    let mut outgoing = SendBuffer::default();
     frames.into_iter().for_each(|frame| outgoing.push_frame(frame));
     outgoing.parts.into_iter().flatten().collect()
 }
@@ -31,7 +31,7 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
     let sizes = [0, 1, COPIED_BYTES_MAX, COPIED_BYTES_MAX + 1, BUFFER_BYTES / 2, 3, BUFFER_BYTES * 2, 0];
     for piece_bytes in [1, 7, 4096, 1 << 20] {
         let (mut writing, reading) = duplex(piece_bytes);
-        let mut outgoing = Outgoing::beginning(ConnectionClass::Bulk);
+        let mut outgoing = SendBuffer::with_preface(ConnectionClass::Bulk);
         outgoing.push_frame(hello());
         for size in sizes {
             outgoing.push_keep_alive();
@@ -50,7 +50,7 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
 
 #[test]
 fn large_entries_are_sent_without_a_copy() {
-    let (mut frame, mut outgoing) = (batch(4096), Outgoing::default());
+    let (mut frame, mut outgoing) = (batch(4096), SendBuffer::default());
     let place = entries_of(&mut messages_of(&mut frame)[0]).unwrap().as_ptr();
     outgoing.push_frame(frame);
     assert_eq!(outgoing.parts[1].as_ptr(), place);
@@ -87,7 +87,7 @@ async fn no_altered_byte_makes_the_reader_panic() {
 async fn silence_counts_only_while_the_reader_waits() {
     let (mut writing, reading) = duplex(64);
     let mut reader = FrameReader::new(reading);
-    let watch = reader.watch(ConnectionClass::Control);
+    let watch = reader.keep_alive_timer(ConnectionClass::Control);
     (0..10).for_each(|_| watch.count_tick().expect("nobody reads"));
     let mut reading = std::pin::pin!(reader.frame());
     for _ in 0..10 {

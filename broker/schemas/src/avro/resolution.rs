@@ -4,10 +4,13 @@
 
 use super::AvroSchema;
 use super::graph::{AvroGraph, RecordField, Type, TypeId, TypeName};
-use crate::comparison::{Comparison, Found, Misfit, Rules, TooComplex, compare};
+use crate::comparison::{Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare};
 use std::collections::{HashMap, HashSet};
 
-pub(crate) fn misfits(reader: &AvroSchema, writer: &AvroSchema) -> Result<Vec<Misfit>, TooComplex> {
+pub(crate) fn incompatibilities(
+    reader: &AvroSchema,
+    writer: &AvroSchema,
+) -> Result<Vec<Incompatibility>, TooComplex> {
     let resolution = Resolution { reader: &reader.graph, writer: &writer.graph };
     compare(&resolution, (reader.graph.root(), writer.graph.root()))
 }
@@ -17,20 +20,28 @@ struct Resolution<'g> {
     writer: &'g AvroGraph,
 }
 
-type Resolving<'c, 'g> = Comparison<'c, Resolution<'g>>;
+type AvroComparison<'c, 'g> = Comparison<'c, Resolution<'g>>;
 
 impl Rules for Resolution<'_> {
     /// The reader's type and the writer's type.
     type Pair = (TypeId, TypeId);
 
-    fn compare(&self, (reader, writer): Self::Pair, comparison: &mut Comparison<'_, Self>) -> Found {
+    fn compare(
+        &self,
+        (reader, writer): Self::Pair,
+        comparison: &mut Comparison<'_, Self>,
+    ) -> ComparisonResult {
         match (self.reader.get(reader), self.writer.get(writer)) {
             (Type::Union(_), Type::Union(variants)) => {
                 let mut missing = Vec::new();
                 for (nth, variant) in variants.iter().enumerate() {
-                    if !comparison.fits((reader, *variant))? {
+                    if !comparison.is_compatible((reader, *variant))? {
                         let kind = kind_name(self.writer.get(*variant));
-                        missing.push(comparison.misfit_at(&nth.to_string(), "MISSING_UNION_BRANCH", kind));
+                        missing.push(comparison.incompatibility_at(
+                            &nth.to_string(),
+                            "MISSING_UNION_BRANCH",
+                            kind,
+                        ));
                     }
                 }
                 Ok(missing)
@@ -39,29 +50,29 @@ impl Rules for Resolution<'_> {
             (_, Type::Union(variants)) => {
                 let mut all = Vec::new();
                 for variant in variants {
-                    all.extend(comparison.judge((reader, *variant))?);
+                    all.extend(comparison.check((reader, *variant))?);
                 }
                 Ok(all)
             }
             (Type::Union(variants), written) => {
                 for variant in variants {
-                    if comparison.fits((*variant, writer))? {
+                    if comparison.is_compatible((*variant, writer))? {
                         return Ok(Vec::new());
                     }
                 }
-                Ok(vec![comparison.misfit("MISSING_UNION_BRANCH", kind_name(written))])
+                Ok(vec![comparison.incompatibility("MISSING_UNION_BRANCH", kind_name(written))])
             }
             (Type::Array(read), Type::Array(written)) => {
-                comparison.below("items", |comparison| comparison.judge((*read, *written)))
+                comparison.below("items", |comparison| comparison.check((*read, *written)))
             }
             (Type::Map(read), Type::Map(written)) => {
-                comparison.below("values", |comparison| comparison.judge((*read, *written)))
+                comparison.below("values", |comparison| comparison.check((*read, *written)))
             }
             (Type::Fixed { name, size }, Type::Fixed { name: before, size: written }) => {
                 let mut found = names(name, before, comparison);
                 if size != written {
                     let about = format!("the writer's size is {written} bytes, but the reader's is {size}");
-                    found.push(comparison.misfit_at("size", "FIXED_SIZE_MISMATCH", about));
+                    found.push(comparison.incompatibility_at("size", "FIXED_SIZE_MISMATCH", about));
                 }
                 Ok(found)
             }
@@ -75,7 +86,11 @@ impl Rules for Resolution<'_> {
                 let unknown: Vec<&str> =
                     written.iter().filter(|symbol| !known.contains(symbol)).map(String::as_str).collect();
                 if !unknown.is_empty() && !has_default {
-                    found.push(comparison.misfit_at("symbols", "MISSING_ENUM_SYMBOLS", unknown.join(", ")));
+                    found.push(comparison.incompatibility_at(
+                        "symbols",
+                        "MISSING_ENUM_SYMBOLS",
+                        unknown.join(", "),
+                    ));
                 }
                 Ok(found)
             }
@@ -85,7 +100,8 @@ impl Rules for Resolution<'_> {
                 let written: HashMap<&str, TypeId> =
                     written.iter().map(|field| (field.name.as_str(), field.of)).collect();
                 for (nth, field) in fields.iter().enumerate() {
-                    let judge = |comparison: &mut Resolving<'_, '_>| read_field(field, &written, comparison);
+                    let judge =
+                        |comparison: &mut AvroComparison<'_, '_>| read_field(field, &written, comparison);
                     found.extend(comparison.below(format!("fields/{nth}"), judge)?);
                 }
                 Ok(found)
@@ -97,7 +113,7 @@ impl Rules for Resolution<'_> {
                     kind_name(written),
                     kind_name(read)
                 );
-                Ok(vec![comparison.misfit("TYPE_MISMATCH", about)])
+                Ok(vec![comparison.incompatibility("TYPE_MISMATCH", about)])
             }
         }
     }
@@ -106,23 +122,29 @@ impl Rules for Resolution<'_> {
 fn read_field(
     field: &RecordField,
     written: &HashMap<&str, TypeId>,
-    comparison: &mut Resolving<'_, '_>,
-) -> Found {
+    comparison: &mut AvroComparison<'_, '_>,
+) -> ComparisonResult {
     comparison.work(field.aliases.len())?;
     let names = std::iter::once(&field.name).chain(&field.aliases);
     match names.into_iter().find_map(|name| written.get(name.as_str())) {
-        Some(written) => comparison.below("type", |comparison| comparison.judge((field.of, *written))),
+        Some(written) => comparison.below("type", |comparison| comparison.check((field.of, *written))),
         None if field.has_default => Ok(Vec::new()),
-        None => Ok(vec![comparison.misfit("READER_FIELD_MISSING_DEFAULT_VALUE", field.name.as_str())]),
+        None => {
+            Ok(vec![comparison.incompatibility("READER_FIELD_MISSING_DEFAULT_VALUE", field.name.as_str())])
+        }
     }
 }
 
 /// Checks that the names match, directly or by alias. Namespaces are ignored, because they are not encoded.
-fn names(read: &TypeName, written: &TypeName, comparison: &mut Resolving<'_, '_>) -> Vec<Misfit> {
+fn names(
+    read: &TypeName,
+    written: &TypeName,
+    comparison: &mut AvroComparison<'_, '_>,
+) -> Vec<Incompatibility> {
     if read.short() == written.short() || read.aliases.contains(&written.full) {
         return Vec::new();
     }
-    vec![comparison.misfit_at("name", "NAME_MISMATCH", written.full.as_str())]
+    vec![comparison.incompatibility_at("name", "NAME_MISMATCH", written.full.as_str())]
 }
 
 /// Returns whether Avro promotes the written type to the reader's type.

@@ -1,32 +1,36 @@
 //! Checks whether a new array schema accepts every array that the old one accepted.
 
-use super::difference::{Bound, BoundCodes, Comparing, JsonDifference, Place, bound};
-use super::graph::{ArrayRules, Rest};
+use super::difference::{Bound, BoundCodes, JsonComparison, JsonDifference, NodeRef, bound};
+use super::graph::{Additional, ArrayRules};
 use super::objects::{additional, covered, unevaluated};
-use crate::comparison::Found;
+use crate::comparison::ComparisonResult;
 
 /// An array schema's node and its constraints.
-type Arrays<'a> = (Place, &'a ArrayRules);
+type Arrays<'a> = (NodeRef, &'a ArrayRules);
 
 pub(super) fn compare(
     difference: &JsonDifference<'_>,
     before: Arrays<'_>,
     now: Arrays<'_>,
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let ((was, old), (is, new)) = (before, now);
     comparison.work(old.first.len() + new.first.len())?;
     let mut found = match (old.items, new.items) {
         (Some(old), Some(new)) => {
-            comparison.below("items", |comparison| comparison.judge((was.to(old), is.to(new))))?
+            comparison.below("items", |comparison| comparison.check((was.to(old), is.to(new))))?
         }
         (None, Some(_)) => {
-            vec![comparison.misfit_at("items", "SCHEMA_ADDED", "items were previously unconstrained")]
+            vec![comparison.incompatibility_at(
+                "items",
+                "SCHEMA_ADDED",
+                "items were previously unconstrained",
+            )]
         }
         (_, None) => Vec::new(),
     };
     for nth in 0..old.first.len().max(new.first.len()) {
-        let judge = |comparison: &mut Comparing<'_, '_>| item(difference, nth, before, now, comparison);
+        let judge = |comparison: &mut JsonComparison<'_, '_>| item(difference, nth, before, now, comparison);
         found.extend(comparison.below(format!("items/{nth}"), judge)?);
     }
     let codes = ["ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"];
@@ -49,7 +53,11 @@ pub(super) fn compare(
     found.extend(bound(&CONTAINED_MAX, Bound::Upper, (old.contained_max, new.contained_max), comparison));
     found.extend(bound(&CONTAINED_MIN, Bound::Lower, (old.contained_min, new.contained_min), comparison));
     if new.is_unique && !old.is_unique {
-        found.push(comparison.misfit_at("uniqueItems", "UNIQUE_ITEMS_ADDED", "items must now be unique"));
+        found.push(comparison.incompatibility_at(
+            "uniqueItems",
+            "UNIQUE_ITEMS_ADDED",
+            "items must now be unique",
+        ));
     }
     Ok(found)
 }
@@ -69,13 +77,13 @@ fn item(
     nth: usize,
     before: Arrays<'_>,
     now: Arrays<'_>,
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let old = before.1.first.get(nth).map(|node| before.0.to(*node));
     let new = now.1.first.get(nth).map(|node| now.0.to(*node));
     let name = nth.to_string();
     match (old, new) {
-        (Some(old), Some(new)) => comparison.judge((old, new)),
+        (Some(old), Some(new)) => comparison.check((old, new)),
         (Some(old), None) => match covering(difference, now) {
             Covering::All => Ok(Vec::new()),
             Covering::Some(covering) => {
@@ -83,11 +91,13 @@ fn item(
                 covered((old, covering), code, &name, comparison)
             }
             Covering::None if difference.is_nothing(old) => Ok(Vec::new()),
-            Covering::None => Ok(vec![comparison.misfit("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", name)]),
+            Covering::None => {
+                Ok(vec![comparison.incompatibility("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", name)])
+            }
         },
         (None, Some(new)) => match covering(difference, before) {
             Covering::All if difference.is_anything(new) => Ok(Vec::new()),
-            Covering::All => Ok(vec![comparison.misfit("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", name)]),
+            Covering::All => Ok(vec![comparison.incompatibility("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", name)]),
             Covering::Some(covering) => {
                 let code = "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
                 covered((covering, new), code, &name, comparison)
@@ -103,17 +113,17 @@ enum Covering {
     /// Any item is allowed.
     All,
     /// Items must match this schema.
-    Some(Place),
+    Some(NodeRef),
     None,
 }
 
 fn covering(difference: &JsonDifference<'_>, (place, rules): Arrays<'_>) -> Covering {
     match (rules.additional, rules.unevaluated.map(|node| place.to(node))) {
-        (Rest::Closed, _) => Covering::None,
-        (Rest::Of(node), _) => Covering::Some(place.to(node)),
-        (Rest::Open, None) => Covering::All,
-        (Rest::Open, Some(place)) if difference.is_anything(place) => Covering::All,
-        (Rest::Open, Some(place)) if difference.is_nothing(place) => Covering::None,
-        (Rest::Open, Some(place)) => Covering::Some(place),
+        (Additional::Closed, _) => Covering::None,
+        (Additional::Of(node), _) => Covering::Some(place.to(node)),
+        (Additional::Open, None) => Covering::All,
+        (Additional::Open, Some(place)) if difference.is_anything(place) => Covering::All,
+        (Additional::Open, Some(place)) if difference.is_nothing(place) => Covering::None,
+        (Additional::Open, Some(place)) => Covering::Some(place),
     }
 }

@@ -4,12 +4,15 @@
 
 use super::graph::{Criterion, JsonGraph, Node, NodeId, NumberRules, Shape, StringRules};
 use super::{JsonSchema, arrays, objects};
-use crate::comparison::{Comparison, Found, Misfit, Rules, TooComplex, compare};
+use crate::comparison::{Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare};
 use serde_json::Value;
 
-pub(crate) fn misfits(reader: &JsonSchema, writer: &JsonSchema) -> Result<Vec<Misfit>, TooComplex> {
+pub(crate) fn incompatibilities(
+    reader: &JsonSchema,
+    writer: &JsonSchema,
+) -> Result<Vec<Incompatibility>, TooComplex> {
     let difference = JsonDifference { graphs: [&writer.graph, &reader.graph] };
-    let root = |side: Side| Place { side, at: difference.graphs[side as usize].root() };
+    let root = |side: Side| NodeRef { side, at: difference.graphs[side as usize].root() };
     compare(&difference, (root(Side::Writer), root(Side::Reader)))
 }
 
@@ -27,46 +30,46 @@ pub(super) enum Side {
 
 /// A node in the writer's or the reader's schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct NodeRef {
     pub(super) side: Side,
     pub(super) at: NodeId,
 }
 
-impl Place {
+impl NodeRef {
     /// Returns another node of the same schema.
     pub(super) const fn to(self, at: NodeId) -> Self {
         Self { side: self.side, at }
     }
 }
 
-pub(super) type Comparing<'c, 'g> = Comparison<'c, JsonDifference<'g>>;
+pub(super) type JsonComparison<'c, 'g> = Comparison<'c, JsonDifference<'g>>;
 
 impl JsonDifference<'_> {
     /// Returns the node after following its references.
-    pub(super) fn node(&self, place: Place) -> &Node {
+    pub(super) fn node(&self, place: NodeRef) -> &Node {
         let graph = self.graphs[place.side as usize];
-        graph.get(graph.followed(place.at))
+        graph.get(graph.follow_refs(place.at))
     }
 
     /// Returns whether the schema accepts every value.
-    pub(super) fn is_anything(&self, place: Place) -> bool {
+    pub(super) fn is_anything(&self, place: NodeRef) -> bool {
         matches!(self.node(place).shape, Shape::Anything)
     }
 
     /// Returns whether the schema rejects every value.
-    pub(super) fn is_nothing(&self, place: Place) -> bool {
+    pub(super) fn is_nothing(&self, place: NodeRef) -> bool {
         matches!(self.node(place).shape, Shape::Nothing)
     }
 }
 
 impl Rules for JsonDifference<'_> {
     /// The old schema, and the new schema that must accept all its values.
-    type Pair = (Place, Place);
+    type Pair = (NodeRef, NodeRef);
 
-    fn compare(&self, (before, now): Self::Pair, comparison: &mut Comparison<'_, Self>) -> Found {
+    fn compare(&self, (before, now): Self::Pair, comparison: &mut Comparison<'_, Self>) -> ComparisonResult {
         let (old, new) = (self.node(before), self.node(now));
         for pair in alternatives((before, &old.shape), (now, &new.shape)) {
-            if comparison.fits(pair)? {
+            if comparison.is_compatible(pair)? {
                 return Ok(Vec::new());
             }
         }
@@ -75,17 +78,21 @@ impl Rules for JsonDifference<'_> {
             (Shape::Number(old), Shape::Number(new)) => Ok(numbers(old, new, comparison)),
             (Shape::Const(old), Shape::Const(new)) if old == new => Ok(Vec::new()),
             (Shape::Const(_), Shape::Const(_)) => {
-                Ok(vec![comparison.misfit_at("const", "ENUM_ARRAY_CHANGED", "the constant changed")])
+                Ok(vec![comparison.incompatibility_at("const", "ENUM_ARRAY_CHANGED", "the constant changed")])
             }
             (Shape::Enum(old), Shape::Enum(new)) => values(old, new, comparison),
             (Shape::Combined(old, parts), Shape::Combined(new, now_parts)) => {
                 combined((before, *old, parts), (now, *new, now_parts), comparison)
             }
             (Shape::Not(old), Shape::Not(new)) => {
-                if comparison.fits((now.to(*new), before.to(*old)))? {
+                if comparison.is_compatible((now.to(*new), before.to(*old)))? {
                     return Ok(Vec::new());
                 }
-                Ok(vec![comparison.misfit_at("not", "NOT_TYPE_EXTENDED", "more values are now excluded")])
+                Ok(vec![comparison.incompatibility_at(
+                    "not",
+                    "NOT_TYPE_EXTENDED",
+                    "more values are now excluded",
+                )])
             }
             (Shape::Object(old), Shape::Object(new)) => {
                 objects::compare(self, (before, old), (now, new), comparison)
@@ -97,18 +104,18 @@ impl Rules for JsonDifference<'_> {
             (Shape::Null, Shape::Null)
             | (Shape::Boolean, Shape::Boolean)
             | (Shape::Conditional, Shape::Conditional)
-            | (Shape::Same(_), Shape::Same(_)) => Ok(Vec::new()),
+            | (Shape::Ref(_), Shape::Ref(_)) => Ok(Vec::new()),
             _ if old.is_bytes && new.is_bytes => Ok(Vec::new()),
             (old, new) => {
                 let about = format!("the type changed from {} to {}", kind_name(old), kind_name(new));
-                Ok(vec![comparison.misfit("TYPE_CHANGED", about)])
+                Ok(vec![comparison.incompatibility("TYPE_CHANGED", about)])
             }
         }
     }
 }
 
 /// Returns the pairs to try when only one side is a combinator. One compatible pair is enough.
-fn alternatives((before, old): (Place, &Shape), (now, new): (Place, &Shape)) -> Vec<(Place, Place)> {
+fn alternatives((before, old): (NodeRef, &Shape), (now, new): (NodeRef, &Shape)) -> Vec<(NodeRef, NodeRef)> {
     match (old, new) {
         (Shape::Combined(..), Shape::Combined(..)) => Vec::new(),
         (_, Shape::Combined(criterion, parts)) if parts.len() == 1 || *criterion != Criterion::All => {
@@ -140,36 +147,51 @@ pub(super) fn bound(
     codes: &BoundCodes,
     which: Bound,
     (old, new): (Option<f64>, Option<f64>),
-    comparison: &mut Comparing<'_, '_>,
-) -> Option<Misfit> {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> Option<Incompatibility> {
     let new = new?;
     let Some(old) = old else {
-        return Some(comparison.misfit_at(codes.keyword, codes.added, format!("the new limit is {new}")));
+        return Some(comparison.incompatibility_at(
+            codes.keyword,
+            codes.added,
+            format!("the new limit is {new}"),
+        ));
     };
     let is_tighter = if which == Bound::Upper { new < old } else { new > old };
-    is_tighter
-        .then(|| comparison.misfit_at(codes.keyword, codes.tightened, format!("changed from {old} to {new}")))
+    is_tighter.then(|| {
+        comparison.incompatibility_at(codes.keyword, codes.tightened, format!("changed from {old} to {new}"))
+    })
 }
 
-fn strings(old: &StringRules, new: &StringRules, comparison: &mut Comparing<'_, '_>) -> Vec<Misfit> {
+fn strings(
+    old: &StringRules,
+    new: &StringRules,
+    comparison: &mut JsonComparison<'_, '_>,
+) -> Vec<Incompatibility> {
     const MAX: BoundCodes =
         BoundCodes { keyword: "maxLength", added: "MAX_LENGTH_ADDED", tightened: "MAX_LENGTH_DECREASED" };
     const MIN: BoundCodes =
         BoundCodes { keyword: "minLength", added: "MIN_LENGTH_ADDED", tightened: "MIN_LENGTH_INCREASED" };
-    let mut found: Vec<Misfit> = Vec::new();
+    let mut found: Vec<Incompatibility> = Vec::new();
     found.extend(bound(&MAX, Bound::Upper, (old.length_max, new.length_max), comparison));
     found.extend(bound(&MIN, Bound::Lower, (old.length_min, new.length_min), comparison));
     match (&old.pattern, &new.pattern) {
-        (None, Some(new)) => found.push(comparison.misfit_at("pattern", "PATTERN_ADDED", new.as_str())),
+        (None, Some(new)) => {
+            found.push(comparison.incompatibility_at("pattern", "PATTERN_ADDED", new.as_str()))
+        }
         (Some(old), Some(new)) if old != new => {
-            found.push(comparison.misfit_at("pattern", "PATTERN_CHANGED", new.as_str()));
+            found.push(comparison.incompatibility_at("pattern", "PATTERN_CHANGED", new.as_str()));
         }
         _ => {}
     }
     found
 }
 
-fn numbers(old: &NumberRules, new: &NumberRules, comparison: &mut Comparing<'_, '_>) -> Vec<Misfit> {
+fn numbers(
+    old: &NumberRules,
+    new: &NumberRules,
+    comparison: &mut JsonComparison<'_, '_>,
+) -> Vec<Incompatibility> {
     const MAX: BoundCodes =
         BoundCodes { keyword: "maximum", added: "MAXIMUM_ADDED", tightened: "MAXIMUM_DECREASED" };
     const MIN: BoundCodes =
@@ -184,7 +206,7 @@ fn numbers(old: &NumberRules, new: &NumberRules, comparison: &mut Comparing<'_, 
         added: "EXCLUSIVE_MINIMUM_ADDED",
         tightened: "EXCLUSIVE_MINIMUM_INCREASED",
     };
-    let mut found: Vec<Misfit> = Vec::new();
+    let mut found: Vec<Incompatibility> = Vec::new();
     found.extend(bound(&MAX, Bound::Upper, (old.max, new.max), comparison));
     found.extend(bound(&MIN, Bound::Lower, (old.min, new.min), comparison));
     found.extend(bound(&BELOW, Bound::Upper, (old.below, new.below), comparison));
@@ -197,14 +219,14 @@ fn numbers(old: &NumberRules, new: &NumberRules, comparison: &mut Comparing<'_, 
         (_, None) => None,
     };
     if let (Some(code), Some(new)) = (code, new.multiple_of) {
-        found.push(comparison.misfit_at(
+        found.push(comparison.incompatibility_at(
             "multipleOf",
             code,
             format!("values must now be multiples of {new}"),
         ));
     }
     if new.is_integer && !old.is_integer {
-        found.push(comparison.misfit("TYPE_NARROWED", "only integers are now allowed"));
+        found.push(comparison.incompatibility("TYPE_NARROWED", "only integers are now allowed"));
     }
     found
 }
@@ -215,7 +237,7 @@ fn is_multiple(number: f64, of: f64) -> bool {
     (times - times.round()).abs() <= times.abs() * 1e-12
 }
 
-fn values(old: &[Value], new: &[Value], comparison: &mut Comparing<'_, '_>) -> Found {
+fn values(old: &[Value], new: &[Value], comparison: &mut JsonComparison<'_, '_>) -> ComparisonResult {
     comparison.work(old.len() + new.len())?;
     let taken: std::collections::HashSet<&Value> = new.iter().collect();
     let missing: Vec<&Value> = old.iter().filter(|value| !taken.contains(value)).collect();
@@ -225,53 +247,53 @@ fn values(old: &[Value], new: &[Value], comparison: &mut Comparing<'_, '_>) -> F
     let code = if is_narrowed { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
     let first: String = first.to_string().chars().take(100).collect();
     let about = format!("{} values are no longer allowed, including {first}", missing.len());
-    Ok(vec![comparison.misfit_at("enum", code, about)])
+    Ok(vec![comparison.incompatibility_at("enum", code, about)])
 }
 
-type Combined<'p> = (Place, Criterion, &'p [NodeId]);
+type Combined<'p> = (NodeRef, Criterion, &'p [NodeId]);
 
 fn combined(
     (before, old, parts): Combined<'_>,
     (now, new, now_parts): Combined<'_>,
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let (was_one, is_one) = (parts.len() == 1, now_parts.len() == 1);
     let is_extended = new == Criterion::Any
         || (was_one && (is_one || new == Criterion::One))
         || (is_one && old == Criterion::All);
     if old != new && !is_extended {
         let about = format!("the combinator changed from {} to {}", criterion_name(old), criterion_name(new));
-        return Ok(vec![comparison.misfit("COMBINED_TYPE_CHANGED", about)]);
+        return Ok(vec![comparison.incompatibility("COMBINED_TYPE_CHANGED", about)]);
     }
     let mut found = Vec::new();
     if parts.len() < now_parts.len() && new == Criterion::All {
-        found.push(comparison.misfit("PRODUCT_TYPE_EXTENDED", "more subschemas must now match"));
+        found.push(comparison.incompatibility("PRODUCT_TYPE_EXTENDED", "more subschemas must now match"));
     } else if parts.len() > now_parts.len() && old != Criterion::All {
-        found.push(comparison.misfit("SUM_TYPE_NARROWED", "there are fewer choices"));
+        found.push(comparison.incompatibility("SUM_TYPE_NARROWED", "there are fewer choices"));
     }
     let mut fits = Vec::with_capacity(parts.len());
     for part in parts {
         let mut with = Vec::new();
         for (nth, now_part) in now_parts.iter().enumerate() {
-            if comparison.fits((before.to(*part), now.to(*now_part)))? {
+            if comparison.is_compatible((before.to(*part), now.to(*now_part)))? {
                 with.push(nth);
             }
         }
         fits.push(with);
     }
-    if matched(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
+    if maximum_matching(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
         let about = "an old subschema has no compatible new subschema";
-        found.push(comparison.misfit("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));
+        found.push(comparison.incompatibility("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));
     }
     Ok(found)
 }
 
 /// Returns the size of a maximum bipartite matching between old and new subschemas, using augmenting paths. `fits`
 /// lists the compatible new subschemas of each old one.
-fn matched(
+fn maximum_matching(
     fits: &[Vec<usize>],
     count: usize,
-    comparison: &mut Comparing<'_, '_>,
+    comparison: &mut JsonComparison<'_, '_>,
 ) -> Result<usize, TooComplex> {
     let mut taken_by: Vec<Option<usize>> = vec![None; count];
     let mut pairs = 0;
@@ -319,7 +341,7 @@ const fn kind_name(shape: &Shape) -> &'static str {
     match shape {
         Shape::Anything => "anything",
         Shape::Nothing => "nothing",
-        Shape::Same(_) => "a reference to itself",
+        Shape::Ref(_) => "a reference to itself",
         Shape::Null => "null",
         Shape::Boolean => "a boolean",
         Shape::String(_) => "a string",

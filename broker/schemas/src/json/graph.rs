@@ -29,7 +29,7 @@ pub enum Shape {
     Anything,
     Nothing,
     /// A reference to another schema.
-    Same(NodeId),
+    Ref(NodeId),
     Null,
     Boolean,
     String(StringRules),
@@ -73,7 +73,7 @@ pub struct NumberRules {
 
 /// The constraint on additional properties or items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rest {
+pub enum Additional {
     /// Any value is allowed.
     Open,
     /// No additional values are allowed.
@@ -88,7 +88,7 @@ pub struct ObjectRules {
     pub required: BTreeSet<String>,
     /// `patternProperties`: schemas by regular expression.
     pub patterns: Vec<(String, NodeId)>,
-    pub additional: Rest,
+    pub additional: Additional,
     /// `unevaluatedProperties`, from draft 2019-09.
     pub unevaluated: Option<NodeId>,
     /// The properties that are required when a given property is present.
@@ -107,7 +107,7 @@ pub struct ArrayRules {
     /// The schemas of a tuple's leading items.
     pub first: Vec<NodeId>,
     /// The constraint on the items after `first`.
-    pub additional: Rest,
+    pub additional: Additional,
     /// `unevaluatedItems`, from draft 2019-09.
     pub unevaluated: Option<NodeId>,
     pub count_max: Option<f64>,
@@ -135,11 +135,11 @@ impl JsonGraph {
 
     /// Follows references from `at` to a node that is not a reference. Returns `at` if they form a cycle.
     #[must_use]
-    pub fn followed(&self, at: NodeId) -> NodeId {
+    pub fn follow_refs(&self, at: NodeId) -> NodeId {
         let mut found = at;
         for _ in 0..self.nodes.len() {
             match self.get(found).shape {
-                Shape::Same(next) => found = next,
+                Shape::Ref(next) => found = next,
                 _ => return found,
             }
         }

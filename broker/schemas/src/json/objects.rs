@@ -1,20 +1,20 @@
 //! Checks whether a new object schema accepts every object that the old one accepted.
 
-use super::difference::{Bound, BoundCodes, Comparing, JsonDifference, Place, bound};
-use super::graph::{ObjectRules, Rest};
-use crate::comparison::{Found, Misfit};
+use super::difference::{Bound, BoundCodes, JsonComparison, JsonDifference, NodeRef, bound};
+use super::graph::{Additional, ObjectRules};
+use crate::comparison::{ComparisonResult, Incompatibility};
 use regex::RegexBuilder;
 use std::collections::BTreeSet;
 
 /// An object schema's node and its constraints.
-type Objects<'o> = (Place, &'o ObjectRules);
+type Objects<'o> = (NodeRef, &'o ObjectRules);
 
 pub(super) fn compare(
     difference: &JsonDifference<'_>,
     before: Objects<'_>,
     now: Objects<'_>,
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let (old, new) = (before.1, now.1);
     comparison.work(old.properties.len() + new.properties.len() + old.required.len())?;
     let mut found = Vec::new();
@@ -22,16 +22,17 @@ pub(super) fn compare(
         let is_new_need =
             old.properties.contains_key(name) && new.required.contains(name) && !old.required.contains(name);
         if is_new_need && !difference.node(now.0.to(*property)).has_default {
-            let misfit = |comparison: &mut Comparing<'_, '_>| {
-                comparison.misfit_at(name, "REQUIRED_ATTRIBUTE_ADDED", name.as_str())
+            let misfit = |comparison: &mut JsonComparison<'_, '_>| {
+                comparison.incompatibility_at(name, "REQUIRED_ATTRIBUTE_ADDED", name.as_str())
             };
             found.push(comparison.below("required", misfit));
         }
     }
     let names: BTreeSet<&String> = old.properties.keys().chain(new.properties.keys()).collect();
     for name in names {
-        let judge = |comparison: &mut Comparing<'_, '_>| property(difference, name, before, now, comparison);
-        found.extend(comparison.below(format!("properties/{}", pointed(name)), judge)?);
+        let judge =
+            |comparison: &mut JsonComparison<'_, '_>| property(difference, name, before, now, comparison);
+        found.extend(comparison.below(format!("properties/{}", pointer_segment(name)), judge)?);
     }
     found.extend(comparison.below("dependencies", |comparison| dependencies(before, now, comparison))?);
     found.extend(rest(before, now, comparison)?);
@@ -63,12 +64,12 @@ fn property(
     name: &str,
     before: Objects<'_>,
     now: Objects<'_>,
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let old = before.1.properties.get(name).map(|node| before.0.to(*node));
     let new = now.1.properties.get(name).map(|node| now.0.to(*node));
     match (old, new) {
-        (Some(old), Some(new)) => comparison.judge((old, new)),
+        (Some(old), Some(new)) => comparison.check((old, new)),
         (Some(old), None) => {
             if is_open(difference, now) {
                 return Ok(Vec::new());
@@ -79,7 +80,9 @@ fn property(
                     covered((old, covering), code, name, comparison)
                 }
                 None if difference.is_nothing(old) => Ok(Vec::new()),
-                None => Ok(vec![comparison.misfit("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", name)]),
+                None => {
+                    Ok(vec![comparison.incompatibility("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", name)])
+                }
             }
         }
         (None, Some(new)) => {
@@ -92,7 +95,7 @@ fn property(
                     (true, false) => "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
                     (false, _) => "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
                 };
-                return Ok(vec![comparison.misfit(code, name)]);
+                return Ok(vec![comparison.incompatibility(code, name)]);
             }
             let mut found = Vec::new();
             if let Some(covering) = covering(difference, before, name, comparison) {
@@ -100,7 +103,9 @@ fn property(
                 found = covered((covering, new), code, name, comparison)?;
             }
             if is_required && !has_default {
-                found.push(comparison.misfit("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", name));
+                found.push(
+                    comparison.incompatibility("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", name),
+                );
             }
             Ok(found)
         }
@@ -110,21 +115,21 @@ fn property(
 
 /// Compares a pair in which one side is a catch-all schema. If they are incompatible, also reports `code`.
 pub(super) fn covered(
-    pair: (Place, Place),
+    pair: (NodeRef, NodeRef),
     code: &'static str,
     name: &str,
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
-    let mut found = comparison.judge(pair)?;
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
+    let mut found = comparison.check(pair)?;
     if !found.is_empty() {
-        found.push(comparison.misfit(code, name));
+        found.push(comparison.incompatibility(code, name));
     }
     Ok(found)
 }
 
 /// Returns whether the schema accepts any additional property with any value.
 fn is_open(difference: &JsonDifference<'_>, (place, rules): Objects<'_>) -> bool {
-    rules.additional == Rest::Open
+    rules.additional == Additional::Open
         && rules.patterns.is_empty()
         && rules.unevaluated.is_none_or(|node| difference.is_anything(place.to(node)))
 }
@@ -134,8 +139,8 @@ fn covering(
     difference: &JsonDifference<'_>,
     (place, rules): Objects<'_>,
     name: &str,
-    comparison: &mut Comparing<'_, '_>,
-) -> Option<Place> {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> Option<NodeRef> {
     let matches = |pattern: &str| {
         // A pattern that is invalid for this library, or too large, matches nothing.
         let pattern = RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
@@ -149,12 +154,12 @@ fn covering(
         }
     }
     match (rules.additional, rules.unevaluated) {
-        (Rest::Of(node), _) => Some(place.to(node)),
-        (Rest::Open, Some(node)) => {
+        (Additional::Of(node), _) => Some(place.to(node)),
+        (Additional::Open, Some(node)) => {
             let place = place.to(node);
             (!difference.is_nothing(place) && !difference.is_anything(place)).then_some(place)
         }
-        (Rest::Open | Rest::Closed, _) => None,
+        (Additional::Open | Additional::Closed, _) => None,
     }
 }
 
@@ -162,7 +167,11 @@ fn covering(
 const PATTERN_BYTES_MAX: usize = 1 << 18;
 const PATTERN_WORK: usize = 64;
 
-fn dependencies(before: Objects<'_>, now: Objects<'_>, comparison: &mut Comparing<'_, '_>) -> Found {
+fn dependencies(
+    before: Objects<'_>,
+    now: Objects<'_>,
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let ((was, old), (is, new)) = (before, now);
     let mut found = Vec::new();
     for (name, needs) in &new.dependent_names {
@@ -172,19 +181,23 @@ fn dependencies(before: Objects<'_>, now: Objects<'_>, comparison: &mut Comparin
             Some(old) if old.is_subset(needs) => "DEPENDENCY_ARRAY_EXTENDED",
             Some(_) => "DEPENDENCY_ARRAY_CHANGED",
         };
-        found.push(comparison.misfit_at(&pointed(name), code, name.as_str()));
+        found.push(comparison.incompatibility_at(&pointer_segment(name), code, name.as_str()));
     }
     for (name, node) in &new.dependent_schemas {
-        let judge = |comparison: &mut Comparing<'_, '_>| match old.dependent_schemas.get(name) {
-            None => Ok(vec![comparison.misfit("DEPENDENCY_SCHEMA_ADDED", name.as_str())]),
-            Some(old) => comparison.judge((was.to(*old), is.to(*node))),
+        let judge = |comparison: &mut JsonComparison<'_, '_>| match old.dependent_schemas.get(name) {
+            None => Ok(vec![comparison.incompatibility("DEPENDENCY_SCHEMA_ADDED", name.as_str())]),
+            Some(old) => comparison.check((was.to(*old), is.to(*node))),
         };
-        found.extend(comparison.below(pointed(name), judge)?);
+        found.extend(comparison.below(pointer_segment(name), judge)?);
     }
     Ok(found)
 }
 
-fn rest((was, old): Objects<'_>, (is, new): Objects<'_>, comparison: &mut Comparing<'_, '_>) -> Found {
+fn rest(
+    (was, old): Objects<'_>,
+    (is, new): Objects<'_>,
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let codes = ["ADDITIONAL_PROPERTIES_REMOVED", "ADDITIONAL_PROPERTIES_NARROWED"];
     additional("additionalProperties", (was, old.additional), (is, new.additional), codes, comparison)
 }
@@ -193,16 +206,18 @@ fn rest((was, old): Objects<'_>, (is, new): Objects<'_>, comparison: &mut Compar
 /// constraining them.
 pub(super) fn additional(
     keyword: &str,
-    (was, old): (Place, Rest),
-    (is, new): (Place, Rest),
+    (was, old): (NodeRef, Additional),
+    (is, new): (NodeRef, Additional),
     [removed, narrowed]: [&'static str; 2],
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     comparison.below(keyword, |comparison| match (old, new) {
-        (Rest::Closed, _) | (_, Rest::Open) => Ok(Vec::new()),
-        (_, Rest::Closed) => Ok(vec![comparison.misfit(removed, "no longer allowed")]),
-        (Rest::Open, Rest::Of(_)) => Ok(vec![comparison.misfit(narrowed, "fewer values are now allowed")]),
-        (Rest::Of(old), Rest::Of(new)) => comparison.judge((was.to(old), is.to(new))),
+        (Additional::Closed, _) | (_, Additional::Open) => Ok(Vec::new()),
+        (_, Additional::Closed) => Ok(vec![comparison.incompatibility(removed, "no longer allowed")]),
+        (Additional::Open, Additional::Of(_)) => {
+            Ok(vec![comparison.incompatibility(narrowed, "fewer values are now allowed")])
+        }
+        (Additional::Of(old), Additional::Of(new)) => comparison.check((was.to(old), is.to(new))),
     })
 }
 
@@ -210,26 +225,28 @@ pub(super) fn additional(
 pub(super) fn unevaluated(
     difference: &JsonDifference<'_>,
     keyword: &str,
-    (old, new): (Option<Place>, Option<Place>),
+    (old, new): (Option<NodeRef>, Option<NodeRef>),
     [removed, narrowed]: [&'static str; 2],
-    comparison: &mut Comparing<'_, '_>,
-) -> Found {
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     let Some(new) = new else { return Ok(Vec::new()) };
     let misfit = |code, about| {
-        move |comparison: &mut Comparing<'_, '_>| -> Vec<Misfit> { vec![comparison.misfit(code, about)] }
+        move |comparison: &mut JsonComparison<'_, '_>| -> Vec<Incompatibility> {
+            vec![comparison.incompatibility(code, about)]
+        }
     };
     let is_closed = difference.is_nothing(new);
     match old {
         Some(old) if difference.is_nothing(old) || difference.is_anything(new) => Ok(Vec::new()),
         _ if is_closed => Ok(comparison.below(keyword, misfit(removed, "no longer allowed"))),
         Some(old) if !difference.is_anything(old) => {
-            comparison.below(keyword, |comparison| comparison.judge((old, new)))
+            comparison.below(keyword, |comparison| comparison.check((old, new)))
         }
         _ => Ok(comparison.below(keyword, misfit(narrowed, "fewer values are now allowed"))),
     }
 }
 
 /// Escapes a name for use as a segment of a JSON pointer.
-fn pointed(name: &str) -> String {
+fn pointer_segment(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
 }

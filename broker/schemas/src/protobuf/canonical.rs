@@ -3,7 +3,7 @@
 //! The order of messages is kept, because records identify their message by index. An enum's first value stays first,
 //! because it is the default.
 
-use super::{order, printing};
+use super::{order, printer};
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
@@ -15,7 +15,7 @@ pub(super) fn canonical_form(mut file: FileDescriptorProto, edition: Option<&str
     for service in &mut file.service {
         service.method.sort_by(|one, other| one.name.cmp(&other.name));
     }
-    order::ordered(&printing::text(&file, edition))
+    order::ordered(&printer::text(&file, edition))
 }
 
 fn scope(

@@ -2,9 +2,9 @@
 //! options.
 
 use super::elements::{file_type, present, string, take_options, walk};
+use super::linker::options_pool;
 use super::options::ElementOptions;
-use super::printing::json_name;
-use super::reading::options_pool;
+use super::printer::json_name;
 use super::source::SourceFile;
 use prost_reflect::prost::{DecodeError, Message};
 use prost_reflect::prost_types::field_descriptor_proto::Type;

@@ -4,16 +4,19 @@
 
 use super::ProtobufSchema;
 use super::graph::{FieldType, Message, MessageField, MessageId, ProtobufGraph, ScalarKind};
-use crate::comparison::{Comparison, Found, Misfit, Rules, TooComplex, compare};
+use crate::comparison::{Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare};
 use prost_reflect::Cardinality;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) fn misfits(reader: &ProtobufSchema, writer: &ProtobufSchema) -> Result<Vec<Misfit>, TooComplex> {
+pub(crate) fn incompatibilities(
+    reader: &ProtobufSchema,
+    writer: &ProtobufSchema,
+) -> Result<Vec<Incompatibility>, TooComplex> {
     let (old, new) = (&writer.graph, &reader.graph);
     let mut found = compare(&ProtobufDifference { old, new }, (old.root(), new.root()))?;
     if old.package != new.package {
         let about = format!("the package changed from `{}` to `{}`", old.package, new.package);
-        found.insert(0, Misfit { code: "PACKAGE_CHANGED", path: "/".to_owned(), about });
+        found.insert(0, Incompatibility { code: "PACKAGE_CHANGED", path: "/".to_owned(), detail: about });
     }
     Ok(found)
 }
@@ -23,26 +26,26 @@ struct ProtobufDifference<'g> {
     new: &'g ProtobufGraph,
 }
 
-type Differing<'c, 'g> = Comparison<'c, ProtobufDifference<'g>>;
+type ProtobufComparison<'c, 'g> = Comparison<'c, ProtobufDifference<'g>>;
 
 impl Rules for ProtobufDifference<'_> {
     type Pair = (MessageId, MessageId);
 
-    fn compare(&self, (old, new): Self::Pair, comparison: &mut Comparison<'_, Self>) -> Found {
+    fn compare(&self, (old, new): Self::Pair, comparison: &mut Comparison<'_, Self>) -> ComparisonResult {
         let (old, new) = (self.old.get(old), self.new.get(new));
         comparison.work(old.fields.len() + new.fields.len())?;
         let mut found = exclusions(old, new, comparison);
-        let gone = gone_together(old, new);
+        let gone = removed_oneofs(old, new);
         let numbers: BTreeSet<u32> = old.fields.keys().chain(new.fields.keys()).copied().collect();
         for number in numbers {
             let fields = (old.fields.get(&number), new.fields.get(&number));
-            let judge = |comparison: &mut Differing<'_, '_>| self.field(fields, &gone, comparison);
+            let judge = |comparison: &mut ProtobufComparison<'_, '_>| self.field(fields, &gone, comparison);
             found.extend(comparison.below(number.to_string(), judge)?);
         }
         for (name, message) in &old.messages {
-            let judge = |comparison: &mut Differing<'_, '_>| match new.messages.get(name) {
-                Some(now) => comparison.judge((*message, *now)),
-                None => Ok(vec![comparison.misfit("MESSAGE_REMOVED", name.as_str())]),
+            let judge = |comparison: &mut ProtobufComparison<'_, '_>| match new.messages.get(name) {
+                Some(now) => comparison.check((*message, *now)),
+                None => Ok(vec![comparison.incompatibility("MESSAGE_REMOVED", name.as_str())]),
             };
             found.extend(comparison.below(name.as_str(), judge)?);
         }
@@ -55,8 +58,8 @@ impl ProtobufDifference<'_> {
         &self,
         fields: (Option<&MessageField>, Option<&MessageField>),
         gone: &BTreeSet<&str>,
-        comparison: &mut Differing<'_, '_>,
-    ) -> Found {
+        comparison: &mut ProtobufComparison<'_, '_>,
+    ) -> ComparisonResult {
         let code = match fields {
             (Some(old), Some(new)) => {
                 return self.types((old.label, &old.of), (new.label, &new.of), comparison);
@@ -71,25 +74,28 @@ impl ProtobufDifference<'_> {
             _ => return Ok(Vec::new()),
         };
         let name = fields.0.or(fields.1).map(|field| field.name.as_str()).unwrap_or_default();
-        Ok(vec![comparison.misfit(code, name)])
+        Ok(vec![comparison.incompatibility(code, name)])
     }
 
     fn types(
         &self,
         (old_label, old): (Option<Cardinality>, &FieldType),
         (new_label, new): (Option<Cardinality>, &FieldType),
-        comparison: &mut Differing<'_, '_>,
-    ) -> Found {
+        comparison: &mut ProtobufComparison<'_, '_>,
+    ) -> ComparisonResult {
         match (old, new) {
-            (FieldType::Scalar(old), FieldType::Scalar(new)) if old != new => Ok(vec![comparison.misfit(
-                "FIELD_SCALAR_KIND_CHANGED",
-                format!("the writer's encoding is {old:?}, but the reader's is {new:?}"),
-            )]),
+            (FieldType::Scalar(old), FieldType::Scalar(new)) if old != new => {
+                Ok(vec![comparison.incompatibility(
+                    "FIELD_SCALAR_KIND_CHANGED",
+                    format!("the writer's encoding is {old:?}, but the reader's is {new:?}"),
+                )])
+            }
             (FieldType::Scalar(kind), FieldType::Scalar(_)) => {
                 let is_relabelled = old_label.is_some() && new_label.is_some() && old_label != new_label;
                 if is_relabelled && *kind != ScalarKind::Text {
                     return Ok(vec![
-                        comparison.misfit("FIELD_NUMERIC_LABEL_CHANGED", "the field's label changed"),
+                        comparison
+                            .incompatibility("FIELD_NUMERIC_LABEL_CHANGED", "the field's label changed"),
                     ]);
                 }
                 Ok(Vec::new())
@@ -99,15 +105,15 @@ impl ProtobufDifference<'_> {
                 if before.name != now.name {
                     let about =
                         format!("the writer's type is `{}`, but the reader's is `{}`", before.name, now.name);
-                    return Ok(vec![comparison.misfit("FIELD_NAMED_TYPE_CHANGED", about)]);
+                    return Ok(vec![comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", about)]);
                 }
                 // The file's own messages are compared where they are defined.
                 if !before.is_imported && !now.is_imported {
                     return Ok(Vec::new());
                 }
-                let mut found = comparison.judge((*old, *new))?;
+                let mut found = comparison.check((*old, *new))?;
                 if !found.is_empty() {
-                    found.push(comparison.misfit("FIELD_NAMED_TYPE_CHANGED", now.name.as_str()));
+                    found.push(comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", now.name.as_str()));
                 }
                 Ok(found)
             }
@@ -123,14 +129,18 @@ impl ProtobufDifference<'_> {
                     type_name(old),
                     type_name(new)
                 );
-                Ok(vec![comparison.misfit("FIELD_KIND_CHANGED", about)])
+                Ok(vec![comparison.incompatibility("FIELD_KIND_CHANGED", about)])
             }
         }
     }
 }
 
 /// Reports fields that could be set together, but now exclude each other in a `oneof`.
-fn exclusions(old: &Message, new: &Message, comparison: &mut Differing<'_, '_>) -> Vec<Misfit> {
+fn exclusions(
+    old: &Message,
+    new: &Message,
+    comparison: &mut ProtobufComparison<'_, '_>,
+) -> Vec<Incompatibility> {
     let mut one_ofs: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
     for (number, field) in &new.fields {
         if let Some(one_of) = &field.one_of {
@@ -146,14 +156,14 @@ fn exclusions(old: &Message, new: &Message, comparison: &mut Differing<'_, '_>) 
         if single + together.len() > 1 {
             let code =
                 if single > 1 { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" } else { "FIELD_MOVED_TO_EXISTING_ONEOF" };
-            found.push(comparison.misfit_at(name, code, name));
+            found.push(comparison.incompatibility_at(name, code, name));
         }
     }
     found
 }
 
 /// Returns the `oneof`s that were removed with all their fields, which is allowed as a deliberate change.
-fn gone_together<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
+fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
     let one_ofs = |message: &'m Message| message.fields.values().filter_map(|field| field.one_of.as_deref());
     let left = new.fields.values().filter_map(|field| field.one_of.as_deref());
     let left: BTreeSet<&str> = left.collect();

@@ -102,7 +102,7 @@ struct Builder<'f> {
 }
 
 impl Builder<'_> {
-    fn place_of(&mut self, message: MessageDescriptor) -> MessageId {
+    fn id_of(&mut self, message: MessageDescriptor) -> MessageId {
         let next = MessageId(self.messages.len());
         let at = *self.places.entry(message.full_name().to_owned()).or_insert(next);
         if at == next {
@@ -114,7 +114,7 @@ impl Builder<'_> {
 
     fn inner(&mut self, messages: impl Iterator<Item = MessageDescriptor>) -> BTreeMap<String, MessageId> {
         let messages = messages.filter(|message| !message.is_map_entry());
-        messages.map(|message| (message.name().to_owned(), self.place_of(message))).collect()
+        messages.map(|message| (message.name().to_owned(), self.id_of(message))).collect()
     }
 
     fn message(&mut self, message: &MessageDescriptor) -> Message {
@@ -149,7 +149,7 @@ impl Builder<'_> {
                 let key = scalar(&entry.map_entry_key_field().kind()).unwrap_or(ScalarKind::Text);
                 FieldType::Map(key, Box::new(self.type_of(&entry.map_entry_value_field())))
             }
-            Kind::Message(message) => FieldType::Message(self.place_of(message)),
+            Kind::Message(message) => FieldType::Message(self.id_of(message)),
             kind => FieldType::Scalar(scalar(&kind).unwrap_or(ScalarKind::Varint)),
         }
     }

@@ -2,7 +2,7 @@
 //! the wrong type, is kept as text.
 
 use super::dialects::WRAPPED_VALUE;
-use super::printing::{is_printed, quoted};
+use super::printer::{is_printed, quoted};
 use super::tokens::{Tokens, join};
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::UninterpretedOption;

@@ -1,9 +1,9 @@
 //! Parses one file, sent as text or as a descriptor in base64. Names are not resolved yet.
 
 use super::bounds::{SentAs, check_file, check_nesting};
+use super::built_in;
 use super::dialects::{TYPE_NAMED_MAP, rewrite};
 use super::elements::{file_type, present, string, walk};
-use super::known;
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{SchemaError, without_byte_order_mark};
 use base64::Engine;
@@ -32,7 +32,7 @@ impl SourceFile {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(SchemaError::TooLong { bytes: text.len() });
         }
-        let mut parsed = match described(text) {
+        let mut parsed = match decode_base64(text) {
             Some(bytes) => Self::decode(&bytes)?,
             None => Self::parse_text(without_byte_order_mark(text))?,
         };
@@ -52,7 +52,7 @@ impl SourceFile {
         file.clear_field_by_name("source_code_info");
         // `import option` is treated as `import`. Serialisers register no reference for it, so only built-in files are kept.
         let built_in =
-            take_option_imports(&mut file).into_iter().filter(|name| known::source(name).is_some());
+            take_option_imports(&mut file).into_iter().filter(|name| built_in::source(name).is_some());
         if let Some(imports) = file.get_field_by_name_mut("dependency").and_then(Value::as_list_mut) {
             imports.extend(built_in.map(Value::String));
         }
@@ -93,7 +93,7 @@ impl SourceFile {
 
 /// Decodes the text if it is a descriptor in base64. No `.proto` file is valid base64, because each has white space or
 /// punctuation.
-pub(super) fn described(text: &str) -> Option<Vec<u8>> {
+pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let text = text.trim();
     if text.is_empty() { None } else { STANDARD.decode(text).ok() }
 }

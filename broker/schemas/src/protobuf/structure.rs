@@ -5,7 +5,7 @@
 
 use super::elements::{present, take_options, walk};
 use super::options::ElementOptions;
-use super::printing::json_name;
+use super::printer::json_name;
 use crate::Validation;
 use prost_reflect::prost::DecodeError;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};

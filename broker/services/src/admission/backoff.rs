@@ -1,6 +1,6 @@
 //! Slows down password guessing: the logins of one address are checked one at a time, with a pause after each failure.
 
-use crate::limits::{LOGIN_DELAY_MAX, LOGIN_DELAY_MIN, LOGIN_FAILURES_FORGOTTEN, LOGIN_PAUSE, LOGIN_QUEUES};
+use crate::limits::{LOGIN_DELAY_MAX, LOGIN_DELAY_MIN, LOGIN_FAILURES_EXPIRY, LOGIN_PAUSE, LOGIN_QUEUES};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -23,13 +23,13 @@ struct LoginFailures {
 
 impl LoginQueues {
     /// Runs `judging` when the address's queue is free. An error comes with the time by which to delay the response.
-    pub(super) async fn in_turn<T, E>(
+    pub(super) async fn run_serialized<T, E>(
         &self,
         address: Option<IpAddr>,
         judging: impl Future<Output = Result<T, E>>,
     ) -> Result<T, (E, Duration)> {
         let mut failures = self.queue(address).lock().await;
-        let before = failures.filter(|failures| failures.last.elapsed() < LOGIN_FAILURES_FORGOTTEN);
+        let before = failures.filter(|failures| failures.last.elapsed() < LOGIN_FAILURES_EXPIRY);
         if let Some(before) = before {
             sleep_until(before.last + LOGIN_PAUSE).await;
         }
@@ -66,8 +66,10 @@ mod tests {
         let mut delays = Vec::new();
         for last in 1..=6 {
             let address = format!("fd00::{last}").parse().ok();
-            delays.push(queues.in_turn(address, async { Err::<(), _>(()) }).await.unwrap_err().1.as_millis());
-            queues.in_turn(address, async { Ok::<_, ()>(()) }).await.unwrap();
+            delays.push(
+                queues.run_serialized(address, async { Err::<(), _>(()) }).await.unwrap_err().1.as_millis(),
+            );
+            queues.run_serialized(address, async { Ok::<_, ()>(()) }).await.unwrap();
         }
         assert_eq!(delays, [100, 200, 400, 800, 1000, 1000]);
         assert!(began.elapsed() >= LOGIN_PAUSE * 6);

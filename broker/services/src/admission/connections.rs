@@ -6,7 +6,7 @@ use crate::audit::Outcome;
 use crate::limits::{CONNECTION_WAIT_MAX, UNPROVEN_CONNECTIONS_MAX, UNPROVEN_CONNECTIONS_MIN};
 use crate::request::RequestContext;
 use parking_lot::Mutex;
-use raftline_engine::telemetry::counts::Count;
+use raftline_engine::telemetry::counters::Count;
 use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -16,26 +16,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The key of a counter: the listener, the name of the limit, and the client's address for a per-address limit.
-type Counted = (Arc<str>, &'static str, Option<IpAddr>);
+type CounterKey = (Arc<str>, &'static str, Option<IpAddr>);
 
 #[derive(Default)]
 pub(crate) struct ConnectionCounts {
     /// Open connections by limit. A counter that reaches zero is removed.
-    open: Mutex<HashMap<Counted, u32>>,
+    open: Mutex<HashMap<CounterKey, u32>>,
     pub(crate) refused: Count,
 }
 
 /// A guard that counts a connection against its limits until it is dropped.
 pub struct ConnectionPermit {
     counts: Arc<ConnectionCounts>,
-    counted: Vec<Counted>,
+    counted: Vec<CounterKey>,
     /// The listener's limit, while the connection does not count against it yet.
-    deferred: Option<(Counted, u32)>,
+    deferred: Option<(CounterKey, u32)>,
 }
 
 /// When a connection starts to count against `--max-connections`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Counting {
+pub enum CountFrom {
     Now,
     /// Once it has authenticated, so that unauthenticated sockets cannot use up the limit.
     Deferred,
@@ -46,11 +46,11 @@ impl Admission {
     pub async fn admit_connection(
         &self,
         client: &RequestContext,
-        counting: Counting,
+        counting: CountFrom,
     ) -> Option<ConnectionPermit> {
         match self.count_connection(client, counting) {
             Ok((permit, wait)) => {
-                self.hold_up(wait).await;
+                self.throttle(wait).await;
                 Some(permit)
             }
             Err(limit) => self.refuse_connection(client, limit),
@@ -58,7 +58,7 @@ impl Admission {
     }
 
     /// Counts an unauthenticated connection, from a client or a broker. Returns `None` if it must be closed.
-    pub fn admit_unproven(&self, client: &RequestContext) -> Option<ConnectionPermit> {
+    pub fn admit_unauthenticated(&self, client: &RequestContext) -> Option<ConnectionPermit> {
         const LIMIT: &str = "too many connections of this address have not logged in";
         let max = of_listener(&self.security.config.connections.count_per_address, client)
             .unwrap_or(UNPROVEN_CONNECTIONS_MAX)
@@ -73,7 +73,7 @@ impl Admission {
 
     fn refuse_connection(&self, client: &RequestContext, limit: &str) -> Option<ConnectionPermit> {
         self.connections.refused.add(1);
-        self.audit.refusal(client, ("connect", ""), Outcome::OverQuota, limit);
+        self.audit.record_refusal(client, ("connect", ""), Outcome::OverQuota, limit);
         None
     }
 
@@ -81,20 +81,20 @@ impl Admission {
     fn count_connection(
         &self,
         client: &RequestContext,
-        counting: Counting,
+        counting: CountFrom,
     ) -> Result<(ConnectionPermit, Duration), &'static str> {
         let (limits, quotas) = (&self.security.config.connections, &self.quotas);
         let here = |limits: &BTreeMap<String, u32>| of_listener(limits, client);
         let mut permit = ConnectionPermit::new(&self.connections);
         for (name, max, address, counting) in [
-            ("max-connections-per-address", &limits.count_per_address, client.ip(), Counting::Now),
+            ("max-connections-per-address", &limits.count_per_address, client.ip(), CountFrom::Now),
             ("max-connections", &limits.count, None, counting),
         ] {
             let Some(max) = here(max) else { continue };
             let counted = (Arc::clone(&client.listener), name, address);
             let has_room = match counting {
-                Counting::Now => permit.count(counted, max),
-                Counting::Deferred => permit.defer(counted, max),
+                CountFrom::Now => permit.count(counted, max),
+                CountFrom::Deferred => permit.defer(counted, max),
             };
             if !has_room {
                 return Err(name);
@@ -159,14 +159,14 @@ impl ConnectionPermit {
     }
 
     /// Returns whether the limit allows a connection now, and leaves the counting to [`Self::count_deferred`].
-    fn defer(&mut self, counted: Counted, max: u32) -> bool {
+    fn defer(&mut self, counted: CounterKey, max: u32) -> bool {
         let has_room = self.counts.open.lock().get(&counted).is_none_or(|count| *count < max);
         self.deferred = Some((counted, max));
         has_room
     }
 
     /// Counts the connection and returns true, unless the counter has reached `max`, which must be at least 1.
-    fn count(&mut self, counted: Counted, max: u32) -> bool {
+    fn count(&mut self, counted: CounterKey, max: u32) -> bool {
         let mut open = self.counts.open.lock();
         let count = open.entry(counted.clone()).or_default();
         let has_room = *count < max;

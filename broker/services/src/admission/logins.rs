@@ -3,12 +3,12 @@
 use super::Admission;
 use super::backoff::LoginQueues;
 use crate::audit::Outcome;
-use crate::limits::{LOGIN_WAIT_MAX, PASSWORD_LANES, PASSWORDS_CACHED_MAX, TICKET_LIFETIME};
+use crate::limits::{LOGIN_WAIT_MAX, PASSWORD_THREADS, PASSWORDS_CACHED_MAX, TICKET_LIFETIME};
 use crate::request::RequestContext;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
-use raftline_engine::telemetry::counts::Count;
+use raftline_engine::telemetry::counters::Count;
 use raftline_proto::access::{ScramCredential, ScramMechanism};
 use raftline_proto::limits::SCRAM_ITERATIONS;
 use raftline_proto::time::Monotonic;
@@ -57,7 +57,7 @@ pub(crate) struct Logins {
     /// A random key of this process, which signs tickets and hashes the cached passwords.
     key: hmac::Key,
     queues: LoginQueues,
-    lanes: Arc<Semaphore>,
+    hash_permits: Arc<Semaphore>,
     /// Keyed hashes of verified passwords, each combined with the credential that it matched.
     verified: Mutex<HashSet<Vec<u8>>>,
     pub(crate) accepted: Count,
@@ -70,9 +70,9 @@ impl Default for Logins {
         let (queues, verified, accepted, failed, passwords_hashed) = Default::default();
         let (key, lanes) = (
             hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>()),
-            Arc::new(Semaphore::new(PASSWORD_LANES)),
+            Arc::new(Semaphore::new(PASSWORD_THREADS)),
         );
-        Self { key, queues, lanes, verified, accepted, failed, passwords_hashed }
+        Self { key, queues, hash_permits: lanes, verified, accepted, failed, passwords_hashed }
     }
 }
 
@@ -99,7 +99,7 @@ impl Drop for LoginAttempt<'_> {
         admission.logins.failed.add(1);
         // An unknown user name is not logged: it may be a password typed in the wrong field.
         let named = admission.known_credential(user, ScramMechanism::ALL).map(|_| format!("user:{user}"));
-        admission.audit.refusal(
+        admission.audit.record_refusal(
             request,
             ("login", &named.unwrap_or_default()),
             Outcome::Unauthenticated,
@@ -122,7 +122,7 @@ impl Admission {
         exchange: &mut SaslExchange,
         message: &[u8],
     ) -> Result<(String, Option<Login>), LoginError> {
-        self.know_users().await?;
+        self.wait_for_users().await?;
         let evidence = match *exchange {
             SaslExchange::Begun(Mechanism::Plain) => Evidence::of_plain(message),
             SaslExchange::Begun(Mechanism::OAuthBearer) => Evidence::of_oauth_bearer(message),
@@ -153,7 +153,7 @@ impl Admission {
         request: &RequestContext,
         evidence: Result<Evidence, SaslError>,
     ) -> Result<Login, LoginError> {
-        self.know_users().await?;
+        self.wait_for_users().await?;
         match evidence {
             Ok(Evidence::Password { user, password }) => {
                 self.attempt(request, &user, self.check_password(&user, password)).await
@@ -175,7 +175,7 @@ impl Admission {
     }
 
     /// Returns whether the login has not expired and its password has not changed.
-    pub fn still_holds(&self, login: &Login) -> bool {
+    pub fn is_login_valid(&self, login: &Login) -> bool {
         let is_current = |known: &Arc<UserCredential>| {
             self.view.with_image(|image| image.access.credentials.get(&known.key) == Some(&known.credential))
         };
@@ -189,14 +189,14 @@ impl Admission {
     }
 
     /// Counts and audits a client that is rejected before it has presented credentials.
-    pub fn turn_away(&self, request: &RequestContext, why: &str) {
+    pub fn reject_unauthenticated(&self, request: &RequestContext, why: &str) {
         self.logins.failed.add(1);
-        self.audit.refusal(request, ("login", ""), Outcome::Unauthenticated, why);
+        self.audit.record_refusal(request, ("login", ""), Outcome::Unauthenticated, why);
     }
 
     /// Waits until the users are known. Kafka clients do not retry a failed login, so none may fail because the broker
     /// has just started.
-    async fn know_users(&self) -> Result<(), LoginError> {
+    async fn wait_for_users(&self) -> Result<(), LoginError> {
         self.view.current().await;
         if self.view.with_image(|image| image.cluster.is_some()) {
             Ok(())
@@ -217,7 +217,7 @@ impl Admission {
             user,
             failure: Some("the client did not wait for the verdict".into()),
         };
-        let judged = timeout(LOGIN_WAIT_MAX, self.logins.queues.in_turn(request.ip(), judging)).await;
+        let judged = timeout(LOGIN_WAIT_MAX, self.logins.queues.run_serialized(request.ip(), judging)).await;
         let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));
         attempt.failure = judged.as_ref().err().map(|(error, _)| error.to_string());
         drop(attempt);
@@ -232,7 +232,7 @@ impl Admission {
         let (logins, known) = (&self.logins, self.credential(user, ScramMechanism::ALL));
         let digest = logins.sign(&[b"password", &known.credential.stored_key, password.expose().as_bytes()]);
         if !logins.verified.lock().contains(&digest) {
-            let lane = Arc::clone(&logins.lanes).acquire_owned().await;
+            let lane = Arc::clone(&logins.hash_permits).acquire_owned().await;
             logins.passwords_hashed.add(1);
             let (mechanism, credential) = (known.key.1, known.credential.clone());
             let hashed = tokio::task::spawn_blocking(move || {
@@ -314,7 +314,7 @@ impl Admission {
             credential: Some(Arc::new(proved)),
         };
         let expires = self.security.config.session_max.map(|max| self.clock.after(max));
-        if self.still_holds(&login) {
+        if self.is_login_valid(&login) {
             Ok(Login { expires, ..login })
         } else {
             Err(SaslError::WrongPassword.into())

@@ -4,7 +4,7 @@ use super::Admission;
 use crate::limits::{QUOTA_BUCKETS_MAX, QUOTA_BURST, THROTTLE_MAX};
 use crate::request::{ANONYMOUS, BROKERS, RequestContext};
 use parking_lot::Mutex;
-use raftline_engine::telemetry::counts::Count;
+use raftline_engine::telemetry::counters::Count;
 use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::access::Access;
@@ -111,7 +111,7 @@ impl Admission {
     }
 
     /// Sleeps for a throttle time, or until the broker stops.
-    pub async fn hold_up(&self, time: Duration) {
+    pub async fn throttle(&self, time: Duration) {
         if !time.is_zero() {
             self.quotas.throttled.add(micros(time));
             self.stop.run_until_cancelled(tokio::time::sleep(time)).await;

@@ -1,7 +1,7 @@
 //! Lock-free counters of the rate, errors and duration of each request type.
 
 use crate::request::{BROKERS, GRPC, HTTP, RequestContext, Work};
-use raftline_engine::telemetry::counts::{Count, Distribution};
+use raftline_engine::telemetry::counters::{Count, Distribution};
 use raftline_engine::telemetry::trace::Trace;
 use raftline_proto::time::Monotonic;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,8 +12,8 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct RequestMetrics {
     pub(crate) apis: ApiTable,
-    /// Denied requests, in the order of [`DOORS`].
-    pub(crate) denied: [Count; DOORS.len()],
+    /// Denied requests, in the order of [`API_LABELS`].
+    pub(crate) denied: [Count; API_LABELS.len()],
     /// One request in this many is traced; 0 disables tracing.
     trace_every: u32,
     /// The earliest time of the next trace, in microseconds of the monotonic clock.
@@ -27,12 +27,12 @@ impl RequestMetrics {
 
     /// Records the duration of a request that was answered or abandoned.
     pub(super) fn measure(&self, request: &RequestContext, took: Duration, trace_id: Option<u128>) {
-        self.apis.of(door(request), request.api, request.work).times.add_traced(took, trace_id);
+        self.apis.of(api_index(request), request.api, request.work).times.add_traced(took, trace_id);
     }
 
     #[cold]
     pub(super) fn count_error(&self, request: &RequestContext) {
-        self.apis.of(door(request), request.api, request.work).errors.add(1);
+        self.apis.of(api_index(request), request.api, request.work).errors.add(1);
     }
 
     /// Starts a trace for a sample of requests. The choice is random, because every nth request would always hit the
@@ -45,16 +45,16 @@ impl RequestMetrics {
             return None;
         }
         self.next_trace.store((now + TRACE_PAUSE).0, Ordering::Relaxed);
-        Some(Trace::begin((DOORS[door(request)], request.api), now, None))
+        Some(Trace::begin((API_LABELS[api_index(request)], request.api), now, None))
     }
 
     pub(super) fn count_denied(&self, request: &RequestContext) {
-        self.denied[door(request)].add(1);
+        self.denied[api_index(request)].add(1);
     }
 }
 
-/// Returns the index of the request's API in [`DOORS`]. Kafka listeners can have any other name.
-fn door(request: &RequestContext) -> usize {
+/// Returns the index of the request's API in [`API_LABELS`]. Kafka listeners can have any other name.
+fn api_index(request: &RequestContext) -> usize {
     match &*request.listener {
         GRPC => 1,
         HTTP => 2,
@@ -67,18 +67,18 @@ fn door(request: &RequestContext) -> usize {
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The values of the `door` metric label.
-pub(crate) const DOORS: [&str; 4] = ["kafka", "grpc", "http", "brokers"];
+pub(crate) const API_LABELS: [&str; 4] = ["kafka", "grpc", "http", "brokers"];
 
 /// The size of the table: several times the number of request types. Clients cannot invent new types.
-const PLACES: usize = 509;
+const TABLE_SLOTS: usize = 509;
 
 /// An insert-only hash table of counters by API and request type.
 #[derive(Debug)]
-pub(crate) struct ApiTable([OnceLock<Box<ApiCounts>>; PLACES]);
+pub(crate) struct ApiTable([OnceLock<Box<ApiCounts>>; TABLE_SLOTS]);
 
 #[derive(Debug)]
 pub(crate) struct ApiCounts {
-    pub(crate) door: usize,
+    pub(crate) api_index: usize,
     pub(crate) api: &'static str,
     pub(crate) work: Work,
     pub(crate) times: Distribution,
@@ -87,7 +87,7 @@ pub(crate) struct ApiCounts {
 
 impl Default for ApiTable {
     fn default() -> Self {
-        Self([const { OnceLock::new() }; PLACES])
+        Self([const { OnceLock::new() }; TABLE_SLOTS])
     }
 }
 
@@ -95,11 +95,17 @@ impl ApiTable {
     fn of(&self, door: usize, api: &'static str, work: Work) -> &ApiCounts {
         let hash = usize::from(api.bytes().next().unwrap_or(0)) * 131 + api.len() * 4 + door;
         let new = || {
-            Box::new(ApiCounts { door, api, work, times: Distribution::default(), errors: Count::default() })
+            Box::new(ApiCounts {
+                api_index: door,
+                api,
+                work,
+                times: Distribution::default(),
+                errors: Count::default(),
+            })
         };
-        let mut places = (hash..hash + PLACES).map(|place| self.0[place % PLACES].get_or_init(new));
+        let mut places = (hash..hash + TABLE_SLOTS).map(|place| self.0[place % TABLE_SLOTS].get_or_init(new));
         places
-            .find(|counts| (counts.door, counts.api) == (door, api))
+            .find(|counts| (counts.api_index, counts.api) == (door, api))
             .expect("there are more places than names")
     }
 

@@ -2,7 +2,7 @@
 //! producers may register its schemas.
 
 use super::Admission;
-use super::rights::Denial;
+use super::permissions::Denial;
 use crate::request::RequestContext;
 use raftline_config::security::AclMode;
 use raftline_proto::access::{Operation, Resource};
@@ -12,7 +12,7 @@ use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
 
 /// Returns the resource that governs a subject: topic `T` for `T-key` and `T-value` in any context, otherwise the topic
 /// with the subject's name, and the cluster for a whole context.
-pub fn of_subject(subject: &str) -> Resource<'_> {
+pub fn subject_resource(subject: &str) -> Resource<'_> {
     let subject = subject.trim_start_matches(DEFAULT_CONTEXT);
     match &subject[context_of(subject).len()..] {
         "" | "__GLOBAL" => Resource::CLUSTER,
@@ -23,13 +23,13 @@ pub fn of_subject(subject: &str) -> Resource<'_> {
 }
 
 impl Admission {
-    pub fn shows_subject(&self, request: &RequestContext, subject: &str) -> bool {
-        self.may(request, Operation::Describe, of_subject(subject))
+    pub fn may_see_subject(&self, request: &RequestContext, subject: &str) -> bool {
+        self.may(request, Operation::Describe, subject_resource(subject))
     }
 
     /// Requires permission to describe at least one subject that has the schema. `ids` lists the schema's id in each
     /// context.
-    pub fn demand_schema<'a>(
+    pub fn require_schema<'a>(
         &self,
         request: &RequestContext,
         ids: impl IntoIterator<Item = (&'a str, SchemaId)>,
@@ -40,26 +40,26 @@ impl Admission {
         let image = self.view.image();
         let mut resource = Resource::CLUSTER;
         for (subject, _) in ids.into_iter().flat_map(|(context, id)| image.schemas.versions_of(context, id)) {
-            resource = of_subject(subject);
-            if self.has_right(request, Operation::Describe, Some(resource)) {
+            resource = subject_resource(subject);
+            if self.has_permission(request, Operation::Describe, Some(resource)) {
                 break;
             }
         }
         let unnamed =
             |_| Denial(format!("{} may describe no subject that has this schema", request.principal));
-        self.demand(request, Operation::Describe, resource).map_err(unnamed)
+        self.require(request, Operation::Describe, resource).map_err(unnamed)
     }
 
     /// Requires permission to describe each referenced subject. A reference exposes that schema in responses and blocks
     /// its deletion.
-    pub fn demand_references(
+    pub fn require_references(
         &self,
         request: &RequestContext,
         references: &[SchemaReference],
     ) -> Result<(), Denial> {
-        references
-            .iter()
-            .try_for_each(|named| self.demand(request, Operation::Describe, of_subject(&named.subject)))
+        references.iter().try_for_each(|named| {
+            self.require(request, Operation::Describe, subject_resource(&named.subject))
+        })
     }
 }
 
@@ -72,10 +72,10 @@ mod tests {
         for subject in
             ["t", "t-key", "t-value", ":.:t-value", ":.::.:t-value", ":.shop:t-value", ":.::.shop:t-key"]
         {
-            assert_eq!(of_subject(subject), Resource::topic("t"), "{subject}");
+            assert_eq!(subject_resource(subject), Resource::topic("t"), "{subject}");
         }
         for subject in ["", ":.:", ":.shop:", "__GLOBAL", ":.__GLOBAL:"] {
-            assert_eq!(of_subject(subject), Resource::CLUSTER, "{subject}");
+            assert_eq!(subject_resource(subject), Resource::CLUSTER, "{subject}");
         }
     }
 }

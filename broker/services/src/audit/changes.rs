@@ -2,13 +2,13 @@
 //! it is audited.
 
 use super::{AuditedChange, Outcome};
-use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_machines::consumer_groups::types::GroupRequest;
 use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
 use raftline_proto::ids::NodeId;
-use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::coordinator::configs::ConfigKey;
-use raftline_shard::types::{CoordinatorCommand, SchemaChange};
+use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
+use raftline_shard::controller::configs::ConfigKey;
+use raftline_shard::types::{ControllerCommand, SchemaChange};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,18 +17,18 @@ pub fn one(action: &'static str, resource: impl Into<String>, details: Value) ->
     vec![AuditedChange { action, resource: resource.into(), details }]
 }
 
-pub(crate) fn of_command(command: &CoordinatorCommand) -> Vec<AuditedChange> {
-    use CoordinatorCommand as Command;
+pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
+    use ControllerCommand as Command;
     let (topic, broker) = (|name| format!("topic:{name}"), |node| format!("broker:{node}"));
     match command {
         Command::CreateTopic { name, partitions, replication, configs, .. } => {
             let details =
-                json!({ "partitions": partitions, "replication": replication, "configs": shown(configs) });
+                json!({ "partitions": partitions, "replication": replication, "configs": redacted(configs) });
             one("create-topic", topic(name), details)
         }
         Command::DeleteTopic { name, .. } => one("delete-topic", topic(name), json!({})),
-        Command::AlterTopic { name, configs } => one("alter-configs", topic(name), shown(configs)),
-        Command::AlterBroker { node, configs } => one("alter-configs", broker(node), shown(configs)),
+        Command::AlterTopic { name, configs } => one("alter-configs", topic(name), redacted(configs)),
+        Command::AlterBroker { node, configs } => one("alter-configs", broker(node), redacted(configs)),
         Command::AddPartitions { name, total, .. } => {
             one("add-partitions", topic(name), json!({ "total": total }))
         }
@@ -41,11 +41,11 @@ pub(crate) fn of_command(command: &CoordinatorCommand) -> Vec<AuditedChange> {
         Command::RemoveBroker { node, removal, .. } => {
             one("remove-broker", broker(node), json!({ "removal": format!("{removal:?}") }))
         }
-        Command::CountVoters { wanted } => one("count-voters", "cluster", json!({ "wanted": wanted })),
+        Command::SetVoterCount { wanted } => one("count-voters", "cluster", json!({ "wanted": wanted })),
         Command::RecoverPartition { name, index, survivor, .. } => {
             one("unsafe-recovery", topic(name), json!({ "partition": index.0, "survivor": survivor.0 }))
         }
-        Command::RecoverCoordinator { lost } => {
+        Command::RecoverMetadata { lost } => {
             one("unsafe-recovery", "cluster", json!({ "lost": ids(lost.iter().map(|(node, _)| node)) }))
         }
         Command::SnapshotMetadata => one("snapshot-metadata", "cluster", json!({})),
@@ -80,7 +80,7 @@ pub fn outcome<T, E>(done: &Result<T, E>) -> Outcome {
 }
 
 /// Returns the outcome of a controller command. The error text is not audited, because it quotes the client's input.
-pub fn decided<T>(decided: &Result<T, Refused>) -> Outcome {
+pub fn command_outcome<T>(decided: &Result<T, Refused>) -> Outcome {
     match decided {
         Err(Refused { reason: Reason::OutcomeUnknown, .. }) => Outcome::Unknown,
         decided => outcome(decided),
@@ -125,7 +125,7 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
 }
 
 /// Hides the values of unknown configs. No Raftline config is a secret, but Kafka brokers accept passwords as configs.
-fn shown(configs: &BTreeMap<String, impl Serialize>) -> Value {
+fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
     let is_ours =
         |name: &str| ConfigKey::find(name).is_some() || BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);
     configs

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 pub(super) struct RefusalLimit {
     /// The maximum number of events per client and minute.
-    of_one_max: usize,
+    per_client_max: usize,
     hasher: RandomState,
     /// The time, client hash and event hash of recent events, newest first.
     written: VecDeque<(Monotonic, u64, u64)>,
@@ -18,7 +18,7 @@ pub(super) struct RefusalLimit {
 
 impl RefusalLimit {
     pub(super) fn new(of_one_max: usize) -> Self {
-        Self { of_one_max, hasher: RandomState::new(), written: VecDeque::new(), left_out: 0 }
+        Self { per_client_max: of_one_max, hasher: RandomState::new(), written: VecDeque::new(), left_out: 0 }
     }
 
     /// Returns `None` to omit the event, or else the number of events omitted since the previous one.
@@ -27,8 +27,9 @@ impl RefusalLimit {
         let within = |time| self.written.partition_point(|(at, ..)| now.since(*at) < time);
         let (recent, remembered) = (within(Duration::from_mins(1)), within(SAME_REFUSAL_EVERY));
         self.written.truncate(remembered);
-        if recent >= REFUSAL_SHARES * self.of_one_max
-            || self.written.range(..recent).filter(|(_, other, _)| *other == who).count() >= self.of_one_max
+        if recent >= REFUSAL_SHARES * self.per_client_max
+            || self.written.range(..recent).filter(|(_, other, _)| *other == who).count()
+                >= self.per_client_max
             || self.written.iter().any(|(_, other, said)| (*other, *said) == (who, what))
         {
             self.left_out += 1;

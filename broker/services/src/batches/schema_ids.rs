@@ -1,13 +1,13 @@
 //! Checks that the records of a batch use schemas that are registered for their topic (`confluent.value.schema.validation`).
 
-use super::scanning::{RecordVisitor, ScanBudget};
+use super::scan::{RecordVisitor, ScanBudget};
 use super::{BatchRefusal, BatchValidator, part_of};
-use crate::schemas::WrittenBy;
+use crate::schemas::WriterSchema;
 use bytes::Bytes;
 use raftline_proto::batch::{BatchError, Record, RecordError, RecordPart};
 use raftline_proto::ids::SchemaId;
 use raftline_schemas::{Language, framing};
-use raftline_shard::coordinator::configs::SubjectNameStrategy;
+use raftline_shard::controller::configs::SubjectNameStrategy;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl BatchValidator {
                 UsedSchemas { image: Arc::clone(&image), part, strategy, last: None, found: BTreeMap::new() };
             let (used, outcome) = self.scan(budget, bytes, used).await?;
             outcome.map_err(BatchRefusal::Invalid)?;
-            let Some(((id, message), at)) = self.unwanted(topic, used).await? else { return Ok(()) };
+            let Some(((id, message), at)) = self.first_unaccepted(topic, used).await? else { return Ok(()) };
             if is_latest {
                 let of_message = !message.is_empty();
                 let reason = RecordError::SchemaRefused { part, id: id.0, of_message };
@@ -40,13 +40,13 @@ impl BatchValidator {
     }
 
     /// Returns the first used schema that the topic does not accept, and the first record that uses it.
-    async fn unwanted(
+    async fn first_unaccepted(
         &self,
         topic: &TopicImage,
         UsedSchemas { image, part, strategy, found, .. }: UsedSchemas,
-    ) -> Result<Option<(WrittenBy, u32)>, BatchRefusal> {
+    ) -> Result<Option<(WriterSchema, u32)>, BatchRefusal> {
         for (written, at) in found {
-            let is_wanted = self.schemas.is_wanted(&image, topic, (part, strategy), &written).await;
+            let is_wanted = self.schemas.is_accepted(&image, topic, (part, strategy), &written).await;
             if !is_wanted.map_err(|_| BatchRefusal::Undecided)? {
                 return Ok(Some((written, at)));
             }
@@ -64,7 +64,7 @@ struct UsedSchemas {
     /// The previous record's schema, and whether its subject depends on the Protobuf message. Most batches use one schema.
     last: Option<(SchemaId, bool)>,
     /// Each schema with the index of the first record that uses it.
-    found: BTreeMap<WrittenBy, u32>,
+    found: BTreeMap<WriterSchema, u32>,
 }
 
 impl UsedSchemas {

@@ -2,13 +2,13 @@
 
 use super::Cluster;
 use crate::request::RequestContext;
-use raftline_engine::threads::coordinator::{Reason, Refused};
+use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::access::{AccessRecord, ScramCredential, ScramMechanism};
 use raftline_security::scram;
-use raftline_shard::coordinator::access::check;
+use raftline_shard::controller::access::check;
 use raftline_shard::image::access::Access;
 use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
+use raftline_shard::types::{ControllerCommand, ControllerError};
 
 impl Cluster {
     /// Returns the users, ACLs and quotas, including every change acknowledged before this call.
@@ -17,7 +17,7 @@ impl Cluster {
             return Ok(Access::default());
         }
         let image = self.confirmed_image(request.deadline).await?;
-        Ok(image.ok_or(CoordinatorError::Busy)?.access.clone())
+        Ok(image.ok_or(ControllerError::Busy)?.access.clone())
     }
 
     /// Applies the changes, atomically in chunks of [`ACCESS_CHANGES_MAX`]. On return, all reachable brokers enforce
@@ -33,7 +33,7 @@ impl Cluster {
             leader: None,
         })?;
         for part in changes.chunks(ACCESS_CHANGES_MAX) {
-            let command = CoordinatorCommand::ChangeAccess(part.to_vec());
+            let command = ControllerCommand::ChangeAccess(part.to_vec());
             if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
                 // An older controller does not know this command, and could not explain the rejection.
                 self.validate(&command)?;

@@ -1,12 +1,12 @@
 //! Changes the configs of a topic or a broker.
 
-use super::{Cluster, NoTopic};
-use raftline_engine::threads::coordinator::{Reason, Refused};
+use super::{Cluster, TopicError};
+use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::NodeId;
-use raftline_shard::coordinator::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
-use raftline_shard::coordinator::configs::{ConfigKey, ListChange, changed_list, effective};
+use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
+use raftline_shard::controller::configs::{ConfigKey, ListChange, changed_list, effective};
 use raftline_shard::limits::MOVES_LEVEL;
-use raftline_shard::types::CoordinatorCommand;
+use raftline_shard::types::ControllerCommand;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -40,7 +40,7 @@ impl Cluster {
         owner: ConfigOwner<'_>,
         changes: Vec<(String, ConfigChange)>,
         validate_only: bool,
-    ) -> Result<(), NoTopic> {
+    ) -> Result<(), TopicError> {
         let mut configs = BTreeMap::new();
         for (name, change) in changes {
             let value = match change {
@@ -65,7 +65,7 @@ impl Cluster {
         owner: ConfigOwner<'_>,
         wanted: BTreeMap<String, Option<String>>,
         validate_only: bool,
-    ) -> Result<(), NoTopic> {
+    ) -> Result<(), TopicError> {
         let mut configs: BTreeMap<_, _> =
             self.configs_set(owner).into_keys().map(|name| (name, None)).collect();
         configs.extend(wanted);
@@ -77,14 +77,14 @@ impl Cluster {
         owner: ConfigOwner<'_>,
         configs: BTreeMap<String, Option<String>>,
         validate_only: bool,
-    ) -> Result<(), NoTopic> {
+    ) -> Result<(), TopicError> {
         let change = match owner {
-            ConfigOwner::Topic(name) => CoordinatorCommand::AlterTopic { name: name.to_owned(), configs },
+            ConfigOwner::Topic(name) => ControllerCommand::AlterTopic { name: name.to_owned(), configs },
             ConfigOwner::Broker(node) => {
                 if let Some(Some(directories)) = configs.get(CORDONED_LOG_DIRS.name) {
                     self.check_cordoned(node, directories)?;
                 }
-                CoordinatorCommand::AlterBroker { node, configs }
+                ControllerCommand::AlterBroker { node, configs }
             }
         };
         // An older controller does not know this command, so the local validation produces the error.
@@ -94,7 +94,7 @@ impl Cluster {
             true => self.validate(&change),
             false => self.execute(change, None).await.map(drop),
         };
-        done.map_err(NoTopic::Refused)
+        done.map_err(TopicError::Refused)
     }
 
     /// Returns the explicitly set configs. The map is empty if the owner does not exist.
@@ -108,7 +108,7 @@ impl Cluster {
 
     /// Validates `cordoned.log.dirs`. A path is accepted only for this broker, because no broker knows another's data
     /// directory.
-    fn check_cordoned(&self, node: NodeId, directories: &str) -> Result<(), NoTopic> {
+    fn check_cordoned(&self, node: NodeId, directories: &str) -> Result<(), TopicError> {
         let is_own =
             node == self.identity.node() && Path::new(directories.trim()) == self.identity.directory();
         if is_own || matches!(directories.trim(), "" | "*") {
@@ -127,7 +127,7 @@ impl Cluster {
         name: &str,
         change: ListChange,
         words: String,
-    ) -> Result<String, NoTopic> {
+    ) -> Result<String, TopicError> {
         let (key, replicas) = match owner {
             ConfigOwner::Topic(topic) => (ConfigKey::find(name), self.find(topic)?.replication()),
             ConfigOwner::Broker(_) => (BROKER_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
@@ -148,6 +148,6 @@ impl Cluster {
     }
 }
 
-fn refused(reason: Reason, text: String) -> NoTopic {
-    NoTopic::Refused(Refused { reason, text, leader: None })
+fn refused(reason: Reason, text: String) -> TopicError {
+    TopicError::Refused(Refused { reason, text, leader: None })
 }

@@ -2,8 +2,8 @@
 //! unreachable, for example when a partition's majority is cut off from the rest of the cluster.
 
 use parking_lot::Mutex;
-use raftline_engine::threads::coordinator::Refused;
-use raftline_shard::types::CoordinatorError;
+use raftline_engine::threads::controller::Refused;
+use raftline_shard::types::ControllerError;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl ProducerIds {
     }
 
     /// Returns the next id. If none is left, requests a block with `ask`, one caller at a time.
-    pub(super) async fn give<F>(&self, patience: Duration, ask: impl Fn() -> F) -> Result<u64, Refused>
+    pub(super) async fn next_id<F>(&self, patience: Duration, ask: impl Fn() -> F) -> Result<u64, Refused>
     where
         F: Future<Output = Result<Range<u64>, Refused>>,
     {
@@ -55,7 +55,7 @@ impl ProducerIds {
             // Without a controller, each caller ahead in the queue takes the full timeout, so bound the wait for the
             // lock.
             let turn = tokio::time::timeout(patience, self.asking.lock());
-            let _asking = turn.await.map_err(|_| CoordinatorError::NotLeader { leader: None })?;
+            let _asking = turn.await.map_err(|_| ControllerError::NotLeader { leader: None })?;
             if self.is_low() {
                 self.put(ask().await?);
             }
@@ -108,9 +108,9 @@ mod tests {
                 let in_vain = || async {
                     asked.fetch_add(1, Ordering::Relaxed);
                     tokio::time::sleep(PATIENCE).await;
-                    Err(CoordinatorError::NotLeader { leader: None }.into())
+                    Err(ControllerError::NotLeader { leader: None }.into())
                 };
-                ids.give(PATIENCE, in_vain).await
+                ids.next_id(PATIENCE, in_vain).await
             });
         }
         while let Some(given) = clients.join_next().await {

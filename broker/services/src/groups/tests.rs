@@ -1,7 +1,7 @@
 //! Runs a group coordinator over an in-memory log, and checks what it appends and how it recovers.
 
-use super::super::machines::Links;
-use super::super::machines::pump::{Asked, Pump};
+use super::super::machines::EngineHandles;
+use super::super::machines::driver::{MachineDriver, QueuedRequest};
 use super::{GroupCoordinators, kind};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, T
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Timestamp;
 use raftline_raft::types::Role;
-use raftline_shard::coordinator::internal::GROUPS;
+use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::{
     Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest, Produced, ReplicaDescription,
@@ -135,8 +135,9 @@ impl FakeShard {
             commit_timeout: self.commit_timeout,
             ..GroupsConfig::default()
         };
-        let links = Links { shards: self.shards.clone(), view, clock: Clock::start(), own: NodeId(1) };
-        let pump = Pump::new((GROUP, TERM), links, &kind(&config), inbox);
+        let links =
+            EngineHandles { shards: self.shards.clone(), view, clock: Clock::start(), own: NodeId(1) };
+        let pump = MachineDriver::new((GROUP, TERM), links, &kind(&config), inbox);
         let vacate = CancellationToken::new();
         let ended = tokio::spawn(pump.run(vacate.clone()));
         Coordinator { requests, vacate, ended }
@@ -273,7 +274,7 @@ fn description(end: Offset) -> ReplicaDescription {
 }
 
 struct Coordinator {
-    requests: mpsc::Sender<Asked<Groups>>,
+    requests: mpsc::Sender<QueuedRequest<Groups>>,
     vacate: CancellationToken,
     ended: tokio::task::JoinHandle<()>,
 }
@@ -282,7 +283,7 @@ impl Coordinator {
     async fn ask(&self, request: GroupRequest) -> Answer {
         let (answer, answered) = oneshot::channel();
         self.requests
-            .send(Asked { freshness: request.freshness(), request, answer })
+            .send(QueuedRequest { freshness: request.freshness(), request, answer })
             .await
             .expect("the coordinator is running");
         answered.await.expect("an answer")
@@ -421,7 +422,8 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
         let mut answers = Vec::new();
         for offset in 0..50 {
             let (answer, answered) = oneshot::channel();
-            let asked = Asked { request: commit("group", offset), freshness: Freshness::AsKnown, answer };
+            let asked =
+                QueuedRequest { request: commit("group", offset), freshness: Freshness::Local, answer };
             coordinator.requests.send(asked).await.expect("the coordinator is running");
             answers.push(answered);
         }
@@ -512,14 +514,15 @@ async fn each_term_starts_a_new_coordinator() {
     let (view, stop) = (view(), CancellationToken::new());
     let config = GroupsConfig::default();
     let own = NodeId(1);
-    let links = Links { shards: shard.shards.clone(), view: Arc::clone(&view), clock: Clock::start(), own };
+    let links =
+        EngineHandles { shards: shard.shards.clone(), view: Arc::clone(&view), clock: Clock::start(), own };
     let coordinators = Arc::new(GroupCoordinators::new(links, config, stop.clone()));
     let term_now = |term: Option<Term>| {
         let role = if term.is_some() { Role::Leader } else { Role::Follower };
         let term = term.unwrap_or(Term(9));
         view.set_leader(GROUP, GroupLeader { term, leader: Some(NodeId(1)), role });
-        coordinators.machines.arrange();
-        coordinators.machines.at_work(GROUP)
+        coordinators.machines.reconcile();
+        coordinators.machines.running(GROUP)
     };
     let (term, first) = term_now(Some(TERM)).expect("it coordinates");
     assert!(term == TERM && !first.is_cancelled());

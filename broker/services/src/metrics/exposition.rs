@@ -19,7 +19,7 @@ pub enum ExpositionFormat {
 
 impl Metrics {
     pub async fn text(&self, format: ExpositionFormat) -> String {
-        let gathered = Gathering(self.gather_metrics().await);
+        let gathered = Scrape(self.gather_metrics().await);
         let (exemplars, mut registry, mut written) =
             (gathered.exemplars(), Registry::default(), String::new());
         registry.register_collector(Box::new(gathered));
@@ -52,9 +52,9 @@ fn with_exemplars(text: &str, exemplars: Vec<Option<(u128, Duration)>>) -> Resul
 }
 
 #[derive(Debug)]
-struct Gathering(Vec<(&'static MetricKey, Vec<Sample>)>);
+struct Scrape(Vec<(&'static MetricKey, Vec<Sample>)>);
 
-impl Gathering {
+impl Scrape {
     /// Returns an optional exemplar for each bucket of each histogram, in output order.
     fn exemplars(&self) -> Vec<Option<(u128, Duration)>> {
         let mut exemplars = Vec::new();
@@ -68,7 +68,7 @@ impl Gathering {
     }
 }
 
-impl Collector for Gathering {
+impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for (key, samples) in &self.0 {
             let kind = match key.kind {

@@ -1,7 +1,7 @@
 //! The member count and lag of consumer groups.
 
 use super::Metrics;
-use super::gathering::{Gathered, OTHERS};
+use super::collector::{OTHERS, SampleSet};
 use crate::limits;
 use raftline_machines::consumer_groups::types::{
     GroupListing, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
@@ -11,7 +11,7 @@ use raftline_proto::ids::GroupId;
 use std::collections::HashSet;
 
 impl Metrics {
-    pub(super) async fn gather_groups(&self, found: &mut Gathered) {
+    pub(super) async fn gather_groups(&self, found: &mut SampleSet) {
         let (here, _) = self.sources.groups.list(&ListGroups { states: Vec::new(), types: Vec::new() }).await;
         found.count("raftline_groups", here.groups.len());
         let (busiest, others) = self.sources.groups.commits.busiest(here.groups, self.series_max, OTHERS);
@@ -41,7 +41,7 @@ impl Metrics {
                 partitions: None,
             };
             let answer =
-                self.sources.groups.ask_with(Freshness::AsKnown, GroupRequest::OffsetFetch(fetch)).await;
+                self.sources.groups.ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch)).await;
             let Ok(GroupResponse::Offsets(offsets)) = answer else { continue };
             let offsets = offsets.into_iter().filter_map(|offset| {
                 // Skip the offsets of deleted topics.

@@ -1,16 +1,16 @@
 //! The metrics of topics and their partitions.
 
-use super::gathering::{Gathered, OTHERS};
+use super::collector::{OTHERS, SampleSet};
 use super::{Metrics, SampleValue};
+use crate::broker_liveness::PARTITIONS_AT_ONCE;
 use crate::limits;
-use crate::outlook::PARTITIONS_AT_ONCE;
 use raftline_proto::ids::GroupId;
 use std::cmp::Reverse;
 
 impl Metrics {
-    pub(super) async fn gather_partitions(&self, found: &mut Gathered) {
+    pub(super) async fn gather_partitions(&self, found: &mut SampleSet) {
         let (image, outlook, own) =
-            (self.view.image(), self.sources.liveness.outlook(), self.identity.node());
+            (self.view.image(), self.sources.liveness.snapshot(), self.identity.node());
         let (mut topics, mut partitions) = (Vec::with_capacity(image.topics.len()), 0);
         for topic in image.topics.iter() {
             let (mut leaderless, mut led, mut lacking) = (0, 0, 0);
@@ -20,7 +20,7 @@ impl Metrics {
                     tokio::task::yield_now().await;
                 }
                 let leader = self.view.leader(record.group).and_then(|known| known.leader);
-                let leader = leader.filter(|leader| outlook.hears(*leader));
+                let leader = leader.filter(|leader| outlook.is_up(*leader));
                 leaderless += u64::from(leader.is_none());
                 if leader == Some(own) {
                     led += 1;
@@ -37,7 +37,7 @@ impl Metrics {
         ];
         for (nth, (total, by_topic)) in names.into_iter().enumerate() {
             found.set(total, topics.iter().map(|(_, counts)| counts[nth]).sum());
-            self.tell_largest(
+            self.report_largest(
                 found,
                 by_topic,
                 topics.iter().map(|(name, counts)| (*name, counts[nth])).collect(),
@@ -51,7 +51,7 @@ impl Metrics {
         found.count("raftline_replicas_closed", self.view.closed().len());
     }
 
-    pub(super) fn gather_traffic(&self, found: &mut Gathered) {
+    pub(super) fn gather_traffic(&self, found: &mut SampleSet) {
         let image = self.view.image();
         // Lock before reading the counters, so that an older reading cannot be applied after a newer one.
         let mut shares = self.shares.lock();
@@ -76,17 +76,17 @@ impl Metrics {
             found.put(
                 "raftline_topic_commit_latency_seconds",
                 &[&topic.name],
-                SampleValue::Times(latency.committed.measured()),
+                SampleValue::Times(latency.committed.snapshot()),
             );
             found.put(
                 "raftline_topic_end_to_end_latency_seconds",
                 &[&topic.name],
-                SampleValue::Times(latency.fetched.measured()),
+                SampleValue::Times(latency.fetched.snapshot()),
             );
         }
     }
 
-    pub(super) async fn gather_sizes(&self, found: &mut Gathered) {
+    pub(super) async fn gather_sizes(&self, found: &mut SampleSet) {
         let (shards, image) = (self.shards.sizes().await, self.view.image());
         let logs: foldhash::HashMap<GroupId, u64> =
             shards.iter().flat_map(|it| it.logs.iter().copied()).collect();
@@ -94,7 +94,7 @@ impl Metrics {
             .topics
             .iter()
             .map(|topic| (&*topic.name, topic.partitions.iter().filter_map(|it| logs.get(&it.group)).sum()));
-        self.tell_largest(found, "raftline_topic_size_bytes", sizes.collect());
+        self.report_largest(found, "raftline_topic_size_bytes", sizes.collect());
         for peer in image.brokers.keys().filter(|node| **node != self.identity.node()) {
             found.by(
                 "raftline_peer_in_flight_bytes",
@@ -110,7 +110,7 @@ impl Metrics {
     }
 
     /// Reports the largest values by topic and sums the rest, omitting zeros.
-    fn tell_largest(&self, found: &mut Gathered, name: &'static str, mut topics: Vec<(&str, u64)>) {
+    fn report_largest(&self, found: &mut SampleSet, name: &'static str, mut topics: Vec<(&str, u64)>) {
         topics.retain(|(_, value)| *value > 0);
         topics.sort_by_key(|(_, value)| Reverse(*value));
         let (largest, others) = topics.split_at(topics.len().min(self.series_max));

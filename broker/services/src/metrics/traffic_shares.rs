@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct TrafficShares {
     seen: BTreeMap<TopicId, Volume>,
-    told: BTreeMap<TopicId, Volume>,
+    reported: BTreeMap<TopicId, Volume>,
     others: Volume,
 }
 
@@ -30,17 +30,17 @@ impl TrafficShares {
         for (topic, volume) in &now {
             let seen = self.seen.get(topic).copied().unwrap_or_default();
             let told = match busiest.binary_search(topic) {
-                Ok(_) => self.told.entry(*topic).or_default(),
+                Ok(_) => self.reported.entry(*topic).or_default(),
                 Err(_) => &mut self.others,
             };
             for ((told, volume), seen) in told.iter_mut().zip(volume).zip(seen) {
                 *told += volume.saturating_sub(seen);
             }
         }
-        self.told.retain(|topic, _| now.contains_key(topic));
+        self.reported.retain(|topic, _| now.contains_key(topic));
         self.seen = now;
         (
-            busiest.into_iter().filter_map(|topic| Some((topic, *self.told.get(&topic)?))).collect(),
+            busiest.into_iter().filter_map(|topic| Some((topic, *self.reported.get(&topic)?))).collect(),
             self.others,
         )
     }

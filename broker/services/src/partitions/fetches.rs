@@ -36,7 +36,7 @@ pub enum ReadRoute {
 
 /// The limits of a fetch request, over all its partitions.
 #[derive(Clone, Copy, Debug)]
-pub struct Enough {
+pub struct FetchLimits {
     pub bytes_min: u64,
     /// The size limit of the response. Only a first batch may exceed it.
     pub bytes_max: u64,
@@ -87,7 +87,7 @@ impl PartitionFetch {
 
 impl Partitions {
     /// Reads all partitions, and waits until they have enough bytes together, one fails, or the deadline passes.
-    pub async fn fetch_all(&self, reads: &mut [&mut PartitionFetch], enough: Enough) {
+    pub async fn fetch_all(&self, reads: &mut [&mut PartitionFetch], enough: FetchLimits) {
         self.read_all(reads, enough).await;
         let mut answer = AnswerBytes { left: enough.bytes_max, first: true };
         for read in reads {
@@ -101,9 +101,10 @@ impl Partitions {
         }
     }
 
-    async fn read_all(&self, reads: &mut [&mut PartitionFetch], enough: Enough) {
+    async fn read_all(&self, reads: &mut [&mut PartitionFetch], enough: FetchLimits) {
         let may_overflow = reads.iter().map(|read| read.bytes_max).sum::<u64>() > enough.bytes_max;
-        let mut asking = Asking::new(self, may_overflow.then(|| FetchBudget::new(enough.bytes_max)));
+        let mut asking =
+            OutstandingFetches::new(self, may_overflow.then(|| FetchBudget::new(enough.bytes_max)));
         let deadline = enough.deadline.filter(|_| !is_enough(reads, enough));
         let mut all_wait = deadline.is_some();
         for (nth, read) in reads.iter_mut().enumerate() {
@@ -120,17 +121,17 @@ impl Partitions {
             }
             all_wait = asking.ask(nth, reads[nth], deadline);
         }
-        while let Some((nth, reply)) = asking.next_at_hand() {
+        while let Some((nth, reply)) = asking.try_next() {
             reads[nth].extend(fetched(reply));
         }
         // End the fetches that are still parked, so that none stays behind in a shard. This also happens when an inbox
         // was full: the response then has whatever was read.
         let mut cut_short = BTreeSet::<u64>::new();
         if deadline.is_some() {
-            for (group, request) in asking.out.values() {
-                self.end_wait_when_room(*group, *request).await;
+            for (group, request) in asking.pending.values() {
+                self.end_wait_with_backpressure(*group, *request).await;
             }
-            cut_short.extend(asking.out.keys());
+            cut_short.extend(asking.pending.keys());
         }
         while let Some((nth, reply)) = asking.next().await {
             reads[nth].extend(fetched(reply));
@@ -143,7 +144,7 @@ impl Partitions {
     }
 }
 
-fn is_enough(reads: &[&mut PartitionFetch], enough: Enough) -> bool {
+fn is_enough(reads: &[&mut PartitionFetch], enough: FetchLimits) -> bool {
     let bytes = || reads.iter().map(|read| read.bytes()).sum::<u64>();
     reads.is_empty() || reads.iter().any(|read| read.is_refused()) || bytes() >= enough.bytes_min
 }
@@ -173,19 +174,19 @@ impl AnswerBytes {
 }
 
 /// The partition fetches of one request that await a reply.
-struct Asking<'a> {
+struct OutstandingFetches<'a> {
     partitions: &'a Partitions,
     budget: Option<Arc<FetchBudget>>,
     replies: mpsc::UnboundedSender<(u64, OutReply)>,
     inbox: mpsc::UnboundedReceiver<(u64, OutReply)>,
     /// The pending fetches, by their index in the request.
-    out: BTreeMap<u64, (GroupId, RequestId)>,
+    pending: BTreeMap<u64, (GroupId, RequestId)>,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> OutstandingFetches<'a> {
     fn new(partitions: &'a Partitions, budget: Option<Arc<FetchBudget>>) -> Self {
         let (replies, inbox) = mpsc::unbounded_channel();
-        Self { partitions, budget, replies, inbox, out: BTreeMap::new() }
+        Self { partitions, budget, replies, inbox, pending: BTreeMap::new() }
     }
 
     /// Submits one partition's fetch. With `more_until`, it waits for new records until then. Returns false if the
@@ -209,7 +210,7 @@ impl<'a> Asking<'a> {
             Fetch { group, from, bytes_min, bytes_max, deadline, served_by, known_term: read.known_term };
         match self.partitions.begin_fetch(fetch, sink) {
             Ok(request) => {
-                self.out.insert(tag, (group, request));
+                self.pending.insert(tag, (group, request));
                 true
             }
             Err(Busy) => false,
@@ -218,7 +219,7 @@ impl<'a> Asking<'a> {
 
     /// Waits for the next reply. Returns `None` if no fetch is pending.
     async fn next(&mut self) -> Option<(usize, OutReply)> {
-        if self.out.is_empty() {
+        if self.pending.is_empty() {
             return None;
         }
         let answer = self.inbox.recv().await?;
@@ -226,21 +227,21 @@ impl<'a> Asking<'a> {
     }
 
     /// Returns a reply that has already arrived, if any.
-    fn next_at_hand(&mut self) -> Option<(usize, OutReply)> {
+    fn try_next(&mut self) -> Option<(usize, OutReply)> {
         let answer = self.inbox.try_recv().ok()?;
         self.take(answer)
     }
 
     fn take(&mut self, (tag, reply): (u64, OutReply)) -> Option<(usize, OutReply)> {
-        self.out.remove(&tag);
+        self.pending.remove(&tag);
         Some((usize::try_from(tag).ok()?, reply))
     }
 }
 
-impl Drop for Asking<'_> {
+impl Drop for OutstandingFetches<'_> {
     /// Ends the pending fetches, because the client has disconnected.
     fn drop(&mut self) {
-        for (group, request) in self.out.values() {
+        for (group, request) in self.pending.values() {
             self.partitions.end_wait(*group, *request);
         }
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
 use raftline_common::clock::Clock;
-use raftline_engine::telemetry::counts::Count;
+use raftline_engine::telemetry::counters::Count;
 use raftline_engine::telemetry::latency::{PartitionLatency, TopicLatency};
 use raftline_proto::batch;
 use raftline_proto::ids::{GroupId, Offset, TopicId};

@@ -10,7 +10,7 @@ use raftline_shard::image::schemas::context_of;
 use std::sync::Arc;
 
 /// Returns the subject's name in each other context, if it was given without a context.
-pub(super) fn namesakes<'s>(schemas: &'s Schemas, subject: &'s str) -> impl Iterator<Item = String> {
+pub(super) fn in_other_contexts<'s>(schemas: &'s Schemas, subject: &'s str) -> impl Iterator<Item = String> {
     let is_named = !subject.is_empty() && context_of(subject).is_empty();
     let contexts = schemas.contexts().filter(move |context| is_named && !context.is_empty());
     contexts.map(move |context| format!("{context}{subject}"))
@@ -27,7 +27,7 @@ pub fn find_anywhere(
     deleted: Deleted,
 ) -> Result<RegisteredSchema, SchemaRefusal> {
     find(schemas, subject, which, deleted).or_else(|refusal| {
-        let mut others = namesakes(schemas, subject);
+        let mut others = in_other_contexts(schemas, subject);
         others.find_map(|name| find(schemas, &name, which, deleted).ok()).ok_or(refusal)
     })
 }
@@ -41,7 +41,7 @@ pub fn context_of_id<'s>(schemas: &'s Schemas, subject: Option<&'s str>, id: Sch
     if !within.is_empty() || subject.is_empty() || is_of(subject) {
         return (within, true);
     }
-    let found = namesakes(schemas, subject).find(|name| is_of(name));
+    let found = in_other_contexts(schemas, subject).find(|name| is_of(name));
     let context = found.and_then(|name| schemas.contexts().find(|context| ***context == *context_of(&name)));
     context.map_or((within, false), |context| (context, true))
 }

@@ -5,7 +5,7 @@ use raftline_proto::ids::SchemaId;
 use raftline_proto::limits::SCHEMA_DETAILS_BYTES_MAX;
 use raftline_proto::metadata::{Schema, SchemaReference};
 use raftline_schemas::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
-use raftline_schemas::{Language, ParsedSchema, SchemaError, Validation, kept_text};
+use raftline_schemas::{Language, ParsedSchema, SchemaError, Validation, stored_text};
 use raftline_security::digest::sha256;
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::{context_of, qualified};
@@ -74,7 +74,7 @@ impl Details {
 }
 
 /// A parsed draft, with the form in which it would be stored.
-pub(super) struct Read {
+pub(super) struct ParsedDraft {
     pub(super) parsed: ParsedSchema,
     pub(super) schema: Arc<Schema>,
 }
@@ -106,7 +106,7 @@ impl SchemaDraft {
         subject: &str,
         is_normalizing: bool,
         validation: Validation,
-    ) -> Result<Read, SchemaRefusal> {
+    ) -> Result<ParsedDraft, SchemaRefusal> {
         let context = context_of(subject);
         if self.references.len() > REFERENCES_MAX {
             return Err(SchemaError::TooManyReferences { count: self.references.len() }.into());
@@ -131,7 +131,7 @@ impl SchemaDraft {
         let text = match parsed.printed() {
             Some(printed) => printed.to_owned(),
             None if is_normalizing => parsed.normal_form().to_owned(),
-            None => kept_text(self.language, &self.text),
+            None => stored_text(self.language, &self.text),
         };
         // A printed or normalised text can be longer than the one that was sent.
         if text.len() > SCHEMA_BYTES_MAX {
@@ -144,7 +144,7 @@ impl SchemaDraft {
             details,
             digest: sha256([hashed]),
         };
-        Ok(Read { parsed, schema: Arc::new(schema) })
+        Ok(ParsedDraft { parsed, schema: Arc::new(schema) })
     }
 }
 
@@ -158,7 +158,7 @@ fn numbered(
         return Ok(reference.clone());
     }
     let subject = qualified(context, &reference.subject);
-    let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::LeftOut).map_err(|_| {
+    let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::Excluded).map_err(|_| {
         let (subject, name) = (&reference.subject, &reference.name);
         SchemaRefusal::InvalidSchema(format!(
             "it refers to the latest version of '{subject}' as '{name}', which does not exist"

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use raftline_proto::batch::RecordPart;
 use raftline_proto::ids::SchemaId;
 use raftline_schemas::{Language, Reference, record_name};
-use raftline_shard::coordinator::configs::SubjectNameStrategy;
+use raftline_shard::controller::configs::SubjectNameStrategy;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,16 +22,16 @@ type NamedType = ([u8; 32], Vec<usize>);
 const NAMES_MAX: usize = 10_000;
 
 /// A record's writer schema: its id and, for Protobuf, the index path of the message.
-pub(crate) type WrittenBy = (SchemaId, Vec<usize>);
+pub(crate) type WriterSchema = (SchemaId, Vec<usize>);
 
 impl SchemaRegistry {
     /// Returns whether the schema is a live version of the subject that the topic's strategy requires.
-    pub(crate) async fn is_wanted(
+    pub(crate) async fn is_accepted(
         &self,
         image: &Arc<MetadataImage>,
         topic: &TopicImage,
         (part, strategy): (RecordPart, SubjectNameStrategy),
-        written: &WrittenBy,
+        written: &WriterSchema,
     ) -> Result<bool, SchemaRefusal> {
         let subject = match strategy {
             SubjectNameStrategy::Topic => format!("{}-{}", topic.name, part.name()),
@@ -45,14 +45,14 @@ impl SchemaRegistry {
         };
         let versions =
             image.schemas.subject(&subject).into_iter().flat_map(|subject| subject.versions.values());
-        Ok(versions.into_iter().any(|version| version.id == written.0 && Deleted::LeftOut.admits(version)))
+        Ok(versions.into_iter().any(|version| version.id == written.0 && Deleted::Excluded.admits(version)))
     }
 
     /// Returns the record type's name, or `None` if the schema does not exist or has no name.
     async fn name_of(
         &self,
         image: &Arc<MetadataImage>,
-        written: &WrittenBy,
+        written: &WriterSchema,
     ) -> Result<Option<Arc<str>>, SchemaRefusal> {
         let Some(schema) = image.schemas.schema("", written.0).cloned() else { return Ok(None) };
         let named = (schema.digest, written.1.clone());
@@ -67,7 +67,7 @@ impl SchemaRegistry {
                 others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect();
             record_name(language, &schema.text, &others, &message).ok()?
         };
-        let name: Option<Arc<str>> = self.beside(read).await?.map(Arc::from);
+        let name: Option<Arc<str>> = self.run_blocking(read).await?.map(Arc::from);
         let mut names = self.names.0.lock();
         if names.len() >= NAMES_MAX {
             names.clear();

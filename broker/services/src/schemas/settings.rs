@@ -2,7 +2,7 @@
 
 use super::names::ALL_CONTEXTS;
 use super::{SchemaRefusal, SchemaRegistry, subject_of};
-use raftline_engine::threads::coordinator::Reason;
+use raftline_engine::threads::controller::Reason;
 use raftline_proto::time::Monotonic;
 use raftline_schemas::Validation;
 use raftline_shard::image::Schemas;

@@ -84,7 +84,7 @@ impl<'a, 't, P> Context<'a, 't, P> {
 
     /// Returns the status, tail and effect list needed to answer a read. Fails if this replica is a witness or is not
     /// open.
-    pub fn served(&mut self) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
+    pub fn read_access(&mut self) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
         match &self.group.stage {
             Stage::Open(raft) if self.group.is_witness(self.group.node) => {
                 Err(FetchError::NotLeader { leader: raft.leader(), term: raft.term() })

@@ -1,5 +1,5 @@
 //! Feeds a group's Raft instance and turns its outputs into effects for the executor. Outputs that concern the group's
-//! kind are returned as [`OutputNews`].
+//! kind are returned as [`KindNotice`].
 
 use super::tail::{TailEntry, TailError};
 use super::{Group, Stage, Turn};
@@ -20,7 +20,7 @@ pub(crate) struct Received<P> {
 }
 
 /// The meaning of a Raft output for the group's kind.
-pub(crate) enum OutputNews {
+pub(crate) enum KindNotice {
     /// The output does not concern the kind.
     None,
     /// These entries were truncated, listed last first.
@@ -56,21 +56,21 @@ impl Group {
 
     /// On the leader, takes the next step towards the target membership. Once that is reached and the controller awaits
     /// a report, returns the voters, term and assignment epoch, once per term.
-    pub fn pursue<P>(&mut self, turn: &mut Turn<'_, P>) -> Option<(Vec<NodeId>, Term, u64)> {
+    pub fn pursue_membership<P>(&mut self, turn: &mut Turn<'_, P>) -> Option<(Vec<NodeId>, Term, u64)> {
         let (Some(wanted), Stage::Open(raft), Some(term)) = (&self.wanted, &mut self.stage, self.leading)
         else {
             return None;
         };
-        if self.shrinking.is_some() {
+        if self.copy_check.is_some() {
             return None;
         }
         let is_there = raft.pursue(turn.now.monotonic, wanted, turn.outputs) == Pursuit::Settled;
-        let wish = self.wish.filter(|_| is_there)?;
+        let wish = self.pending_assignment.filter(|_| is_there)?;
         (self.reported.replace(term) != Some(term)).then(|| (wanted.voters.clone(), term, wish))
     }
 
     /// Tells Raft which members of a new membership are up.
-    fn meet_members<P>(&mut self, membership: &Membership, turn: &mut Turn<'_, P>) {
+    fn sync_member_liveness<P>(&mut self, membership: &Membership, turn: &mut Turn<'_, P>) {
         let group = self.id;
         for node in membership.all().filter(|node| *node != self.node).collect::<Vec<_>>() {
             let is_up = self.counts_as_up(node);
@@ -155,7 +155,7 @@ impl Group {
         output: Output,
         received: &mut Option<Received<P>>,
         turn: &mut Turn<'_, P>,
-    ) -> OutputNews {
+    ) -> KindNotice {
         let group = self.id;
         match output {
             Output::SaveHardState(hard_state) => {
@@ -165,9 +165,9 @@ impl Group {
             Output::Accept { skip } => return self.accept(skip, received.take(), turn),
             Output::Truncate { from } => {
                 turn.effects.push(Effect::Truncate { group, from });
-                return OutputNews::Dropped(self.tail.truncate(from));
+                return KindNotice::Dropped(self.tail.truncate(from));
             }
-            Output::Reset { start, membership } => return OutputNews::Reset(start, membership),
+            Output::Reset { start, membership } => return KindNotice::Reset(start, membership),
             Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round, urgency } => {
                 let message = Message::Append { term, previous, commit, ack, round };
                 turn.effects.push(Effect::Replicate {
@@ -193,22 +193,22 @@ impl Group {
                 {
                     turn.effects.push(Effect::FirstCommit { group, term });
                 }
-                return OutputNews::Committed(through);
+                return KindNotice::Committed(through);
             }
-            Output::Received { through } => return OutputNews::Received(through),
-            Output::Confirmed { through } => return OutputNews::Confirmed(through),
+            Output::Received { through } => return KindNotice::Received(through),
+            Output::Confirmed { through } => return KindNotice::Confirmed(through),
             Output::RoleChanged { role, term, leader } => {
                 turn.effects.push(Effect::LeaderChanged { group, term, leader, role });
                 let leads = (role == Role::Leader).then_some(term);
                 if self.leading != leads {
-                    return OutputNews::Leadership { leader, leads };
+                    return KindNotice::Leadership { leader, leads };
                 }
             }
-            Output::MembershipChanged(membership) => self.meet_members(&membership, turn),
+            Output::MembershipChanged(membership) => self.sync_member_liveness(&membership, turn),
             Output::Alarm(alarm) => match alarm {
                 // This replica's own state can no longer be trusted.
                 Alarm::TwoLeaders { .. } | Alarm::TruncateCommitted { .. } | Alarm::Lost { .. } => {
-                    return OutputNews::Failed(ShardAlarm::Raft(alarm));
+                    return KindNotice::Failed(ShardAlarm::Raft(alarm));
                 }
                 // This replica is intact: Raft ignores the peer's message, or repairs the loss itself.
                 Alarm::Torn { .. }
@@ -219,18 +219,18 @@ impl Group {
                 }
             },
         }
-        OutputNews::None
+        KindNotice::None
     }
 
     /// Appends an entry that Raft itself created: a no-op or a membership change.
-    fn append_own<P>(&mut self, entry: Entry, turn: &mut Turn<'_, P>) -> OutputNews {
+    fn append_own<P>(&mut self, entry: Entry, turn: &mut Turn<'_, P>) -> KindNotice {
         let body = entry.membership.map_or(EntryBody::NoOp, EntryBody::Membership);
         let entry = EntryInfo::new(self.id, entry.id, self.tail.end_offset(), body);
         match self.tail.push(&entry) {
             Ok(()) => turn.effects.push(Effect::Append { entry, payload: None }),
-            Err(error) => return OutputNews::Failed(error.into()),
+            Err(error) => return KindNotice::Failed(error.into()),
         }
-        OutputNews::None
+        KindNotice::None
     }
 
     fn accept<P>(
@@ -238,9 +238,9 @@ impl Group {
         skip: usize,
         received: Option<Received<P>>,
         turn: &mut Turn<'_, P>,
-    ) -> OutputNews {
+    ) -> KindNotice {
         let Some(Received { entries, payload }) = received else {
-            return OutputNews::Failed(ShardAlarm::Unexpected(
+            return KindNotice::Failed(ShardAlarm::Unexpected(
                 "Raft accepted entries that were not received",
             ));
         };
@@ -248,7 +248,7 @@ impl Group {
         let skip_bytes = skipped.iter().map(|entry| entry.header.entry_bytes()).sum();
         for entry in taken {
             if let Err(error) = self.tail.push(entry) {
-                return OutputNews::Failed(error.into());
+                return KindNotice::Failed(error.into());
             }
         }
         let entries: Vec<EntryHeader> = taken.iter().map(|entry| entry.header).collect();
@@ -256,7 +256,7 @@ impl Group {
             turn.effects.push(Effect::RefuseAppends { group: self.id });
         }
         turn.effects.push(Effect::Accept { group: self.id, entries, skip_bytes, payload });
-        OutputNews::None
+        KindNotice::None
     }
 
     /// Returns true if this follower must stop copying records, to keep the last half of its disk reserve for metadata and votes.
@@ -268,7 +268,7 @@ impl Group {
             && self
                 .status()
                 .and_then(|status| status.leader())
-                .is_some_and(|leader| turn.peers.has_room(leader))
+                .is_some_and(|leader| turn.peers.has_disk_space(leader))
     }
 
     /// Drops the entries after `last`, which the disk rejected. They were never durable and never sent.

@@ -6,7 +6,7 @@
 //! 3. The read proceeds when the replica has applied that index.
 
 use super::{Group, Stage, Turn};
-use crate::limits::{PARKED_QUESTIONS_MAX, RECOVERY_LEVEL};
+use crate::limits::{PARKED_QUERIES_MAX, RECOVERY_LEVEL};
 use crate::types::{Assurance, Effect, FetchError, Reply, RequestId, SideMessage};
 use raftline_proto::ids::{Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
@@ -45,7 +45,7 @@ impl Group {
             return false;
         };
         raft.has_lease(turn.now.monotonic, drift)
-            && raft.peers().all(|peer| turn.peers.knows(peer.node, RECOVERY_LEVEL))
+            && raft.peers().all(|peer| turn.peers.supports_level(peer.node, RECOVERY_LEVEL))
     }
 
     /// Replies to `request` once this replica has applied every entry that is committed now.
@@ -54,21 +54,21 @@ impl Group {
             Stage::Opening(_) => Err(FetchError::NotLeader { leader: None, term: Term::ZERO }),
             Stage::Closed(closed) => Err(FetchError::Storage(closed.reason.clone())),
             Stage::Open(_) if assurance == Assurance::Lease && self.has_lease(turn) => Ok(Assurance::Lease),
-            Stage::Open(_) if self.barriers.len() >= PARKED_QUESTIONS_MAX => Err(FetchError::Busy),
+            Stage::Open(_) if self.barriers.len() >= PARKED_QUERIES_MAX => Err(FetchError::Busy),
             Stage::Open(_) => return self.wait(Reader::Client(request), turn),
         };
         turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) });
     }
 
     /// Handles another replica's ReadIndex request.
-    pub fn asked_read_index<P>(&mut self, node: NodeId, ticket: u64, turn: &Turn<'_, P>) {
-        if self.leading.is_some() && self.barriers.len() < PARKED_QUESTIONS_MAX {
+    pub fn on_read_index<P>(&mut self, node: NodeId, ticket: u64, turn: &Turn<'_, P>) {
+        if self.leading.is_some() && self.barriers.len() < PARKED_QUERIES_MAX {
             self.wait(Reader::Replica { node, ticket }, turn);
         }
     }
 
     /// Handles the leader's ReadIndex response.
-    pub fn told_read_index(&mut self, ticket: u64, commit: Index) {
+    pub fn on_read_index_reply(&mut self, ticket: u64, commit: Index) {
         for barrier in &mut self.barriers {
             if matches!(barrier.awaits, Awaited::Answer(_, asked) if asked == ticket) {
                 barrier.awaits = Awaited::Applied(commit);
@@ -82,7 +82,7 @@ impl Group {
     }
 
     /// Starts confirmation for the reads that are new or whose term has ended. Must run before Raft is flushed.
-    pub fn ask_for_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
+    pub fn confirm_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &mut self.stage else { return };
         let term = raft.term();
         let mut asked = None;
@@ -90,7 +90,7 @@ impl Group {
             if let Ok(round) = raft.confirm(turn.outputs) {
                 barrier.awaits = Awaited::Majority(term, round);
             } else if let (Some(leader), Reader::Client(request)) = (raft.leader(), barrier.reader)
-                && turn.peers.knows(leader, RECOVERY_LEVEL)
+                && turn.peers.supports_level(leader, RECOVERY_LEVEL)
             {
                 // The ticket is unique, because each request is sent at most once per term.
                 let fresh = turn.config.boot.0.wrapping_add(request.0).wrapping_add(term.0.rotate_left(44));

@@ -24,7 +24,7 @@ pub(crate) struct Tail {
     end_offset: Offset,
     pending: VecDeque<TailEntry>,
     /// The number of entries at the end of `pending` that the group's kind has not seen yet.
-    untold: usize,
+    unseen: usize,
 }
 
 /// The parts of an entry that are needed to apply it.
@@ -65,7 +65,7 @@ impl Tail {
             applied: start.previous.index,
             end_offset: start.offset,
             pending: VecDeque::new(),
-            untold: 0,
+            unseen: 0,
         };
     }
 
@@ -113,18 +113,18 @@ impl Tail {
             EntryBody::Snapshot(part) => TailBody::Snapshot(part.clone()),
         };
         self.pending.push_back(TailEntry { id: header.id, base_offset: header.base_offset, body });
-        self.untold += 1;
+        self.unseen += 1;
         Ok(())
     }
 
-    /// Returns whether [`Tail::take_untold`] would return any entries.
-    pub fn has_untold(&self) -> bool {
-        self.untold > 0
+    /// Returns whether [`Tail::take_unseen`] would return any entries.
+    pub fn has_unseen(&self) -> bool {
+        self.unseen > 0
     }
 
     /// Returns the pending entries that were appended since the last call.
-    pub fn take_untold(&mut self) -> impl Iterator<Item = &TailEntry> {
-        let told = self.pending.len().saturating_sub(core::mem::take(&mut self.untold));
+    pub fn take_unseen(&mut self) -> impl Iterator<Item = &TailEntry> {
+        let told = self.pending.len().saturating_sub(core::mem::take(&mut self.unseen));
         self.pending.range(told..)
     }
 
@@ -297,11 +297,11 @@ mod tests {
         let last = EntryId::new(Term(1), Index(2));
         assert_eq!(tail.roll_back(last, Offset(3)), []);
         assert_eq!((tail.end_offset(), tail.applied()), (Offset(3), Index(3)));
-        tail.take_untold().for_each(drop);
+        tail.take_unseen().for_each(drop);
         tail.push(&data(1, 3, 3, 2)).expect("follows");
-        assert_eq!((tail.end_offset(), tail.take_untold().count()), (Offset(5), 0));
+        assert_eq!((tail.end_offset(), tail.take_unseen().count()), (Offset(5), 0));
         tail.push(&data(1, 4, 5, 1)).expect("follows");
-        assert_eq!(tail.take_untold().count(), 1);
+        assert_eq!(tail.take_unseen().count(), 1);
     }
 
     #[test]

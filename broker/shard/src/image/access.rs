@@ -103,7 +103,7 @@ impl Acls {
     /// Evaluates the ACLs for an operation. An applicable denial wins over any allowance, however specific. Only the
     /// ACLs that cover the resource and name the client are examined.
     #[must_use]
-    pub fn rule(
+    pub fn evaluate(
         &self,
         principal: &str,
         address: Option<IpAddr>,
@@ -139,7 +139,8 @@ impl Acls {
                 // This name represents the longer names under the prefix, which a literal denial does not affect.
                 name.push('\0');
             }
-            let ruling = self.rule(principal, address, operation, Resource { resource_type, name: &name });
+            let ruling =
+                self.evaluate(principal, address, operation, Resource { resource_type, name: &name });
             matches!(ruling, Ruling::By(acl) if allows(acl))
         })
     }

@@ -54,7 +54,7 @@ impl Partition {
     }
 
     /// Reports the committed bytes and the commit latency to the pacer, at the end of a leader's turn.
-    pub fn inform(&mut self, pacer: &mut Pacer, status: &RaftStatus<'_>, now: Monotonic) {
+    pub fn update_pacer(&mut self, pacer: &mut Pacer, status: &RaftStatus<'_>, now: Monotonic) {
         let CatchUp { timed, committed_bytes, copies } = &mut self.catch_up;
         if let Some((_, since)) = timed.take_if(|(index, _)| *index <= status.commit) {
             pacer.observe(now, now.since(since));

@@ -6,9 +6,9 @@
 
 use super::Partition;
 use super::marks::{Mark, Marks};
-use super::producer_snapshots::is_of_the_past;
-use super::producers::SnapshotPlace;
-use crate::coordinator::configs::RATIO_ONE;
+use super::producer_snapshots::refers_only_to_earlier_entries;
+use super::producers::SnapshotPosition;
+use crate::controller::configs::RATIO_ONE;
 use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::tail::TailBody;
@@ -23,10 +23,10 @@ use raftline_proto::time::{Monotonic, Now};
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
     /// The last compaction command that this replica has seen committed.
-    ordered: Option<Ordered>,
+    ordered: Option<CompactionOrder>,
     /// The rule by which this replica's log was last compacted, or `None` if that is unknown.
     done: Option<CompactionRule>,
-    work: Work,
+    work: JobState,
     /// The backoff after the latest consecutive failure. A success resets it to `None`.
     waited: Option<Duration>,
     /// The compaction points and when each committed here. Tombstones below a point older than `delete.retention.ms`
@@ -43,14 +43,14 @@ pub(crate) struct Compaction {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Ordered {
+struct CompactionOrder {
     rule: CompactionRule,
     end_offset: Offset,
 }
 
 /// The state of this replica's compaction job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Work {
+enum JobState {
     #[default]
     Idle,
     Running,
@@ -62,13 +62,13 @@ enum Work {
 
 impl Compaction {
     /// Records a committed compaction command.
-    fn ordered(&mut self, ordered: Ordered, now: Monotonic, tombstones_age: Duration) {
-        let Ordered { mut rule, end_offset } = ordered;
+    fn ordered(&mut self, ordered: CompactionOrder, now: Monotonic, tombstones_age: Duration) {
+        let CompactionOrder { mut rule, end_offset } = ordered;
         if let Some(before) = self.ordered {
             rule.through = rule.through.max(before.rule.through);
             rule.tombstones_before = rule.tombstones_before.max(before.rule.tombstones_before);
         }
-        self.ordered = Some(Ordered { rule, end_offset });
+        self.ordered = Some(CompactionOrder { rule, end_offset });
         self.points.note(Mark { index: rule.through, end_offset, at: now }, tombstones_age);
         self.points.forget(|point| point.end_offset <= rule.tombstones_before);
     }
@@ -77,9 +77,9 @@ impl Compaction {
     fn next_job(&mut self, now: Monotonic, durable: Index) -> Option<CompactionRule> {
         let rule = self.outstanding().filter(|rule| rule.through <= durable)?;
         match self.work {
-            Work::Running => None,
-            Work::Waiting { again } if again > now => None,
-            Work::Waiting { .. } | Work::Idle => Some(rule),
+            JobState::Running => None,
+            JobState::Waiting { again } if again > now => None,
+            JobState::Waiting { .. } | JobState::Idle => Some(rule),
         }
     }
 
@@ -101,10 +101,10 @@ impl Compaction {
     /// anyway.
     pub fn deadline(&self, durable: Index) -> Option<Monotonic> {
         match self.work {
-            Work::Waiting { again } => {
+            JobState::Waiting { again } => {
                 self.outstanding().filter(|rule| rule.through <= durable).map(|_| again)
             }
-            Work::Idle | Work::Running => None,
+            JobState::Idle | JobState::Running => None,
         }
     }
 
@@ -114,14 +114,14 @@ impl Compaction {
     }
 
     /// Schedules an early check, after an election or a config change.
-    pub fn look_anew(&mut self) {
+    pub fn check_soon(&mut self) {
         (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
     }
 }
 
 impl Partition {
     /// Applies a committed partition command: a compaction, a trim or a snapshot.
-    pub fn obey<P>(
+    pub fn apply_command<P>(
         &mut self,
         (id, base_offset): (EntryId, Offset),
         command: &Command,
@@ -137,16 +137,16 @@ impl Partition {
                 let rule = CompactionRule { through, tombstones_before };
                 let age = millis(self.settings.delete_retention_ms);
                 self.machine_snapshots.compacted(through);
-                self.compaction.ordered(Ordered { rule, end_offset }, context.now().monotonic, age);
+                self.compaction.ordered(CompactionOrder { rule, end_offset }, context.now().monotonic, age);
                 context.trim_to(start_offset.min(base_offset));
             }
             Command::TrimTo { offset, reason } if offset <= base_offset => {
                 self.trim((offset, reason), index, context);
             }
             Command::TrimTo { .. } => ignored_command(context),
-            Command::Producers { ref producers } if is_of_the_past(producers, index) => {
+            Command::Producers { ref producers } if refers_only_to_earlier_entries(producers, index) => {
                 self.producer_snapshot_committed(
-                    SnapshotPlace { index, offset: base_offset },
+                    SnapshotPosition { index, offset: base_offset },
                     producers,
                     context,
                 );
@@ -164,13 +164,13 @@ impl Partition {
         let durable = status.durable;
         let compaction = &mut self.compaction;
         if context.admission().draining {
-            if let Work::Waiting { .. } = compaction.work {
-                compaction.work = Work::Idle;
+            if let JobState::Waiting { .. } = compaction.work {
+                compaction.work = JobState::Idle;
             }
             return;
         }
         if let Some(rule) = compaction.next_job(context.now().monotonic, durable) {
-            compaction.work = Work::Running;
+            compaction.work = JobState::Running;
             let group = context.id();
             context.effect(Effect::Compact { group, rule });
         }
@@ -179,7 +179,7 @@ impl Partition {
     /// Records a completed compaction job.
     pub fn compacted(&mut self, rule: CompactionRule) {
         let compaction = &mut self.compaction;
-        (compaction.work, compaction.waited, compaction.done) = (Work::Idle, None, Some(rule));
+        (compaction.work, compaction.waited, compaction.done) = (JobState::Idle, None, Some(rule));
     }
 
     /// Schedules a retry, with backoff, of a failed job. The log is unchanged.
@@ -188,7 +188,7 @@ impl Partition {
         let compaction = &mut self.compaction;
         let wait = compaction.waited.map_or(shortest, |waited| (waited * 2).min(shortest * FAILED_WAITS_MAX));
         compaction.waited = Some(wait);
-        compaction.work = Work::Waiting { again: context.now().monotonic + wait };
+        compaction.work = JobState::Waiting { again: context.now().monotonic + wait };
     }
 
     /// Returns when the leader should next check whether to compact, or `None` if no check is needed.
@@ -229,7 +229,7 @@ impl Partition {
         let held = if context.group().is_moving() { Index::ZERO } else { status.held_by_all() };
         let Some((through, command)) = next_compaction(self, facts, (here, held), tail.start_offset(), now)
         else {
-            self.compaction.again = next_look(self, facts, here.index, now).map(|at| at.max(soon));
+            self.compaction.again = next_check(self, facts, here.index, now).map(|at| at.max(soon));
             return;
         };
         self.compaction.again = Some(soon);
@@ -281,7 +281,7 @@ fn next_compaction(
 }
 
 /// Returns when a compaction can next become due without any new writes.
-fn next_look(partition: &Partition, facts: &CompactionFacts, here: Index, now: Now) -> Option<Monotonic> {
+fn next_check(partition: &Partition, facts: &CompactionFacts, here: Index, now: Now) -> Option<Monotonic> {
     let Partition { settings, compaction, .. } = partition;
     let through = compaction.rule().through;
     let lag = millis(settings.compaction_lag_ms_min);
@@ -299,7 +299,7 @@ fn next_look(partition: &Partition, facts: &CompactionFacts, here: Index, now: N
     ripens.into_iter().chain(overdue).chain(tombstones).min()
 }
 
-impl Default for Ordered {
+impl Default for CompactionOrder {
     fn default() -> Self {
         let rule = CompactionRule { through: Index::ZERO, tombstones_before: Offset::ZERO };
         Self { rule, end_offset: Offset::ZERO }

@@ -3,7 +3,7 @@
 
 use super::Partition;
 use crate::group::context::Context;
-use crate::group::parking::Parked;
+use crate::group::parked_requests::Parked;
 use crate::group::tail::Tail;
 use crate::limits::{PARKED_DELETIONS_MAX, PENDING_ENTRIES_MAX};
 use crate::types::{DeleteError, DeleteUpTo, Effect, Reply, RequestId, Trim};
@@ -24,7 +24,7 @@ impl Partition {
         context: &mut Context<'_, '_, P>,
     ) {
         let start_offset = context.tail().start_offset();
-        let offset = match self.judge_deletion(up_to, context) {
+        let offset = match self.check_deletion(up_to, context) {
             // A committed command or retention has already deleted these records.
             Ok(offset) if offset <= start_offset => {
                 context.effect(answer(request, Ok(start_offset)));
@@ -52,7 +52,7 @@ impl Partition {
     }
 
     /// Validates a deletion, and returns the offset below which to delete.
-    fn judge_deletion<P>(
+    fn check_deletion<P>(
         &self,
         up_to: DeleteUpTo,
         context: &Context<'_, '_, P>,
@@ -97,7 +97,7 @@ impl Partition {
         self.retention.reason = reason;
         if context.is_open() {
             self.trim_files(index, context);
-            self.look_again(context);
+            self.schedule_recheck(context);
         }
     }
 

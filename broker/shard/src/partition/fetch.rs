@@ -4,7 +4,7 @@
 //! bytes returns as [`Event::ReadShort`](crate::types::Event::ReadShort), and waits here for the rest.
 
 use super::Partition;
-use super::questions::{Question, is_question};
+use super::offset_queries::{LeaderQuery, needs_confirmed_leader};
 use crate::group::context::Context;
 use crate::group::status::RaftStatus;
 use crate::group::tail::Tail;
@@ -41,7 +41,7 @@ impl ParkedFetches {
     }
 
     /// Returns the total size of the internal collections, for leak checks.
-    pub fn places(&self) -> usize {
+    pub fn footprint(&self) -> usize {
         self.waiting.len() + self.by_bytes.len() + self.by_deadline.len()
     }
 
@@ -99,12 +99,12 @@ impl WaitPolicy {
 impl Partition {
     /// Handles a client's fetch request.
     pub fn fetch<P>(&mut self, want: FetchRequest, context: &mut Context<'_, '_, P>) {
-        if is_question(&want, context) {
-            self.ask(Question::Fetch(want), context);
+        if needs_confirmed_leader(&want, context) {
+            self.park_query(LeaderQuery::Fetch(want), context);
             return;
         }
         let policy = WaitPolicy::now(context)(want.deadline);
-        match context.served() {
+        match context.read_access() {
             Ok((status, tail, effects)) => self.serve(want, policy, &status, tail, effects),
             Err(why) => context.effect(refuse_fetch(want.request, why)),
         }
@@ -113,13 +113,13 @@ impl Partition {
     /// Handles a read that found only `bytes`. The fetch waits for the rest, unless more was committed meanwhile.
     pub fn read_short<P>(&mut self, read: &LogRead, bytes: u64, context: &mut Context<'_, '_, P>) {
         let LogRead { fetch: want, up_to, .. } = *read;
-        if is_question(&want, context) {
+        if needs_confirmed_leader(&want, context) {
             // This replica may have been re-elected since the read started.
-            self.ask(Question::Fetch(want), context);
+            self.park_query(LeaderQuery::Fetch(want), context);
             return;
         }
         let policy = WaitPolicy::now(context)(want.deadline);
-        match context.served() {
+        match context.read_access() {
             Ok((status, tail, effects)) => {
                 let grown = tail.high_watermark() > up_to;
                 if !may_serve(&want, &status, tail)
@@ -185,7 +185,7 @@ impl Partition {
 
     /// Serves the parked fetches for which enough bytes have been committed.
     pub fn wake_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let Ok((status, tail, effects)) = context.served() else { return };
+        let Ok((status, tail, effects)) = context.read_access() else { return };
         while let Some(want) = self.fetches.take_enough(self.committed_bytes) {
             self.serve(want, WaitPolicy::Wait, &status, tail, effects);
         }
@@ -206,17 +206,17 @@ impl Partition {
 
     /// Ends a fetch's wait early and answers it with the available records, unless it was already answered.
     pub fn complete_fetch<P>(&mut self, request: RequestId, context: &mut Context<'_, '_, P>) {
-        if let Ok((status, tail, effects)) = context.served() {
+        if let Ok((status, tail, effects)) = context.read_access() {
             if let Some(want) = self.fetches.take(request) {
                 self.serve(want, WaitPolicy::Answer, &status, tail, effects);
             }
-            self.complete_question(request, effects);
+            self.complete_query(request, effects);
         }
     }
 
     /// Answers all parked fetches with the available records.
     pub fn answer_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        if let Ok((status, tail, effects)) = context.served() {
+        if let Ok((status, tail, effects)) = context.read_access() {
             while let Some(want) = self.fetches.take_any() {
                 self.serve(want, WaitPolicy::Answer, &status, tail, effects);
             }

@@ -4,12 +4,12 @@
 //! A follower is in sync while its broker is up and it was fully caught up at some moment in the last
 //! [`IN_SYNC_LAG_MAX`] (Kafka's `replica.lag.time.max.ms`). Moments before its broker last went down do not count. A
 //! new leader knows no in-sync followers until they acknowledge, and reports the set after at most
-//! [`IN_SYNC_LOOK_INTERVAL`].
+//! [`IN_SYNC_CHECK_INTERVAL`].
 
 use super::Partition;
 use crate::group::Group;
 use crate::group::context::Context;
-use crate::limits::{IN_SYNC_LAG_MAX, IN_SYNC_LOOK_INTERVAL};
+use crate::limits::{IN_SYNC_CHECK_INTERVAL, IN_SYNC_LAG_MAX};
 use crate::types::{Effect, FollowerDescription};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -23,7 +23,7 @@ pub(crate) struct InSync {
     since: Option<(Term, Monotonic)>,
     followers: Vec<(NodeId, Follower)>,
     /// The in-sync set last reported in this term.
-    told: Option<Vec<NodeId>>,
+    reported: Option<Vec<NodeId>>,
     /// The last reported lag of each lagging follower, in entries.
     behind: Option<Vec<(NodeId, u64)>>,
 }
@@ -38,9 +38,9 @@ struct Follower {
 
 /// The result of an in-sync check.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct InSyncLook {
+pub(crate) struct InSyncCheck {
     /// The sorted in-sync replicas, if they changed.
-    pub news: Option<Vec<NodeId>>,
+    pub changed: Option<Vec<NodeId>>,
     /// The number of entries that each lagging follower lacks, if that changed.
     pub behind: Option<Vec<(NodeId, u64)>>,
     /// True if the result cannot change until the group has another event.
@@ -49,12 +49,12 @@ pub(crate) struct InSyncLook {
 
 impl InSync {
     /// Checks the followers of the leader `own`, whose log ends at `last`.
-    pub fn look(
+    pub fn check(
         &mut self,
         now: Monotonic,
         (own, term, last): (NodeId, Term, Index),
         followers: &[FollowerDescription],
-    ) -> InSyncLook {
+    ) -> InSyncCheck {
         let since = match self.since {
             Some((known, since)) if known == term => since,
             Some(_) | None => {
@@ -92,23 +92,23 @@ impl InSync {
         let complete = in_sync.len() > followers.len();
         // Up-to-date followers acknowledge shortly after an election. Until then, the cluster keeps the previous term's
         // set.
-        let may_tell = complete || self.told.is_some() || now.since(since) >= IN_SYNC_LOOK_INTERVAL;
+        let may_tell = complete || self.reported.is_some() || now.since(since) >= IN_SYNC_CHECK_INTERVAL;
         let in_sync: Vec<NodeId> = in_sync.into_iter().collect();
-        let news = (may_tell && self.told.as_ref() != Some(&in_sync)).then_some(in_sync);
+        let news = (may_tell && self.reported.as_ref() != Some(&in_sync)).then_some(in_sync);
         if let Some(news) = &news {
-            self.told = Some(news.clone());
+            self.reported = Some(news.clone());
         }
-        InSyncLook { news, behind, settled: settled && self.told.is_some() }
+        InSyncCheck { changed: news, behind, settled: settled && self.reported.is_some() }
     }
 
     /// Returns whether all `voters` were reported as in sync in this term.
-    fn all_told(&self, term: Term, voters: &[NodeId]) -> bool {
-        self.since.is_some_and(|(known, _)| known == term) && self.told.as_deref() == Some(voters)
+    fn all_reported(&self, term: Term, voters: &[NodeId]) -> bool {
+        self.since.is_some_and(|(known, _)| known == term) && self.reported.as_deref() == Some(voters)
     }
 
     /// Returns whether the replica is in the last reported in-sync set.
     pub fn has(&self, node: NodeId) -> bool {
-        self.told.as_ref().is_some_and(|told| told.contains(&node))
+        self.reported.as_ref().is_some_and(|told| told.contains(&node))
     }
 
     /// Clears the state when this replica stops leading.
@@ -124,11 +124,11 @@ impl Partition {
         let Some(status) = group.status() else { return true };
         let Some(term) = group.leading else { return self.in_sync.since.is_none() };
         let (voters, all_answer) = status.voters();
-        self.in_sync.all_told(term, voters) && (voters.len() == 1 || (is_due_later && all_answer))
+        self.in_sync.all_reported(term, voters) && (voters.len() == 1 || (is_due_later && all_answer))
     }
 
     /// Checks the leader's followers and reports any changes. Returns whether another check is needed soon.
-    pub fn look_in_sync<P>(&mut self, context: &mut Context<'_, '_, P>) -> bool {
+    pub fn check_in_sync<P>(&mut self, context: &mut Context<'_, '_, P>) -> bool {
         let Some(status) = context.status() else { return false };
         let Some(term) = context.group().leading else {
             self.in_sync.forget();
@@ -136,8 +136,8 @@ impl Partition {
         };
         let group = context.id();
         let end = (context.node(), term, status.last());
-        let found = self.in_sync.look(context.now().monotonic, end, &status.voting_followers());
-        if let Some(nodes) = found.news {
+        let found = self.in_sync.check(context.now().monotonic, end, &status.voting_followers());
+        if let Some(nodes) = found.changed {
             context.effect(Effect::InSync { group, term, nodes });
         }
         if let Some(nodes) = found.behind {
@@ -158,7 +158,7 @@ mod tests {
 
     /// Runs a check as node 1, the leader of `term`. `followers` has the match index and liveness of nodes 2 and 3.
     /// Returns the reported set, and whether the result is settled.
-    fn look(
+    fn check(
         state: &mut InSync,
         ms: u64,
         term: u64,
@@ -178,45 +178,45 @@ mod tests {
             is_probed: false,
         };
         let followers: Vec<FollowerDescription> = (2..).zip(followers).map(seen).collect();
-        let found = state.look(at(ms), (NodeId(1), Term(term), Index(last)), &followers);
-        (found.news.map(|nodes| nodes.iter().map(|node| node.0).collect()), found.settled)
+        let found = state.check(at(ms), (NodeId(1), Term(term), Index(last)), &followers);
+        (found.changed.map(|nodes| nodes.iter().map(|node| node.0).collect()), found.settled)
     }
 
     #[test]
     fn caught_up_followers_are_in_sync_and_each_change_is_reported_once() {
         let mut state = InSync::default();
         assert_eq!(
-            look(&mut state, 0, 1, 9, [(0, true), (0, true)]),
+            check(&mut state, 0, 1, 9, [(0, true), (0, true)]),
             (None, false),
             "no follower has acknowledged yet"
         );
         assert_eq!(
-            look(&mut state, 5, 1, 9, [(9, true), (0, true)]),
+            check(&mut state, 5, 1, 9, [(9, true), (0, true)]),
             (None, false),
             "the other follower may still acknowledge"
         );
         assert_eq!(
-            look(&mut state, 6, 1, 9, [(9, true), (9, true)]),
+            check(&mut state, 6, 1, 9, [(9, true), (9, true)]),
             (Some(alloc::vec![1, 2, 3]), true),
             "reported as soon as all are in sync"
         );
-        assert_eq!(look(&mut state, 7, 1, 9, [(9, true), (9, true)]), (None, true));
+        assert_eq!(check(&mut state, 7, 1, 9, [(9, true), (9, true)]), (None, true));
         assert_eq!(
-            look(&mut state, 8, 1, 9, [(9, true), (9, false)]),
+            check(&mut state, 8, 1, 9, [(9, true), (9, false)]),
             (Some(alloc::vec![1, 2]), true),
             "its node is silent"
         );
-        assert_eq!(look(&mut state, 9, 1, 9, [(9, true), (9, true)]), (Some(alloc::vec![1, 2, 3]), true));
+        assert_eq!(check(&mut state, 9, 1, 9, [(9, true), (9, true)]), (Some(alloc::vec![1, 2, 3]), true));
     }
 
     #[test]
     fn a_follower_far_behind_a_new_leader_is_not_in_sync_until_it_catches_up() {
         let mut state = InSync::default();
-        assert_eq!(look(&mut state, 0, 2, 1000, [(3, true), (1000, true)]).0, None);
-        assert_eq!(look(&mut state, 1000, 2, 1000, [(400, true), (1000, true)]).0, Some(alloc::vec![1, 3]));
-        assert_eq!(look(&mut state, 2000, 2, 1000, [(999, true), (1000, true)]), (None, false));
+        assert_eq!(check(&mut state, 0, 2, 1000, [(3, true), (1000, true)]).0, None);
+        assert_eq!(check(&mut state, 1000, 2, 1000, [(400, true), (1000, true)]).0, Some(alloc::vec![1, 3]));
+        assert_eq!(check(&mut state, 2000, 2, 1000, [(999, true), (1000, true)]), (None, false));
         assert_eq!(
-            look(&mut state, 2500, 2, 1000, [(1000, true), (1000, true)]).0,
+            check(&mut state, 2500, 2, 1000, [(1000, true), (1000, true)]).0,
             Some(alloc::vec![1, 2, 3])
         );
     }
@@ -224,12 +224,12 @@ mod tests {
     #[test]
     fn a_steadily_lagging_follower_stays_in_sync_and_a_stalled_one_drops_out() {
         let mut state = InSync::default();
-        look(&mut state, 0, 1, 0, [(0, true), (0, true)]);
+        check(&mut state, 0, 1, 0, [(0, true), (0, true)]);
         // Both are always three seconds behind.
         for second in 1..60 {
             let behind = u64::saturating_sub(second, 3) * 100;
             let (news, settled) =
-                look(&mut state, second * 1000, 1, second * 100, [(behind, true), (behind, true)]);
+                check(&mut state, second * 1000, 1, second * 100, [(behind, true), (behind, true)]);
             assert_eq!((news, settled), (None, false), "second {second}");
         }
         // Node 2 stops making progress.
@@ -237,7 +237,7 @@ mod tests {
         for second in 60..90 {
             let behind = (second - 3) * 100;
             if let (Some(news), _) =
-                look(&mut state, second * 1000, 1, second * 100, [(5600, true), (behind, true)])
+                check(&mut state, second * 1000, 1, second * 100, [(5600, true), (behind, true)])
             {
                 assert_eq!((news, gone), (alloc::vec![1, 3], None));
                 gone = Some(second);
@@ -250,21 +250,21 @@ mod tests {
     #[test]
     fn a_follower_that_was_briefly_down_must_catch_up_again() {
         let mut state = InSync::default();
-        look(&mut state, 0, 1, 9, [(9, true), (9, true)]);
-        assert_eq!(look(&mut state, 100, 1, 9, [(9, true), (9, false)]).0, Some(alloc::vec![1, 2]));
+        check(&mut state, 0, 1, 9, [(9, true), (9, true)]);
+        assert_eq!(check(&mut state, 100, 1, 9, [(9, true), (9, false)]).0, Some(alloc::vec![1, 2]));
         for (ms, matched) in [(2000, 9), (3000, 500), (4000, 699)] {
-            assert_eq!(look(&mut state, ms, 1, 700, [(700, true), (matched, true)]), (None, false));
+            assert_eq!(check(&mut state, ms, 1, 700, [(700, true), (matched, true)]), (None, false));
         }
-        assert_eq!(look(&mut state, 5000, 1, 700, [(700, true), (700, true)]).0, Some(alloc::vec![1, 2, 3]));
+        assert_eq!(check(&mut state, 5000, 1, 700, [(700, true), (700, true)]).0, Some(alloc::vec![1, 2, 3]));
     }
 
     #[test]
     fn a_new_term_starts_without_in_sync_followers() {
         let mut state = InSync::default();
-        look(&mut state, 0, 1, 9, [(9, true), (9, true)]);
-        assert_eq!(look(&mut state, 100, 3, 9, [(0, true), (0, true)]), (None, false));
-        assert_eq!(look(&mut state, 1100, 3, 9, [(0, true), (0, true)]).0, Some(alloc::vec![1]));
+        check(&mut state, 0, 1, 9, [(9, true), (9, true)]);
+        assert_eq!(check(&mut state, 100, 3, 9, [(0, true), (0, true)]), (None, false));
+        assert_eq!(check(&mut state, 1100, 3, 9, [(0, true), (0, true)]).0, Some(alloc::vec![1]));
         state.forget();
-        assert_eq!(look(&mut state, 1200, 3, 9, [(9, true), (9, true)]).0, Some(alloc::vec![1, 2, 3]));
+        assert_eq!(check(&mut state, 1200, 3, 9, [(9, true), (9, true)]).0, Some(alloc::vec![1, 2, 3]));
     }
 }

@@ -53,7 +53,7 @@ impl MachineSnapshots {
     }
 
     /// Returns the number of remembered parts, for leak checks.
-    pub fn places(&self) -> usize {
+    pub fn footprint(&self) -> usize {
         self.last.len() + self.reading.len()
     }
 }
@@ -130,8 +130,8 @@ mod tests {
         assert_eq!(commit(&[(2, 30, 0, false), (2, 31, 2, true)]), [Index(12), Index(20)], "one is missing");
         assert_eq!(commit(&[(2, 32, 1, true)]), [Index(30), Index(32)]);
         snapshots.compacted(Index(29));
-        assert_eq!(snapshots.places(), 2);
+        assert_eq!(snapshots.footprint(), 2);
         snapshots.compacted(Index(30));
-        assert_eq!(snapshots.places(), 0, "compaction removes the first part");
+        assert_eq!(snapshots.footprint(), 0, "compaction removes the first part");
     }
 }

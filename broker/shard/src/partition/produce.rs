@@ -8,7 +8,7 @@ use super::Partition;
 use super::producers::{Batch, Verdict};
 use crate::group::WriteAdmission;
 use crate::group::context::Context;
-use crate::group::parking::Parked;
+use crate::group::parked_requests::Parked;
 use crate::group::status::RaftStatus;
 use crate::limits::{PARKED_PRODUCES_MAX, PENDING_ENTRIES_MAX};
 use crate::types::{DiskSpace, Durability, Effect, ProduceError, ProduceRequest, Produced, Reply, RequestId};
@@ -43,7 +43,7 @@ impl WriteAdmission {
     /// reserve.
     fn of(mut self, request: &ProduceRequest) -> Self {
         if request.in_term.is_some() {
-            self.disk = self.disk.for_coordinators();
+            self.disk = self.disk.for_group_coordinators();
         }
         self
     }
@@ -77,7 +77,7 @@ impl Partition {
             }
         };
         // The group was open when the batch was admitted, and cannot close before this method returns.
-        let Ok((status, _, effects)) = context.served() else { return };
+        let Ok((status, _, effects)) = context.read_access() else { return };
         self.answer_or_park(&request, entry, receipt, &status, effects);
         if !self.memory.is_empty() {
             // While a produce waits for memory durability, followers also acknowledge before their fsync.
@@ -98,7 +98,7 @@ impl Partition {
 
     /// Decides on the leader whether a batch is new, a duplicate, or rejected.
     fn judge(&self, batch: &BatchInfo, admission: WriteAdmission, pending_entries: usize) -> Admission {
-        match self.producers.judge(batch) {
+        match self.producers.check_sequence(batch) {
             Verdict::Append => {}
             Verdict::Known(known) => {
                 return match self.parked_produces() < PARKED_PRODUCES_MAX {
@@ -113,7 +113,7 @@ impl Partition {
                 return Admission::Refused(ProduceError::ProducerFenced { current, found });
             }
         }
-        if let Err(why) = self.takes(batch, admission) {
+        if let Err(why) = self.check_writable(batch, admission) {
             return Admission::Refused(why);
         }
         if self.parked_produces() >= PARKED_PRODUCES_MAX || pending_entries >= PENDING_ENTRIES_MAX {
@@ -123,7 +123,7 @@ impl Partition {
     }
 
     /// Checks the conditions that do not depend on the producer or the load: shutdown, batch size and disk space.
-    fn takes(&self, batch: &BatchInfo, admission: WriteAdmission) -> Result<(), ProduceError> {
+    fn check_writable(&self, batch: &BatchInfo, admission: WriteAdmission) -> Result<(), ProduceError> {
         if admission.draining {
             return Err(ProduceError::Stopping);
         }
@@ -139,7 +139,7 @@ impl Partition {
 
     /// Returns whether a leader would reject the request immediately.
     pub fn would_refuse(&self, request: &ProduceRequest, admission: WriteAdmission) -> bool {
-        self.takes(&request.batch, admission.of(request)).is_err()
+        self.check_writable(&request.batch, admission.of(request)).is_err()
     }
 
     /// Acknowledges the produce if its durability is already reached, and parks it otherwise.
@@ -172,7 +172,9 @@ impl Partition {
     /// Answers the produces that wait for `entry`, which is committed.
     pub fn acknowledge<P>(&mut self, entry: EntryId, status: &RaftStatus<'_>, effects: &mut Vec<Effect<P>>) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
-            while let Some(Parked { request, entry: awaited, what, .. }) = parking.take_through(entry.index) {
+            while let Some(Parked { request, entry: awaited, value: what, .. }) =
+                parking.take_through(entry.index)
+            {
                 effects.push(match awaited == entry {
                     true => acknowledge(request, entry, what, status),
                     // A different entry was committed at the awaited index.
@@ -186,12 +188,12 @@ impl Partition {
     /// only a leader has such produces and its log is never truncated.
     pub fn acknowledge_held<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if !(self.memory.is_empty() && self.leader.is_empty())
-            && let Ok((status, _, effects)) = context.served()
+            && let Ok((status, _, effects)) = context.read_access()
             && status.leads()
         {
             for (parking, through) in [(&mut self.memory, self.received), (&mut self.leader, status.durable)]
             {
-                while let Some(Parked { request, entry, what, .. }) = parking.take_through(through) {
+                while let Some(Parked { request, entry, value: what, .. }) = parking.take_through(through) {
                     effects.push(acknowledge(request, entry, what, &status));
                 }
             }

@@ -7,8 +7,8 @@
 
 use super::Partition;
 use super::marks::Mark;
-use super::producers::{EXPIRATION, SnapshotPlace};
-use super::retention::Overdue;
+use super::producers::{EXPIRATION, SnapshotPosition};
+use super::retention::PendingTrim;
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailEntry};
 use alloc::sync::Arc;
@@ -56,11 +56,11 @@ impl Partition {
         let producers = &self.producers;
         if producers.committed_snapshot().is_some_and(|place| place.index >= up_to) {
             // A newer snapshot was committed while the report was on its way.
-            self.retain_at_last(context);
+            self.resume_retention(context);
             return;
         }
         let under_way = producers.last_snapshot().is_some_and(|place| place.index >= up_to);
-        self.retention.held = Overdue::ForSnapshot;
+        self.retention.held = PendingTrim::ForSnapshot;
         if context.leads() && !context.admission().draining && !under_way {
             // If the proposal fails as busy or during a leadership transfer, the next check retries it.
             let _ = self.propose_producer_snapshot(context);
@@ -70,13 +70,13 @@ impl Partition {
     /// Applies a committed snapshot, and resumes any retention that waited for it.
     pub fn producer_snapshot_committed<P>(
         &mut self,
-        place: SnapshotPlace,
+        place: SnapshotPosition,
         producers: &[ProducerState],
         context: &mut Context<'_, '_, P>,
     ) {
         self.producers.producer_snapshot_committed(place, producers);
-        if self.retention.held == Overdue::ForSnapshot {
-            self.retain_at_last(context);
+        if self.retention.held == PendingTrim::ForSnapshot {
+            self.resume_retention(context);
         }
     }
 
@@ -103,9 +103,9 @@ impl Partition {
 
     /// Tracks an appended command, if it is a valid producer snapshot.
     pub fn producer_snapshot_appended(&mut self, entry: &TailEntry, command: &Command) {
-        let place = SnapshotPlace { index: entry.id.index, offset: entry.base_offset };
+        let place = SnapshotPosition { index: entry.id.index, offset: entry.base_offset };
         match command {
-            Command::Producers { producers } if is_of_the_past(producers, place.index) => {
+            Command::Producers { producers } if refers_only_to_earlier_entries(producers, place.index) => {
                 self.producers.producer_snapshot_appended(place, producers);
             }
             Command::Producers { .. }
@@ -126,6 +126,6 @@ impl Partition {
 }
 
 /// Returns whether a snapshot at `index` refers only to earlier entries.
-pub(crate) fn is_of_the_past(producers: &Arc<[ProducerState]>, index: Index) -> bool {
+pub(crate) fn refers_only_to_earlier_entries(producers: &Arc<[ProducerState]>, index: Index) -> bool {
     producers.iter().all(|producer| producer.batches.last().is_some_and(|last| last.entry.index < index))
 }

@@ -32,18 +32,18 @@ use raftline_proto::time::Timestamp;
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
     /// The state derived from committed entries.
-    committed: Folded,
+    committed: ProducerTable,
     /// Each producer's uncommitted batches, oldest first. Invariant: no queue is empty.
     pending: BTreeMap<ProducerId, VecDeque<Batch>>,
     /// The position of the last committed snapshot.
-    snapshot: Option<SnapshotPlace>,
+    snapshot: Option<SnapshotPosition>,
     /// Appended, uncommitted snapshots, oldest first.
     pending_snapshots: VecDeque<Snapshot>,
 }
 
 /// The producer state derived from a sequence of entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Folded {
+struct ProducerTable {
     /// Invariant: at most [`PRODUCERS_MAX`]; each has 1 to [`BATCHES_REMEMBERED`] batches, all of the same, latest epoch.
     /// Sorted by id. Most partitions have one producer, for which a tree takes ten times the memory.
     producers: Vec<(ProducerId, VecDeque<Batch>)>,
@@ -62,7 +62,7 @@ pub(crate) struct Batch {
 
 /// The position of a snapshot in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SnapshotPlace {
+pub(crate) struct SnapshotPosition {
     pub index: Index,
     /// The offset of the first record after the snapshot.
     pub offset: Offset,
@@ -70,7 +70,7 @@ pub(crate) struct SnapshotPlace {
 
 #[derive(Debug)]
 struct Snapshot {
-    place: SnapshotPlace,
+    place: SnapshotPosition,
     producers: Arc<[ProducerState]>,
 }
 
@@ -89,7 +89,7 @@ pub(crate) enum Verdict {
 
 impl Producers {
     /// Checks a batch's epoch and sequence, without changing any state.
-    pub fn judge(&self, info: &BatchInfo) -> Verdict {
+    pub fn check_sequence(&self, info: &BatchInfo) -> Verdict {
         let Some(stamp) = info.producer else { return Verdict::Append };
         let pending = self.pending.get(&stamp.id);
         // KIP-360: an unknown or forgotten producer may start at any sequence.
@@ -117,7 +117,7 @@ impl Producers {
     }
 
     /// Tracks an appended, uncommitted snapshot.
-    pub fn producer_snapshot_appended(&mut self, place: SnapshotPlace, producers: &Arc<[ProducerState]>) {
+    pub fn producer_snapshot_appended(&mut self, place: SnapshotPosition, producers: &Arc<[ProducerState]>) {
         self.pending_snapshots.push_back(Snapshot { place, producers: Arc::clone(producers) });
     }
 
@@ -159,11 +159,11 @@ impl Producers {
     }
 
     /// Replaces the committed state with a committed snapshot.
-    pub fn producer_snapshot_committed(&mut self, place: SnapshotPlace, producers: &[ProducerState]) {
+    pub fn producer_snapshot_committed(&mut self, place: SnapshotPosition, producers: &[ProducerState]) {
         while self.pending_snapshots.front().is_some_and(|snapshot| snapshot.place.index <= place.index) {
             self.pending_snapshots.pop_front();
         }
-        self.committed = Folded::of(producers);
+        self.committed = ProducerTable::of(producers);
         self.snapshot = Some(place);
     }
 
@@ -176,7 +176,7 @@ impl Producers {
     /// Builds a snapshot of the whole log's state, omitting producers whose last batch is at or below `expired`.
     pub fn to_snapshot(&self, expired: Option<Index>) -> Arc<[ProducerState]> {
         let mut folded = match self.pending_snapshots.back() {
-            Some(snapshot) => Folded::of(&snapshot.producers),
+            Some(snapshot) => ProducerTable::of(&snapshot.producers),
             None => self.committed.clone(),
         };
         let after = self.settled_through();
@@ -204,12 +204,12 @@ impl Producers {
     }
 
     /// Returns the last snapshot in the log, committed or not.
-    pub fn last_snapshot(&self) -> Option<SnapshotPlace> {
+    pub fn last_snapshot(&self) -> Option<SnapshotPosition> {
         self.pending_snapshots.back().map(|snapshot| snapshot.place).or(self.snapshot)
     }
 
     /// Returns the position of the last committed snapshot.
-    pub fn committed_snapshot(&self) -> Option<SnapshotPlace> {
+    pub fn committed_snapshot(&self) -> Option<SnapshotPosition> {
         self.snapshot
     }
 
@@ -255,7 +255,7 @@ impl Producers {
     }
 }
 
-impl Folded {
+impl ProducerTable {
     fn of(producers: &[ProducerState]) -> Self {
         let mut folded = Self::default();
         for producer in producers {
@@ -383,7 +383,7 @@ mod tests {
 
     /// Checks and appends a batch, in a log where each entry takes ten offsets.
     fn append(producers: &mut Producers, index: u64, info: &BatchInfo) {
-        assert_eq!(producers.judge(info), Verdict::Append, "entry {index}");
+        assert_eq!(producers.check_sequence(info), Verdict::Append, "entry {index}");
         producers.appended(entry(index), Offset(index * 10), info);
     }
 
@@ -400,19 +400,19 @@ mod tests {
             commit(&mut producers, index, &info);
         }
         for index in 2..7_u32 {
-            let verdict = producers.judge(&batch(0, index * 3, 3));
+            let verdict = producers.check_sequence(&batch(0, index * 3, 3));
             assert!(
                 matches!(verdict, Verdict::Known(batch) if batch.base_offset.get() == u64::from(index) * 10),
                 "{verdict:?}"
             );
         }
         assert_eq!(
-            producers.judge(&batch(0, 3, 3)),
+            producers.check_sequence(&batch(0, 3, 3)),
             Verdict::OutOfOrder { expected: 21, found: 3 },
             "the sixth last is forgotten"
         );
         assert_eq!(
-            producers.judge(&batch(0, 18, 2)),
+            producers.check_sequence(&batch(0, 18, 2)),
             Verdict::OutOfOrder { expected: 21, found: 18 },
             "the same start with another count is not the same batch"
         );
@@ -428,8 +428,8 @@ mod tests {
         let across = batch(0, 0x7fff_ffff, 3);
         append(&mut producers, 1, &across);
         commit(&mut producers, 1, &across);
-        assert!(matches!(producers.judge(&across), Verdict::Known(_)));
-        assert_eq!(producers.judge(&batch(0, 3, 1)), Verdict::OutOfOrder { expected: 2, found: 3 });
+        assert!(matches!(producers.check_sequence(&across), Verdict::Known(_)));
+        assert_eq!(producers.check_sequence(&batch(0, 3, 1)), Verdict::OutOfOrder { expected: 2, found: 3 });
         append(&mut producers, 2, &batch(0, 2, 1));
     }
 
@@ -440,11 +440,11 @@ mod tests {
         commit(&mut producers, 1, &batch(0, 0, 1));
         append(&mut producers, 2, &batch(0, 1, 1));
         append(&mut producers, 3, &batch(0, 2, 1));
-        assert!(matches!(producers.judge(&batch(0, 1, 1)), Verdict::Known(_)));
+        assert!(matches!(producers.check_sequence(&batch(0, 1, 1)), Verdict::Known(_)));
         producers.dropped(entry(3), &batch(0, 2, 1));
-        assert_eq!(producers.judge(&batch(0, 2, 1)), Verdict::Append);
+        assert_eq!(producers.check_sequence(&batch(0, 2, 1)), Verdict::Append);
         producers.dropped(entry(2), &batch(0, 1, 1));
-        assert_eq!(producers.judge(&batch(0, 1, 1)), Verdict::Append);
+        assert_eq!(producers.check_sequence(&batch(0, 1, 1)), Verdict::Append);
         assert!(producers.pending.is_empty(), "no pending batch remains");
     }
 
@@ -452,13 +452,15 @@ mod tests {
     fn an_uncommitted_epoch_fences_older_epochs_immediately() {
         let mut producers = Producers::default();
         append(&mut producers, 1, &batch(3, 0, 1));
-        assert_eq!(producers.judge(&batch(2, 1, 1)), Verdict::Fenced { current: 3, found: 2 });
+        assert_eq!(producers.check_sequence(&batch(2, 1, 1)), Verdict::Fenced { current: 3, found: 2 });
         append(&mut producers, 2, &batch(4, 0, 1));
-        assert_eq!(producers.judge(&batch(3, 1, 1)), Verdict::Fenced { current: 4, found: 3 });
+        assert_eq!(producers.check_sequence(&batch(3, 1, 1)), Verdict::Fenced { current: 4, found: 3 });
         commit(&mut producers, 1, &batch(3, 0, 1));
         commit(&mut producers, 2, &batch(4, 0, 1));
-        assert!(matches!(producers.judge(&batch(4, 0, 1)), Verdict::Known(batch) if batch.entry == entry(2)));
-        assert_eq!(producers.judge(&batch(3, 0, 1)), Verdict::Fenced { current: 4, found: 3 });
+        assert!(
+            matches!(producers.check_sequence(&batch(4, 0, 1)), Verdict::Known(batch) if batch.entry == entry(2))
+        );
+        assert_eq!(producers.check_sequence(&batch(3, 0, 1)), Verdict::Fenced { current: 4, found: 3 });
     }
 
     #[test]
@@ -476,7 +478,7 @@ mod tests {
         assert!(folded.get(ProducerId(1)).is_none());
         assert!(folded.get(ProducerId(0)).is_some());
         assert_eq!(
-            producers.judge(&batch_of(ProducerId(1), 0, 44, 1)),
+            producers.check_sequence(&batch_of(ProducerId(1), 0, 44, 1)),
             Verdict::Append,
             "an unknown producer may start at any sequence"
         );
@@ -496,8 +498,8 @@ mod tests {
         }
     }
 
-    fn place(index: u64) -> SnapshotPlace {
-        SnapshotPlace { index: Index(index), offset: Offset(index * 10) }
+    fn place(index: u64) -> SnapshotPosition {
+        SnapshotPosition { index: Index(index), offset: Offset(index * 10) }
     }
 
     /// Returns a log with a few frequent producers, and enough occasional ones to cause evictions.
@@ -538,7 +540,7 @@ mod tests {
         let snapshot = all.to_snapshot(None);
         producers.appended(entry(4), Offset(40), &batch(0, 3, 1));
         producers.producer_snapshot_appended(place(5), &snapshot);
-        let known = |producers: &Producers, sequence| match producers.judge(&batch(0, sequence, 1)) {
+        let known = |producers: &Producers, sequence| match producers.check_sequence(&batch(0, sequence, 1)) {
             Verdict::Known(batch) => Some(batch.entry.index.get()),
             Verdict::Append | Verdict::OutOfOrder { .. } | Verdict::Fenced { .. } => None,
         };
@@ -547,7 +549,7 @@ mod tests {
         }
         append(&mut producers, 6, &batch(0, 4, 1));
         assert_eq!(known(&producers, 4), Some(6));
-        assert_eq!(producers.judge(&batch(0, 6, 1)), Verdict::OutOfOrder { expected: 5, found: 6 });
+        assert_eq!(producers.check_sequence(&batch(0, 6, 1)), Verdict::OutOfOrder { expected: 5, found: 6 });
         // A new snapshot also covers the batches appended after the previous one.
         let next = producers.to_snapshot(None);
         assert_eq!(next[0].batches.len(), 5);
@@ -565,11 +567,11 @@ mod tests {
         let snapshot = producers.to_snapshot(Some(Index(1)));
         assert_eq!(snapshot.iter().map(|producer| producer.id).collect::<Vec<_>>(), [ProducerId(8)]);
         let anywhere = batch(0, 44, 1);
-        assert_eq!(producers.judge(&anywhere), Verdict::OutOfOrder { expected: 1, found: 44 });
+        assert_eq!(producers.check_sequence(&anywhere), Verdict::OutOfOrder { expected: 1, found: 44 });
         producers.producer_snapshot_appended(place(3), &snapshot);
-        assert_eq!(producers.judge(&anywhere), Verdict::Append);
+        assert_eq!(producers.check_sequence(&anywhere), Verdict::Append);
         producers.producer_snapshot_committed(place(3), &snapshot);
-        assert_eq!(producers.judge(&anywhere), Verdict::Append);
+        assert_eq!(producers.check_sequence(&anywhere), Verdict::Append);
         assert_eq!(producers.committed_snapshot(), Some(place(3)));
         let none = producers.to_snapshot(Some(Index(2)));
         producers.producer_snapshot_appended(place(4), &none);
@@ -581,6 +583,9 @@ mod tests {
     #[test]
     fn batches_without_a_producer_id_are_always_accepted() {
         let producers = Producers::default();
-        assert_eq!(producers.judge(&BatchInfo { producer: None, ..batch(0, 0, 1) }), Verdict::Append);
+        assert_eq!(
+            producers.check_sequence(&BatchInfo { producer: None, ..batch(0, 0, 1) }),
+            Verdict::Append
+        );
     }
 }

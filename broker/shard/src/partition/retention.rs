@@ -12,7 +12,7 @@ use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::tail::{TailBody, TailEntry};
 use crate::limits::PENDING_ENTRIES_MAX;
-use crate::types::{Effect, Outlived};
+use crate::types::{Effect, ExpiredPrefix};
 use core::time::Duration;
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::EntryBody;
@@ -27,40 +27,40 @@ pub(crate) struct RetentionState {
     /// When to check next for age, or for size after growth.
     due: Monotonic,
     /// Whether deleted segments may still be on disk.
-    pub held: Overdue,
+    pub held: PendingTrim,
     /// The reason for the most recent deletion.
     pub reason: TrimReason,
 }
 
 impl Default for RetentionState {
     fn default() -> Self {
-        let (bytes_seen, due, held) = (None, Monotonic::ZERO, Overdue::No);
+        let (bytes_seen, due, held) = (None, Monotonic::ZERO, PendingTrim::No);
         Self { bytes_seen, due, held, reason: TrimReason::Asked }
     }
 }
 
 impl RetentionState {
     /// Schedules an early check, after an election or a config change.
-    pub fn look_anew(&mut self) {
+    pub fn check_soon(&mut self) {
         (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
     }
 }
 
 /// The state of segments that should have been removed but may still be on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Overdue {
+pub(crate) enum PendingTrim {
     /// No such segments are known.
     No,
     /// The segments wait for a newer producer snapshot. Only the leader keeps checking, since it must write that
     /// snapshot.
     ForSnapshot,
     /// The removal is in progress. One more check follows, because a file write may fail.
-    LookAgain,
+    Recheck,
 }
 
 /// The groups that run their retention check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum CleanupScope {
     /// Only the groups whose check is due.
     Due,
     /// All groups, because disk space is low.
@@ -69,14 +69,14 @@ pub(crate) enum Look {
 
 impl Partition {
     /// Returns when the partition next needs a retention or compaction check.
-    pub fn slow_due(&self, group: &Group) -> Option<Monotonic> {
+    pub fn cleanup_due(&self, group: &Group) -> Option<Monotonic> {
         self.retention_due(group).into_iter().chain(self.compaction_due(group)).min()
     }
 
     /// Runs the retention and compaction checks that `look` selects.
-    pub fn look<P>(&mut self, look: Look, context: &mut Context<'_, '_, P>) {
+    pub fn check_cleanup<P>(&mut self, look: CleanupScope, context: &mut Context<'_, '_, P>) {
         let now = context.now().monotonic;
-        let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= now || look == Look::All);
+        let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= now || look == CleanupScope::All);
         let group = context.group();
         let (retain, survey) = (is_due(self.retention_due(group)), is_due(self.compaction_due(group)));
         if retain {
@@ -97,24 +97,24 @@ impl Partition {
         // Deleted records leave the disk only after growth seals their segment.
         let by_growth = leads && self.settings.retention_bytes.is_some() || deleted_below(tail).is_some();
         let again = match self.retention.held {
-            Overdue::No => false,
-            Overdue::ForSnapshot => leads,
-            Overdue::LookAgain => true,
+            PendingTrim::No => false,
+            PendingTrim::ForSnapshot => leads,
+            PendingTrim::Recheck => true,
         };
         (!empty && (by_age || (by_growth && grown) || again)).then_some(self.retention.due)
     }
 
     /// Resumes retention after the snapshot that it waited for has committed.
-    pub fn retain_at_last<P>(&mut self, context: &mut Context<'_, '_, P>) {
+    pub fn resume_retention<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.retain(context);
-        self.retention.held = Overdue::No;
-        self.look_again(context);
+        self.retention.held = PendingTrim::No;
+        self.schedule_recheck(context);
     }
 
     /// Schedules one more check, to verify that a removal has completed.
-    pub fn look_again<P>(&mut self, context: &Context<'_, '_, P>) {
-        if self.retention.held != Overdue::ForSnapshot {
-            self.retention.held = Overdue::LookAgain;
+    pub fn schedule_recheck<P>(&mut self, context: &Context<'_, '_, P>) {
+        if self.retention.held != PendingTrim::ForSnapshot {
+            self.retention.held = PendingTrim::Recheck;
             self.retention.due = context.now().monotonic + context.config().timings.retention_interval;
         }
     }
@@ -131,25 +131,25 @@ impl Partition {
         let retention = &mut self.retention;
         retention.due = now.monotonic + slowest.max(context.config().timings.retention_interval);
         retention.bytes_seen = Some(self.committed_bytes);
-        retention.held = Overdue::No;
+        retention.held = PendingTrim::No;
         if leads {
             // A clock that is days ahead would delete everything.
             let timings = &context.config().timings;
             let by_age = settings
                 .retention_ms
-                .filter(|_| context.peers().is_clock_right(context.node(), now, timings));
+                .filter(|_| context.peers().is_clock_trusted(context.node(), now, timings));
             let older_than = by_age.map(|ms| Timestamp(now.wall.get().saturating_sub(ms)));
             let (bytes_max, up_to) = (settings.retention_bytes, commit.next());
             if older_than.is_some() || bytes_max.is_some() {
-                context.effect(Effect::Appraise { group, older_than, bytes_max, up_to });
+                context.effect(Effect::FindExpired { group, older_than, bytes_max, up_to });
             }
         }
         self.trim_files(commit, context);
     }
 
     /// Proposes the deletion of the records that the executor found to be beyond the retention limits.
-    pub fn appraised<P>(&mut self, outlived: Option<Outlived>, context: &mut Context<'_, '_, P>) {
-        let Some(Outlived { below, reason }) = outlived else { return };
+    pub fn appraised<P>(&mut self, outlived: Option<ExpiredPrefix>, context: &mut Context<'_, '_, P>) {
+        let Some(ExpiredPrefix { below, reason }) = outlived else { return };
         let trims = |entry: &TailEntry| match entry.body {
             TailBody::Command(Command::TrimTo { offset, .. }) => offset >= below,
             TailBody::Command(_)
@@ -169,7 +169,7 @@ impl Partition {
             let trim = EntryBody::Command(Command::TrimTo { offset: below, reason });
             let stands = self.producer_snapshot_above_offset(below, context);
             let _ = stands.and_then(|()| context.propose(trim, None));
-            self.look_again(context);
+            self.schedule_recheck(context);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! bounded window, and accept records until they enter it (docs/decisions/0031).
 
 use crate::group::WriteAdmission;
-use crate::kind::Kind;
+use crate::kind::GroupKind;
 use crate::limits::{DRAIN_WINDOW, DRAIN_WINDOW_WAIT};
 use crate::replica::Replica;
 use crate::shard::Shard;
@@ -38,7 +38,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.under_way.len() <= DRAIN_WINDOW / 2
     }
 }
@@ -83,7 +83,7 @@ impl Shard {
     /// requested again, because Raft abandons a failed transfer after an election timeout.
     fn hand_over_next<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(window)) = &mut self.drain else { return };
-        if !window.has_room() {
+        if !window.has_capacity() {
             // The successors of these groups are slow, which need not delay the other groups.
             window.under_way.clear();
         }
@@ -99,7 +99,7 @@ impl Shard {
             now.monotonic + untouched.map_or(self.config.timings.election_max, |_| DRAIN_WINDOW_WAIT);
         for id in ids {
             self.touch(now, id, effects, |replica, turn| {
-                replica.tell(turn, Kind::answer_readers);
+                replica.with_kind(turn, GroupKind::answer_readers);
                 if replica.hand_over(None, turn) {
                     turn.effects.push(Effect::HandingOver { group: id });
                 }
@@ -115,7 +115,7 @@ impl Shard {
             window
                 .under_way
                 .retain(|id| self.groups.get(id).is_some_and(|replica| is_between_leaders(replica)));
-            if window.has_room() {
+            if window.has_capacity() {
                 window.next = now.monotonic;
             }
         } else if !self.groups.values().rev().any(|replica| holds_up_drain(replica, alive)) {

@@ -1,14 +1,14 @@
 //! Routes each event to the group or shard method that handles it.
 
 use super::Shard;
-use crate::coordinator::Coordinator;
+use crate::controller::Controller;
 use crate::group::context::Context;
 use crate::partition::fetch::refuse_fetch;
+use crate::partition::offset_queries::peek_offset;
 use crate::partition::produce::refuse;
-use crate::partition::questions::peek_offset;
 use crate::partition::{Partition, delete_records};
 use crate::types::{
-    CoordinatorError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, RepairOutcome, Reply,
+    ControllerError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, RepairOutcome, Reply,
 };
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -26,19 +26,19 @@ impl Shard {
                 let ask = |partition: &mut Partition, context: &mut Context<'_, '_, P>| {
                     partition.produce(produce, payload, context);
                 };
-                if !self.ask_partition(now, produce.group, effects, ask) {
+                if !self.with_partition(now, produce.group, effects, ask) {
                     effects.push(refuse(produce.request, ProduceError::UnknownGroup));
                 }
             }
             Event::Fetch(fetch) => {
-                if !self.ask_partition(now, fetch.group, effects, |partition, context| {
+                if !self.with_partition(now, fetch.group, effects, |partition, context| {
                     partition.fetch(fetch, context);
                 }) {
                     effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
                 }
             }
             Event::ListOffset { request, group, query } => {
-                if !self.ask_partition(now, group, effects, |partition, context| {
+                if !self.with_partition(now, group, effects, |partition, context| {
                     partition.list_offset(request, query, context);
                 }) {
                     let reply = Reply::Offset(Err(FetchError::UnknownGroup));
@@ -46,7 +46,8 @@ impl Shard {
                 }
             }
             Event::PeekOffset { request, group, query } => {
-                if !self.ask_partition(now, group, effects, |_, context| peek_offset(request, query, context))
+                if !self
+                    .with_partition(now, group, effects, |_, context| peek_offset(request, query, context))
                 {
                     effects
                         .push(Effect::Reply { request, reply: Reply::Offset(Err(FetchError::UnknownGroup)) });
@@ -63,7 +64,7 @@ impl Shard {
                 }
             }
             Event::DeleteRecords { request, group, up_to, deadline } => {
-                if !self.ask_partition(now, group, effects, |partition, context| {
+                if !self.with_partition(now, group, effects, |partition, context| {
                     partition.delete_records(request, up_to, deadline, context);
                 }) {
                     effects.push(delete_records::answer(request, Err(DeleteError::UnknownGroup)));
@@ -71,30 +72,30 @@ impl Shard {
             }
             Event::WriteSnapshot(write) => {
                 let (request, feature_level) = (write.request, self.image.feature_level);
-                if !self.ask_partition(now, write.group, effects, |partition, context| {
+                if !self.with_partition(now, write.group, effects, |partition, context| {
                     partition.write_snapshot(write, feature_level, context);
                 }) {
                     effects.push(refuse(request, ProduceError::UnknownGroup));
                 }
             }
             Event::ReadSnapshot { request, group, part } => {
-                if !self.ask_partition(now, group, effects, |partition, context| {
+                if !self.with_partition(now, group, effects, |partition, context| {
                     partition.read_snapshot(request, part, context);
                 }) {
                     effects.push(Effect::Reply { request, reply: Reply::NoSnapshot });
                 }
             }
-            Event::Coordinate { request, command, deadline } => {
-                let handle = |controller: &mut Coordinator, context: &mut Context<'_, '_, P>| {
-                    controller.coordinate(request, &command, deadline, context);
+            Event::ControllerCommand { request, command, deadline } => {
+                let handle = |controller: &mut Controller, context: &mut Context<'_, '_, P>| {
+                    controller.handle_command(request, &command, deadline, context);
                 };
                 let mut is_here = false;
                 self.touch(now, GroupId::COORDINATOR, effects, |replica, turn| {
-                    is_here = replica.ask_coordinator(turn, handle);
+                    is_here = replica.with_controller(turn, handle);
                 });
                 if !is_here {
-                    let error = CoordinatorError::NotLeader { leader: None };
-                    effects.push(crate::coordinator::answer(request, Err(error)));
+                    let error = ControllerError::NotLeader { leader: None };
+                    effects.push(crate::controller::answer(request, Err(error)));
                 }
             }
             Event::Describe { request, group } => {
@@ -129,11 +130,11 @@ impl Shard {
             Event::Repaired { group, outcome } => {
                 let wait = self.config.timings.election_max;
                 self.touch(now, group, effects, |replica, _| {
-                    replica.group.repair_went(outcome, now.monotonic, wait)
+                    replica.group.on_repair_outcome(outcome, now.monotonic, wait)
                 });
             }
             Event::Sealed { group, peer, found } => {
-                self.touch(now, group, effects, |replica, _| replica.group.told_sealed(peer, found));
+                self.touch(now, group, effects, |replica, _| replica.group.on_sealed(peer, found));
             }
             Event::LogDurable { group, last } => {
                 let input = Input::LogDurable { last };
@@ -153,13 +154,13 @@ impl Shard {
             }
             Event::CompleteFetch { group, request } => {
                 // A missing group has no parked fetch to complete.
-                let _ = self.ask_partition(now, group, effects, |partition, context| {
+                let _ = self.with_partition(now, group, effects, |partition, context| {
                     partition.complete_fetch(request, context);
                 });
             }
             Event::ReadShort { read, bytes } => {
                 let LogRead { fetch, .. } = read;
-                if !self.ask_partition(now, fetch.group, effects, |partition, context| {
+                if !self.with_partition(now, fetch.group, effects, |partition, context| {
                     partition.read_short(&read, bytes, context);
                 }) {
                     effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
@@ -168,7 +169,7 @@ impl Shard {
             Event::Trimmed { group, start } => {
                 self.touch(now, group, effects, |replica, turn| replica.trimmed(start, turn));
             }
-            Event::Appraised { group, outlived } => {
+            Event::ExpiredFound { group, outlived } => {
                 self.partition_answered(now, group, effects, |partition, context| {
                     partition.appraised(outlived, context);
                 });
@@ -198,7 +199,7 @@ impl Shard {
             Event::Image(image) => self.follow_image(now, image, effects),
             Event::GroupsKnown { followed } => {
                 self.followed = followed;
-                if let Some(image) = self.passed_over.take() {
+                if let Some(image) = self.ignored_image.take() {
                     self.follow_image(now, image, effects);
                 }
             }

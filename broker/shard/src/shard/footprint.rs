@@ -12,7 +12,7 @@ pub struct Footprint {
     /// The log entries that are not applied yet.
     pub entries: usize,
     /// The scheduled timers and pending tasks, counted once per group and task.
-    pub plans: usize,
+    pub timers: usize,
 }
 
 impl Shard {
@@ -33,9 +33,9 @@ impl Shard {
     pub fn footprint(&self) -> Footprint {
         let groups = || self.groups.values();
         Footprint {
-            requests: groups().map(|replica| replica.kind.places()).sum(),
+            requests: groups().map(|replica| replica.kind.footprint()).sum(),
             entries: groups().map(|replica| replica.group.tail.pending().len()).sum(),
-            plans: self.timers.len() + self.dirty.len() + self.found.len(),
+            timers: self.timers.len() + self.dirty.len() + self.found.len(),
         }
     }
 }

@@ -26,11 +26,11 @@ impl Shard {
         let was = self.peers.clone();
         self.peers.follow(now.monotonic, node, change.clone());
         if node == self.config.node {
-            self.look_for_room(now, effects);
+            self.update_shedding(now, effects);
         }
-        let well_since = self.peers.well_since(node);
-        if well_since.is_some() && well_since != was.well_since(node) {
-            self.note_well(now);
+        let well_since = self.peers.healthy_since(node);
+        if well_since.is_some() && well_since != was.healthy_since(node) {
+            self.on_broker_healthy(now);
         }
         for id in shared {
             let (before, after) = (was.reaches(node, id), self.peers.reaches(node, id));

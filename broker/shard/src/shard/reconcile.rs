@@ -1,15 +1,15 @@
 //! Reconciles a shard's groups with the metadata image. Shard 0 publishes the image, and every shard opens, configures
 //! and deletes its groups to match.
 
-use crate::coordinator::broker_configs::preferred_leader;
-use crate::coordinator::configs::Settings;
+use crate::controller::broker_configs::preferred_leader;
+use crate::controller::configs::Settings;
 use crate::group::{Group, Stage};
 use crate::image::{MetadataImage, TopicImage};
-use crate::kind::Kind;
+use crate::kind::GroupKind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::shard::Shard;
-use crate::types::{CoordinatorCommand, Effect, RebuildStep, ReplicaFate};
+use crate::types::{ControllerCommand, Effect, RebuildStep, ReplicaFate};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -49,16 +49,16 @@ impl Shard {
         // 3. Both open an empty log, one is elected, and a third replica that still has the entries is told to truncate
         //    them.
         if image.applied < self.followed {
-            self.passed_over = Some(image);
+            self.ignored_image = Some(image);
             return;
         }
-        self.passed_over = None;
+        self.ignored_image = None;
         if image.applied <= self.image.applied {
             return;
         }
         let before = core::mem::replace(&mut self.image, image.clone());
         if !Arc::ptr_eq(&before.brokers, &image.brokers)
-            || before.coordinators != image.coordinators
+            || before.metadata_voters != image.metadata_voters
             || before.feature_level != image.feature_level
         {
             self.follow_brokers(&image);
@@ -86,7 +86,7 @@ impl Shard {
         } else {
             // Revisit all topics. A new disk can receive the metadata before it is registered, and its replica requests
             // until then were ignored. Leader priorities may also have changed.
-            self.look_for_room(now, effects);
+            self.update_shedding(now, effects);
             for topic in image.topics.iter() {
                 self.follow_topic(now, topic, effects);
             }
@@ -100,11 +100,11 @@ impl Shard {
         self.timers.rearm(id, closed.group.armed, None);
         let image = Arc::clone(&self.image);
         match &closed.kind {
-            Kind::Coordinator(controller) => {
-                self.open_coordinator(controller.emptied(), effects);
+            GroupKind::Controller(controller) => {
+                self.open_metadata_group(controller.for_empty_log(), effects);
                 self.follow_brokers(&image);
             }
-            Kind::Partition(partition) => {
+            GroupKind::Partition(partition) => {
                 if let Some(topic) = image.topics.get(partition.topic) {
                     self.follow_topic(now, topic, effects);
                 }
@@ -116,7 +116,7 @@ impl Shard {
     }
 
     /// Replaces the local replica of a partition with an empty one.
-    pub(super) fn renew<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
+    pub(super) fn replace_with_empty<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
         let partition = self.groups.get(&id).and_then(|replica| replica.kind.partition());
         if let Some(topic) = partition.and_then(|(topic, _)| self.image.topics.get(topic).cloned()) {
             self.delete_group(now, id, effects);
@@ -130,7 +130,7 @@ impl Shard {
         let group = GroupId::COORDINATOR;
         if image.feature_level >= MOVES_LEVEL
             && let Some(replica) = self.groups.get_mut(&group)
-            && replica.group.copy_to(image)
+            && replica.group.follow_brokers(image)
         {
             self.dirty.insert(group);
         }
@@ -138,14 +138,14 @@ impl Shard {
 
     fn delete_topic<P>(&mut self, now: Now, topic: &TopicImage, effects: &mut Vec<Effect<P>>) {
         for partition in &topic.partitions {
-            self.ask_partition(now, partition.group, effects, Partition::refuse_writers);
+            self.with_partition(now, partition.group, effects, Partition::refuse_writers);
             self.delete_group(now, partition.group, effects);
         }
     }
 
     fn delete_group<P>(&mut self, now: Now, group: GroupId, effects: &mut Vec<Effect<P>>) {
         let known = self.touch(now, group, effects, |replica, turn| {
-            replica.tell(turn, Kind::refuse_all);
+            replica.with_kind(turn, GroupKind::refuse_all);
             replica.group.refuse_reads(turn);
         });
         if !known {
@@ -171,7 +171,12 @@ impl Shard {
     }
 
     /// Deletes this broker's former replica of a partition, if it had one. The group has settled without it.
-    fn let_go<P>(&mut self, now: Now, partition: &PartitionRecord, effects: &mut Vec<Effect<P>>) {
+    fn delete_former_replica<P>(
+        &mut self,
+        now: Now,
+        partition: &PartitionRecord,
+        effects: &mut Vec<Effect<P>>,
+    ) {
         let had_one = |changes: &ReplicaChanges| changes.former.contains(&self.config.node);
         if !partition.changes.as_deref().is_some_and(had_one) {
             return;
@@ -184,19 +189,20 @@ impl Shard {
         }
     }
 
-    /// Requests a new replica in place of a lost or corrupt one. Must run after [`Self::let_go`], so that the group
+    /// Requests a new replica in place of a lost or corrupt one. Must run after [`Self::delete_former_replica`], so that the group
     /// never relies on the old replica, which is about to be deleted.
-    fn ask_back<P>(
+    fn request_new_replica<P>(
         &self,
         topic: &TopicImage,
         index: PartitionIndex,
         partition: &PartitionRecord,
     ) -> Option<Effect<P>> {
         let (node, wish) = (self.config.node, partition.changes.as_ref()?.wish);
-        let report = RebuildStep { id: topic.id, index, node, wish, fate: ReplicaFate::Gone };
+        let report =
+            RebuildStep { id: topic.id, index, node, assignment_epoch: wish, fate: ReplicaFate::Gone };
         partition
-            .takes_back(node)
-            .then(|| Effect::Report(Box::new(CoordinatorCommand::ReportReplica(report))))
+            .may_rebuild_on(node)
+            .then(|| Effect::Report(Box::new(ControllerCommand::ReportReplica(report))))
     }
 
     fn follow_topic<P>(&mut self, now: Now, topic: &TopicImage, effects: &mut Vec<Effect<P>>) {
@@ -209,8 +215,8 @@ impl Shard {
                 continue;
             }
             if !partition.replicas.contains(&self.config.node) {
-                self.let_go(now, partition, effects);
-                effects.extend(self.ask_back(topic, index, partition));
+                self.delete_former_replica(now, partition, effects);
+                effects.extend(self.request_new_replica(topic, index, partition));
                 continue;
             }
             let preferred = preferred_leader(&self.image, partition);
@@ -229,13 +235,13 @@ impl Shard {
                 }
                 let mut new = Partition::new(topic.id, index, settings);
                 new.place(partition, self.image.feature_level);
-                let kind = Kind::Partition(Box::new(new));
+                let kind = GroupKind::Partition(Box::new(new));
                 self.add(Group::of(partition, preferred, self.config.node, config), kind);
                 effects.push(Effect::Open { group: id, config });
                 continue;
             };
             if replica.kind.configure(settings) {
-                self.timers.want_retention(now.monotonic + self.config.timings.retention_interval);
+                self.timers.schedule_retention(now.monotonic + self.config.timings.retention_interval);
             }
             let group = &mut replica.group;
             if group.place(partition, preferred) {

@@ -81,46 +81,46 @@ impl Timers {
     }
 
     /// Schedules saving the group's commit hint. All scheduled hints are saved together.
-    pub fn want_note(&mut self, group: GroupId, at: Monotonic) {
+    pub fn schedule_commit_hint(&mut self, group: GroupId, at: Monotonic) {
         self.notes.insert(group);
         self.note_at.get_or_insert(at);
     }
 
     /// Returns whether the commit hints are due to be saved.
-    pub fn pop_note(&mut self, now: Monotonic) -> bool {
+    pub fn are_commit_hints_due(&mut self, now: Monotonic) -> bool {
         self.note_at.is_some_and(|at| at <= now)
     }
 
     /// Takes the groups whose commit hint must be saved.
-    pub fn take_notes(&mut self) -> BTreeSet<GroupId> {
+    pub fn take_commit_hints(&mut self) -> BTreeSet<GroupId> {
         self.note_at = None;
         core::mem::take(&mut self.notes)
     }
 
     /// Schedules another in-sync check for the group. All scheduled checks run together.
-    pub fn want_look(&mut self, group: GroupId, at: Monotonic) {
+    pub fn schedule_in_sync_check(&mut self, group: GroupId, at: Monotonic) {
         self.looks.insert(group);
         self.look_at.get_or_insert(at);
     }
 
     /// Returns whether an in-sync check is scheduled for the group.
-    pub fn wants_look(&self, group: GroupId) -> bool {
+    pub fn has_in_sync_check(&self, group: GroupId) -> bool {
         self.looks.contains(&group)
     }
 
     /// Returns whether the in-sync checks are due.
-    pub fn pop_look(&mut self, now: Monotonic) -> bool {
+    pub fn are_in_sync_checks_due(&mut self, now: Monotonic) -> bool {
         self.look_at.is_some_and(|at| at <= now)
     }
 
     /// Takes the groups whose in-sync check is scheduled.
-    pub fn take_looks(&mut self) -> BTreeSet<GroupId> {
+    pub fn take_in_sync_checks(&mut self) -> BTreeSet<GroupId> {
         self.look_at = None;
         core::mem::take(&mut self.looks)
     }
 
     /// Schedules the retention timer to fire no later than `at`.
-    pub fn want_retention(&mut self, at: Monotonic) {
+    pub fn schedule_retention(&mut self, at: Monotonic) {
         self.retention_at = Some(self.retention_at.map_or(at, |planned| planned.min(at)));
     }
 

@@ -1,6 +1,6 @@
 //! Client requests to a partition, and their replies and errors.
 
-use super::{Assurance, CoordinatorError, CoordinatorReply};
+use super::{Assurance, ControllerError, ControllerReply};
 #[cfg(doc)]
 use super::{Effect, Event};
 use alloc::boxed::Box;
@@ -159,7 +159,7 @@ pub enum Reply {
     /// The reply to [`Event::Barrier`].
     Assured(Result<Assurance, FetchError>),
     /// The reply to [`Event::Coordinate`].
-    Coordinated(Result<CoordinatorReply, CoordinatorError>),
+    Controller(Result<ControllerReply, ControllerError>),
     /// The reply to [`Event::DeleteRecords`], with the new start offset.
     RecordsDeleted(Result<Offset, DeleteError>),
     /// The reply to [`Event::Describe`].

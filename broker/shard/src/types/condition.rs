@@ -29,7 +29,7 @@ pub struct Condition {
 impl Condition {
     /// Returns whether the broker is fully able to serve partitions.
     #[must_use]
-    pub fn is_well(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.stuck.is_empty() && !self.full && !self.slow && !self.stopping
     }
 

@@ -3,8 +3,8 @@
 #[cfg(doc)]
 use super::Event;
 use super::{
-    CompactionRule, CoordinatorCommand, FindBy, LogConfig, LogRead, RepairOrder, Reply, RequestId,
-    ShardAlarm, ShipOrder, SideMessage, Trim,
+    CompactionRule, ControllerCommand, FindBy, LogConfig, LogRead, RepairOrder, Reply, RequestId, ShardAlarm,
+    ShipOrder, SideMessage, Trim,
 };
 use crate::image::MetadataImage;
 use alloc::boxed::Box;
@@ -135,8 +135,8 @@ pub enum Effect<P> {
         /// The committed entry that holds the part.
         index: Index,
     },
-    /// Find the records that are beyond the retention limits, without changing the log. Answer [`Event::Appraised`].
-    Appraise {
+    /// Find the records that are beyond the retention limits, without changing the log. Answer [`Event::ExpiredFound`].
+    FindExpired {
         group: GroupId,
         /// Segments whose newest record is older than this have expired.
         older_than: Option<Timestamp>,
@@ -194,7 +194,7 @@ pub enum Effect<P> {
     /// Reports, for operators, how many entries each lagging follower of this leader lacks.
     Behind { group: GroupId, nodes: Vec<(NodeId, u64)> },
     /// Send a command to the controller, wherever it is, and retry until it is decided. Nothing waits for the reply.
-    Report(Box<CoordinatorCommand>),
+    Report(Box<ControllerCommand>),
     /// Reports a broken invariant, which must be shown to the operator.
     Alarm { group: GroupId, alarm: ShardAlarm },
     /// The answer to [`Event::Drain`]: the shard leads no group and has no parked request, or further waiting is

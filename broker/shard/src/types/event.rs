@@ -3,9 +3,9 @@
 #[cfg(doc)]
 use super::Effect;
 use super::{
-    Assurance, CompactionFacts, CompactionRule, CoordinatorCommand, DeleteUpTo, DiskSpace, FetchRequest,
-    LivenessChange, LogRead, OffsetQuery, OpenedGroup, Outlived, ProduceRequest, RepairOutcome, RequestId,
-    SideMessage, SnapshotWrite,
+    Assurance, CompactionFacts, CompactionRule, ControllerCommand, DeleteUpTo, DiskSpace, ExpiredPrefix,
+    FetchRequest, LivenessChange, LogRead, OffsetQuery, OpenedGroup, ProduceRequest, RepairOutcome,
+    RequestId, SideMessage, SnapshotWrite,
 };
 use crate::image::MetadataImage;
 use alloc::string::String;
@@ -75,9 +75,9 @@ pub enum Event<P> {
         part: u32,
     },
     /// A command to the controller, from a client, a tool or a broker.
-    Coordinate {
+    ControllerCommand {
         request: RequestId,
-        command: CoordinatorCommand,
+        command: ControllerCommand,
         /// When to stop waiting for the commit.
         deadline: Monotonic,
     },
@@ -173,11 +173,11 @@ pub enum Event<P> {
     },
     /// Answer to [`Effect::Compact`]: the job failed, and the log is unchanged.
     CompactionFailed { group: GroupId },
-    /// Answer to [`Effect::Appraise`].
-    Appraised {
+    /// Answer to [`Effect::FindExpired`].
+    ExpiredFound {
         group: GroupId,
         /// The records that are beyond the retention limits, if any.
-        outlived: Option<Outlived>,
+        outlived: Option<ExpiredPrefix>,
     },
     /// Answer to [`Effect::Trim`]: the start of the log was removed.
     Trimmed {

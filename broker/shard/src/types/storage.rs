@@ -49,7 +49,7 @@ pub struct CompactionRule {
 
 /// The part of a log that is beyond its retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Outlived {
+pub struct ExpiredPrefix {
     /// The records below this offset have expired.
     pub below: Offset,
     pub reason: TrimReason,
@@ -97,7 +97,7 @@ pub enum DiskSpace {
 impl DiskSpace {
     /// Returns the disk space as it applies to group coordinators, which may use half of the reserve.
     #[must_use]
-    pub const fn for_coordinators(self) -> Self {
+    pub const fn for_group_coordinators(self) -> Self {
         match self {
             Self::Low { free_bytes, reserve_bytes } if free_bytes >= reserve_bytes / 2 => Self::Enough,
             Self::Low { .. } | Self::Enough => self,

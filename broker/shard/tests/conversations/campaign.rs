@@ -1,8 +1,8 @@
 //! A seeded, randomised test of idempotent producers under crashes, partitions and disk faults. The simulator does the
 //! same with real storage; this test finds bugs in the shard alone, in milliseconds.
 
+use crate::network_faults::{NetworkFaults, Random};
 use crate::node::Answer;
-use crate::weather::{Random, Weather};
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::time::Monotonic;
@@ -110,7 +110,7 @@ fn disturb(world: &mut World, rng: &mut Random) {
 }
 
 fn recover(world: &mut World) {
-    world.weather = None;
+    world.network_faults = None;
     world.heal();
     for node in [N1, N2, N3] {
         world.node(node).full = false;
@@ -124,7 +124,7 @@ fn recover(world: &mut World) {
 fn run(seed: u64) -> usize {
     let mut rng = Random::new(seed);
     let (mut world, group) = World::with_topic();
-    world.weather = Some(Weather {
+    world.network_faults = Some(NetworkFaults {
         rng: Random::new(seed ^ 0xffff),
         lost: rng.below(15),
         doubled: rng.below(15),

@@ -5,7 +5,7 @@ use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_raft::types::LogStart;
-use raftline_shard::types::{CompactionFacts, CompactionRule, Outlived};
+use raftline_shard::types::{CompactionFacts, CompactionRule, ExpiredPrefix};
 use std::collections::BTreeMap;
 
 /// A string that stands in for a batch's bytes.
@@ -56,7 +56,7 @@ impl Log {
         older_than: Option<Timestamp>,
         bytes_max: Option<u64>,
         up_to: Index,
-    ) -> Option<Outlived> {
+    ) -> Option<ExpiredPrefix> {
         let mut outlived = None;
         let mut bytes: u64 = self.entries.iter().map(|stored| stored.info.header.entry_bytes()).sum();
         for stored in self.entries.iter().take_while(|stored| stored.info.header.id.index < up_to) {
@@ -78,7 +78,7 @@ impl Log {
             }
             bytes -= stored.info.header.entry_bytes();
             let reason = if too_old { TrimReason::Age } else { TrimReason::Size };
-            outlived = Some(Outlived { below: stored.info.header.next_offset(), reason });
+            outlived = Some(ExpiredPrefix { below: stored.info.header.next_offset(), reason });
         }
         outlived.filter(|outlived| outlived.below > self.start.offset)
     }

@@ -1,27 +1,27 @@
 //! Scenario tests on a small cluster of real shards and real Raft, with an in-memory executor and network.
 
 mod log;
+mod network_faults;
 mod node;
-mod weather;
-mod witnessing;
+mod witnesses;
 mod world;
 
-mod asking;
-mod bounding;
+mod broker_removal;
 mod campaign;
-mod compacting;
-mod coordinating;
-mod crowding;
-mod deleting;
-mod failing;
-mod fetching;
-mod hanging;
-mod healing;
-mod joining;
-mod leading;
-mod moving;
-mod producing;
-mod reading;
-mod recovering;
-mod remembering;
-mod removing;
+mod compaction;
+mod controller;
+mod delete_records;
+mod failures;
+mod fetch;
+mod linearizable_reads;
+mod new_brokers;
+mod preferred_leaders;
+mod produce;
+mod producer_snapshots;
+mod queue_limits;
+mod reassignment;
+mod rebuilds;
+mod scale;
+mod stale_leaders;
+mod stuck_shards;
+mod unsafe_recovery;

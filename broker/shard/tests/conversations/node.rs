@@ -7,9 +7,9 @@ use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{BootId, EntryId, GroupId, HardState, Index, NodeId, Offset};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, Role};
-use raftline_shard::pulse::{Beat, Pulse, ShardVitals, Vitals};
+use raftline_shard::heartbeat::{HeartbeatAction, HeartbeatMonitor, ShardVitals, Vitals};
 use raftline_shard::types::{
-    CompactionRule, CoordinatorCommand, Effect, Event, FetchRequest, FindBy, LogConfig, LogRead, OpenedGroup,
+    CompactionRule, ControllerCommand, Effect, Event, FetchRequest, FindBy, LogConfig, LogRead, OpenedGroup,
     ProduceRequest, RepairOutcome, Reply, RequestId, ShardAlarm, SnapshotWrite, Trim,
 };
 use raftline_shard::{Shard, ShardConfig};
@@ -30,13 +30,13 @@ pub struct Outgoing {
     pub messages: Vec<(NodeId, PeerMessage)>,
     pub answers: Vec<(RequestId, Answer)>,
     pub alarms: Vec<(GroupId, ShardAlarm)>,
-    pub reports: Vec<CoordinatorCommand>,
+    pub reports: Vec<ControllerCommand>,
     pub drained: usize,
 }
 
 /// A running process.
 pub struct Process {
-    pub pulse: Pulse,
+    pub pulse: HeartbeatMonitor,
     pub shards: Vec<Shard>,
     pub inboxes: Vec<VecDeque<Event<Payload>>>,
     pub boot: BootId,
@@ -103,7 +103,7 @@ impl Node {
         assert!(self.process.is_none(), "runs already");
         let shards: Vec<Shard> = (0..SHARDS).map(|shard| Shard::new(config(shard))).collect();
         let first = config(0);
-        let pulse = Pulse::new(first.node, SHARDS, first.timings, first.peers, now);
+        let pulse = HeartbeatMonitor::new(first.node, SHARDS, first.timings, first.peers, now);
         self.process = Some(Process {
             pulse,
             boot: config(0).boot,
@@ -151,7 +151,7 @@ impl Node {
             | Event::ReadShort { read: LogRead { fetch: FetchRequest { group, .. }, .. }, .. }
             | Event::CompleteFetch { group, .. }
             | Event::Trimmed { group, .. }
-            | Event::Appraised { group, .. }
+            | Event::ExpiredFound { group, .. }
             | Event::TrimHeld { group, .. }
             | Event::CopiesVerified { group, .. }
             | Event::DeleteRecords { group, .. }
@@ -178,7 +178,7 @@ impl Node {
     }
 
     /// Runs `listen` on the heartbeat monitor, and performs the resulting actions.
-    pub fn hear(&mut self, listen: impl FnOnce(&mut Pulse, &mut Vec<Beat>)) {
+    pub fn with_heartbeats(&mut self, listen: impl FnOnce(&mut HeartbeatMonitor, &mut Vec<HeartbeatAction>)) {
         let Some(process) = &mut self.process else { return };
         let mut beats = Vec::new();
         listen(&mut process.pulse, &mut beats);
@@ -204,15 +204,15 @@ impl Node {
         self.carry_out(beats, out);
     }
 
-    fn carry_out(&mut self, beats: Vec<Beat>, out: &mut Outgoing) {
+    fn carry_out(&mut self, beats: Vec<HeartbeatAction>, out: &mut Outgoing) {
         for beat in beats {
             match beat {
-                Beat::Send { to, sign } => {
+                HeartbeatAction::Send { to, sign } => {
                     let Some(process) = &self.process else { return };
-                    out.messages.push((to, PeerMessage::Alive { boot: process.boot, sign }));
+                    out.messages.push((to, PeerMessage::Heartbeat { boot: process.boot, sign }));
                 }
-                Beat::Tell { peer, change } => self.submit(Event::Liveness { peer, change }),
-                Beat::RoundTrip { .. } => {}
+                HeartbeatAction::Notify { peer, change } => self.submit(Event::Liveness { peer, change }),
+                HeartbeatAction::RoundTrip { .. } => {}
             }
         }
     }
@@ -386,7 +386,7 @@ impl Node {
             }
             Effect::Ship { group, peer, .. } => self.submit(Event::Sealed { group, peer, found: None }),
             Effect::PublishImage(image) => {
-                process.pulse.learn(image.brokers.keys().copied());
+                process.pulse.add_peers(image.brokers.keys().copied());
                 for inbox in process.inboxes.iter_mut().skip(1) {
                     inbox.push_back(Event::Image(image.clone()));
                 }
@@ -444,14 +444,14 @@ impl Node {
                 let offset = entries.iter().find(find).map(|stored| stored.info.header.base_offset);
                 out.answers.push((request, Answer::Offset(offset.filter(|offset| *offset < up_to))));
             }
-            Effect::Appraise { group, older_than, bytes_max, up_to } => {
+            Effect::FindExpired { group, older_than, bytes_max, up_to } => {
                 let outlived =
                     self.disk.live.entry(group).or_default().log.outlived(older_than, bytes_max, up_to);
-                self.submit(Event::Appraised { group, outlived });
+                self.submit(Event::ExpiredFound { group, outlived });
             }
             Effect::Trim { group, trim: Trim { below, up_to, kept_from, .. } } => {
                 self.trim(group, below, kept_from.map_or(up_to, |kept_from| kept_from.min(up_to)));
-                self.tell_if_held(group, below, up_to);
+                self.report_if_held(group, below, up_to);
             }
             Effect::Survey { group } => {
                 let facts = self.disk.live[&group].log.compaction_facts();
@@ -562,7 +562,7 @@ impl Node {
     }
 
     /// Sends `TrimHeld` if more records would be removed with `up_to` as the only limit.
-    fn tell_if_held(&mut self, group: GroupId, below: Offset, up_to: Index) {
+    fn report_if_held(&mut self, group: GroupId, below: Offset, up_to: Index) {
         if self.keeps_files {
             return;
         }

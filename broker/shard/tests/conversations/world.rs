@@ -1,8 +1,8 @@
 //! The test cluster: three nodes, the network between them, and a simulated clock.
 
 use crate::log::{Payload, Stored, Text};
+use crate::network_faults::NetworkFaults;
 use crate::node::{Answer, Node, Outgoing};
-use crate::weather::Weather;
 use raftline_proto::entry::{BatchInfo, ProducerBatch};
 use raftline_proto::ids::{BootId, GroupId, Incarnation, NodeId, Offset, ProducerId, TopicId};
 use raftline_proto::metadata::BrokerRecord;
@@ -10,9 +10,9 @@ use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_raft::types::{Message, Role};
 use raftline_shard::ShardConfig;
 use raftline_shard::config::{Joined, Timings, TopicDefaults};
-use raftline_shard::pulse::Sign;
+use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::{
-    CoordinatorCommand, CoordinatorError, CoordinatorReply, Durability, Event, FetchError, FetchRequest,
+    ControllerCommand, ControllerError, ControllerReply, Durability, Event, FetchError, FetchRequest,
     ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId, ServedBy, ShardAlarm,
     SideMessage,
 };
@@ -26,7 +26,7 @@ pub const SHARDS: u32 = 2;
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
     Side { group: GroupId, message: SideMessage },
-    Alive { boot: BootId, sign: Sign },
+    Heartbeat { boot: BootId, sign: HeartbeatPayload },
     Raft { group: GroupId, message: Message, entries: Vec<Stored> },
 }
 
@@ -41,13 +41,13 @@ pub struct World {
     /// Groups whose messages are all lost.
     pub muted: BTreeSet<GroupId>,
     /// A replica whose Raft messages are lost in both directions, while its node stays reachable.
-    pub shunned: Option<(GroupId, NodeId)>,
+    pub cut_replica: Option<(GroupId, NodeId)>,
     /// If set, the network loses, duplicates and reorders messages.
-    pub weather: Option<Weather>,
+    pub network_faults: Option<NetworkFaults>,
     pub answers: BTreeMap<RequestId, Answer>,
     pub alarms: Vec<(GroupId, ShardAlarm)>,
     /// The shards' reports, which are delivered once there is a controller.
-    reports: Vec<CoordinatorCommand>,
+    reports: Vec<ControllerCommand>,
     /// If true, reports are not delivered.
     pub holds_reports: bool,
     pub drained: usize,
@@ -81,8 +81,8 @@ impl World {
             sent: 0,
             cut: BTreeSet::new(),
             muted: BTreeSet::new(),
-            shunned: None,
-            weather: None,
+            cut_replica: None,
+            network_faults: None,
             answers: BTreeMap::new(),
             alarms: Vec::new(),
             reports: Vec::new(),
@@ -156,8 +156,8 @@ impl World {
     fn connect(&mut self, id: NodeId) {
         for peer in self.running().into_iter().filter(|peer| *peer != id) {
             let now = self.now;
-            self.node(peer).hear(|pulse, beats| pulse.connected(id, now, beats));
-            self.node(id).hear(|pulse, beats| pulse.connected(peer, now, beats));
+            self.node(peer).with_heartbeats(|pulse, beats| pulse.connected(id, now, beats));
+            self.node(id).with_heartbeats(|pulse, beats| pulse.connected(peer, now, beats));
         }
     }
 
@@ -169,7 +169,7 @@ impl World {
             return;
         }
         for peer in self.running() {
-            self.node(peer).hear(|pulse, beats| pulse.refused(id, beats));
+            self.node(peer).with_heartbeats(|pulse, beats| pulse.refused(id, beats));
         }
     }
 
@@ -254,13 +254,13 @@ impl World {
         if let Some(leader) = self.find_leader(GroupId::COORDINATOR) {
             let deadline = self.deadline(Duration::from_secs(5));
             for command in core::mem::take(&mut self.reports) {
-                self.ask(leader, |request| Event::Coordinate { request, command, deadline });
+                self.ask(leader, |request| Event::ControllerCommand { request, command, deadline });
             }
         }
     }
 
     fn post(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
-        let delays = self.weather.as_mut().map_or_else(|| vec![500], Weather::delays);
+        let delays = self.network_faults.as_mut().map_or_else(|| vec![500], NetworkFaults::delays);
         for delay_us in delays {
             self.sent += 1;
             let at = self.now + Duration::from_micros(delay_us);
@@ -269,16 +269,16 @@ impl World {
     }
 
     fn deliver(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
-        let is_shunned = |group| [from, to].iter().any(|node| self.shunned == Some((group, *node)));
+        let is_shunned = |group| [from, to].iter().any(|node| self.cut_replica == Some((group, *node)));
         let muted = matches!(message, PeerMessage::Raft { group, .. } if self.muted.contains(&group) || is_shunned(group));
         if muted || self.cut.contains(&(from, to)) || !self.nodes.contains_key(&to) {
             return;
         }
         let event = match message {
-            PeerMessage::Alive { boot, sign } => {
+            PeerMessage::Heartbeat { boot, sign } => {
                 let now = self.clock();
                 let now = self.node(to).clocks(now);
-                self.node(to).hear(|pulse, beats| pulse.heard(from, boot, sign, now, beats));
+                self.node(to).with_heartbeats(|pulse, beats| pulse.heard(from, boot, sign, now, beats));
                 return;
             }
             PeerMessage::Side { group, message } => Event::Side { from, group, message, payload: None },
@@ -334,33 +334,33 @@ impl World {
         Some(leader)
     }
 
-    pub fn coordinate(
+    pub fn command_on(
         &mut self,
         node: NodeId,
-        command: CoordinatorCommand,
-    ) -> Result<CoordinatorReply, CoordinatorError> {
+        command: ControllerCommand,
+    ) -> Result<ControllerReply, ControllerError> {
         let deadline = self.deadline(Duration::from_secs(5));
-        let request = self.ask(node, |request| Event::Coordinate { request, command, deadline });
+        let request = self.ask(node, |request| Event::ControllerCommand { request, command, deadline });
         match self.shard_answer(request) {
-            Reply::Coordinated(outcome) => outcome,
+            Reply::Controller(outcome) => outcome,
             other => panic!("not the controller's answer: {other:?}"),
         }
     }
 
     /// Sends a command to the current controller, and waits for the reply.
-    pub fn command(&mut self, command: CoordinatorCommand) -> Result<CoordinatorReply, CoordinatorError> {
+    pub fn command(&mut self, command: ControllerCommand) -> Result<ControllerReply, ControllerError> {
         let leader = self.leader(GroupId::COORDINATOR);
-        self.coordinate(leader, command)
+        self.command_on(leader, command)
     }
 
     pub fn register(
         &mut self,
         node: NodeId,
         incarnation: Incarnation,
-    ) -> Result<CoordinatorReply, CoordinatorError> {
+    ) -> Result<ControllerReply, ControllerError> {
         let grpc_address = format!("host-{node}:9000");
         let broker = BrokerRecord { node, incarnation, grpc_address, rack: None, kafka: [].into() };
-        self.command(CoordinatorCommand::RegisterBroker(broker))
+        self.command(ControllerCommand::RegisterBroker(broker))
     }
 
     /// Creates a topic with three replicas, and returns its first group once all running nodes know it.
@@ -375,9 +375,9 @@ impl World {
         name: &str,
         partitions: Option<u32>,
         configs: &[(&str, &str)],
-    ) -> CoordinatorCommand {
+    ) -> ControllerCommand {
         self.topics += 1;
-        CoordinatorCommand::CreateTopic {
+        ControllerCommand::CreateTopic {
             id: TopicId(self.topics),
             name: name.to_owned(),
             partitions,
@@ -390,8 +390,8 @@ impl World {
     /// Changes a topic's config.
     pub fn configure(&mut self, topic: &str, config: &str, value: &str) {
         let configs = [(config.to_owned(), Some(value.to_owned()))].into();
-        let command = CoordinatorCommand::AlterTopic { name: topic.to_owned(), configs };
-        assert_eq!(self.command(command), Ok(CoordinatorReply::Done));
+        let command = ControllerCommand::AlterTopic { name: topic.to_owned(), configs };
+        assert_eq!(self.command(command), Ok(ControllerReply::Done));
     }
 
     /// Returns a partition's group, once all running nodes know it.

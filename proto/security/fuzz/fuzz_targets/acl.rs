@@ -18,7 +18,7 @@ fuzz_target!(|asked: (&str, IpAddr, Vec<(bool, &str, Option<&str>)>)| {
         let records = vec![MetadataRecord::Access(change)];
         assert_eq!(encode_metadata(&records).and_then(|bytes| decode_metadata(&bytes)), Ok(records));
     }
-    let ruling = access.acls.rule("User:a", Some(address), Operation::Read, Resource::topic(name));
+    let ruling = access.acls.evaluate("User:a", Some(address), Operation::Read, Resource::topic(name));
     let applies = access.acls.iter().any(|acl| acl.pattern.covers(name) && acl.hosts.contain(Some(address)));
     assert_eq!(matches!(ruling, Ruling::By(_)), applies);
 });

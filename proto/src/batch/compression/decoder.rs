@@ -1,7 +1,7 @@
 //! Incremental decompression, for validating the batches that producers send.
 
 use super::lz4::Lz4Frame;
-use super::{XERIAL_MAGIC, unpack_snappy_block};
+use super::{XERIAL_MAGIC, decompress_snappy_block};
 use crate::batch::{BatchError, Codec};
 use crate::cursor::Reader;
 use flate2::bufread::MultiGzDecoder;
@@ -70,6 +70,6 @@ impl<'a> Decoder<'a> {
             }
         };
         let Some(block) = block else { return Ok(false) };
-        unpack_snappy_block(block, output.len().saturating_add(bytes_left), output).map(|()| true)
+        decompress_snappy_block(block, output.len().saturating_add(bytes_left), output).map(|()| true)
     }
 }

@@ -131,7 +131,8 @@ impl Rig {
     pub fn begin_round(&mut self) -> Round {
         let ticket = |(nth, log): (usize, &mut Log<SimDisk>)| Some((nth, log.begin_sync()?));
         let mut tickets: Vec<_> = self.logs.iter_mut().enumerate().filter_map(ticket).collect();
-        let write = self.journal.carry(self.now, tickets.iter_mut().map(|(_, ticket)| ticket), || true);
+        let write =
+            self.journal.absorb_tickets(self.now, tickets.iter_mut().map(|(_, ticket)| ticket), || true);
         let (mut set, journaled) =
             (SyncSet::new(self.disk.clone()), write.as_ref().map_or(0, |write| write.logs()));
         tickets.iter().for_each(|(_, ticket)| set.add(ticket));

@@ -11,11 +11,11 @@ use super::{Check, Ledger};
 use crate::facts::{Digest, Fact};
 
 #[derive(Debug, Default)]
-pub(super) struct AckedKept {
+pub(super) struct AckedRecordsKept {
     acked: BTreeMap<GroupId, BTreeMap<Offset, u64>>,
 }
 
-impl Check for AckedKept {
+impl Check for AckedRecordsKept {
     fn name(&self) -> &'static str {
         "acknowledged means kept"
     }
@@ -35,7 +35,7 @@ impl Check for AckedKept {
                 let acked = self.acked.get(group).into_iter().flat_map(|acked| acked.range(start..));
                 for (offset, content) in acked {
                     match held.get(offset) {
-                        Some(entry) if entry.content == *content || !entry.is_whole() => {}
+                        Some(entry) if entry.content == *content || !entry.is_uncompacted() => {}
                         found => {
                             return Err(format!(
                                 "{life} ends without what was acknowledged at offset {offset} of group {group}; it \
@@ -51,7 +51,7 @@ impl Check for AckedKept {
     }
 }
 
-impl AckedKept {
+impl AckedRecordsKept {
     fn ack(
         &mut self,
         group: GroupId,
@@ -74,7 +74,7 @@ impl AckedKept {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use raftline_proto::ids::{EntryId, Index, Term};
 
@@ -104,8 +104,8 @@ mod tests {
     #[test]
     fn rejects_an_ack_before_the_commit() {
         let (log, next) = ([data(1, 1, 0, 2)], data(1, 2, 2, 1));
-        must_trip(
-            AckedKept::default(),
+        must_fail(
+            AckedRecordsKept::default(),
             &[first_committed(1, &log), acked(&next, Durability::Quorum)],
             "acknowledged at offset 2",
         );
@@ -115,8 +115,8 @@ mod tests {
     fn rejects_an_ack_for_a_different_batch() {
         let log = [data(1, 1, 0, 2)];
         let other = Digest { content: 8, ..log[0] };
-        must_trip(
-            AckedKept::default(),
+        must_fail(
+            AckedRecordsKept::default(),
             &[first_committed(1, &log), acked(&other, Durability::Quorum)],
             "acknowledged at offset 0",
         );
@@ -126,16 +126,16 @@ mod tests {
     fn rejects_a_final_log_without_an_acknowledged_batch() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 1)];
         let history = |log_end| [first_committed(1, &log), acked(&log[1], Durability::Quorum), last(log_end)];
-        must_trip(
-            AckedKept::default(),
+        must_fail(
+            AckedRecordsKept::default(),
             &history(&log[..1]),
             "ends without what was acknowledged at offset 2",
         );
-        must_pass(AckedKept::default(), &history(&log));
+        must_pass(AckedRecordsKept::default(), &history(&log));
     }
 
     #[test]
     fn ignores_acks_without_quorum_durability() {
-        must_pass(AckedKept::default(), &[acked(&data(1, 1, 0, 2), Durability::Leader), last(&[])]);
+        must_pass(AckedRecordsKept::default(), &[acked(&data(1, 1, 0, 2), Durability::Leader), last(&[])]);
     }
 }

@@ -28,9 +28,11 @@ impl Check for AppendDurable {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Spoke { life, group, message: Message::AppendReply { term, result, .. }, disk, .. } => {
+            Fact::Sent { life, group, message: Message::AppendReply { term, result, .. }, disk, .. } => {
                 match result {
-                    AppendResult::Matched { durable, .. } => self.spoke(*life, *group, *term, *durable, disk),
+                    AppendResult::Matched { durable, .. } => {
+                        self.check_ack(*life, *group, *term, *durable, disk)
+                    }
                     AppendResult::Rejected { .. } | AppendResult::Torn { .. } => Ok(()),
                 }
             }
@@ -40,7 +42,7 @@ impl Check for AppendDurable {
                 }
                 Ok(())
             }
-            Fact::TailRotted { node, group, last } => {
+            Fact::TailCorrupted { node, group, last } => {
                 if let Some(claim) = self.claims.get_mut(&(*node, *group)) {
                     claim.durable = claim.durable.min(last.previous().unwrap_or_default());
                 }
@@ -55,7 +57,7 @@ impl Check for AppendDurable {
                 Ok(())
             }
             Fact::Reopened { life, group, last, hard_state } => {
-                self.reopened(*life, *group, *last, *hard_state)
+                self.check_reopened(*life, *group, *last, *hard_state)
             }
             _ => Ok(()),
         }
@@ -63,7 +65,7 @@ impl Check for AppendDurable {
 }
 
 impl AppendDurable {
-    fn spoke(
+    fn check_ack(
         &mut self,
         life: Life,
         group: GroupId,
@@ -83,7 +85,13 @@ impl AppendDurable {
         Ok(())
     }
 
-    fn reopened(&self, life: Life, group: GroupId, last: EntryId, found: HardState) -> Result<(), String> {
+    fn check_reopened(
+        &self,
+        life: Life,
+        group: GroupId,
+        last: EntryId,
+        found: HardState,
+    ) -> Result<(), String> {
         let claim = self.claims.get(&(life.node, group)).copied().unwrap_or_default();
         if last.index < claim.durable || found.term < claim.term {
             return Err(format!(
@@ -97,7 +105,7 @@ impl AppendDurable {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use raftline_raft::types::Round;
 
@@ -111,43 +119,43 @@ mod tests {
         Message::AppendReply { term: Term(term), result, round: Round(0) }
     }
 
-    fn spoke<'a>(message: &'a Message, disk: &'a OnDisk) -> Fact<'a> {
-        Fact::Spoke { life: life(1), group: GROUP, to: NodeId(2), message, disk }
+    fn check_ack<'a>(message: &'a Message, disk: &'a OnDisk) -> Fact<'a> {
+        Fact::Sent { life: life(1), group: GROUP, to: NodeId(2), message, disk }
     }
 
     fn disk(term: u64, last: EntryId) -> OnDisk {
         OnDisk { hard_state: HardState { term: Term(term), voted_for: None, ..HardState::default() }, last }
     }
 
-    fn reopened(term: u64, last: EntryId) -> Fact<'static> {
+    fn check_reopened(term: u64, last: EntryId) -> Fact<'static> {
         let hard_state = HardState { term: Term(term), voted_for: None, ..HardState::default() };
         Fact::Reopened { life: Life { start: 1, ..life(1) }, group: GROUP, last, hard_state }
     }
 
     #[test]
     fn rejects_an_ack_ahead_of_the_disk() {
-        must_trip(
+        must_fail(
             AppendDurable::default(),
-            &[spoke(&reply(2, 5), &disk(2, id(2, 4)))],
+            &[check_ack(&reply(2, 5), &disk(2, id(2, 4)))],
             "its disk ends at 2.4",
         );
-        must_trip(AppendDurable::default(), &[spoke(&reply(3, 4), &disk(2, id(2, 4)))], "knows term 2");
-        must_pass(AppendDurable::default(), &[spoke(&reply(2, 4), &disk(2, id(2, 4)))]);
+        must_fail(AppendDurable::default(), &[check_ack(&reply(3, 4), &disk(2, id(2, 4)))], "knows term 2");
+        must_pass(AppendDurable::default(), &[check_ack(&reply(2, 4), &disk(2, id(2, 4)))]);
     }
 
     #[test]
     fn rejects_a_crash_that_loses_an_acknowledged_entry_or_term() {
         let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
-        let history = |after| [spoke(&ack, &good), after];
-        must_trip(AppendDurable::default(), &history(reopened(2, id(2, 4))), "having acknowledged 5");
-        must_trip(AppendDurable::default(), &history(reopened(1, id(2, 5))), "in term 2");
-        must_pass(AppendDurable::default(), &history(reopened(2, id(2, 6))));
+        let history = |after| [check_ack(&ack, &good), after];
+        must_fail(AppendDurable::default(), &history(check_reopened(2, id(2, 4))), "having acknowledged 5");
+        must_fail(AppendDurable::default(), &history(check_reopened(1, id(2, 5))), "in term 2");
+        must_pass(AppendDurable::default(), &history(check_reopened(2, id(2, 6))));
     }
 
     #[test]
     fn accepts_the_loss_of_entries_that_a_leader_truncated() {
         let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
         let cut = Fact::Truncated { life: life(1), group: GROUP, from: Index(3), commit: Index(2) };
-        must_pass(AppendDurable::default(), &[spoke(&ack, &good), cut, reopened(2, id(1, 2))]);
+        must_pass(AppendDurable::default(), &[check_ack(&ack, &good), cut, check_reopened(2, id(1, 2))]);
     }
 }

@@ -97,32 +97,32 @@ impl CommitKept {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
     fn rejects_truncating_a_committed_entry() {
         let cut = |from| Fact::Truncated { life: life(1), group: GROUP, from: Index(from), commit: Index(4) };
-        must_trip(CommitKept::default(), &[cut(5), cut(4)], "at or below its commit index 4");
+        must_fail(CommitKept::default(), &[cut(5), cut(4)], "at or below its commit index 4");
     }
 
     #[test]
     fn rejects_committing_a_different_or_uncommitted_entry() {
         let (one, other) = ([no_op(1, 1, 0)], [no_op(2, 1, 0)]);
-        must_trip(
+        must_fail(
             CommitKept::default(),
             &[first_committed(1, &one), committed(2, 2, &other)],
             "was committed first",
         );
-        must_trip(CommitKept::default(), &[committed(2, 2, &one)], "no leader has committed");
+        must_fail(CommitKept::default(), &[committed(2, 2, &one)], "no leader has committed");
     }
 
     #[test]
     fn rejects_a_commit_index_that_falls_or_skips() {
         let log = [no_op(1, 1, 0), no_op(1, 2, 0), no_op(1, 3, 0)];
         let history = |next| [first_committed(1, &log), committed(2, 1, &log[..2]), committed(2, 1, next)];
-        must_trip(CommitKept::default(), &history(&log[1..2]), "right after 2");
-        must_trip(
+        must_fail(CommitKept::default(), &history(&log[1..2]), "right after 2");
+        must_fail(
             CommitKept::default(),
             &[first_committed(1, &log), committed(2, 1, &log[..1]), committed(2, 1, &log[2..])],
             "right after 1",
@@ -135,15 +135,15 @@ mod tests {
         let log = [no_op(1, 1, 0), no_op(1, 2, 0), no_op(1, 3, 0)];
         let reset = |start| Fact::Reset { life: life(2), group: GROUP, start };
         let before = first_committed(1, &log);
-        must_trip(CommitKept::default(), &[before.clone(), reset(id(2, 2))], "nobody has committed");
+        must_fail(CommitKept::default(), &[before.clone(), reset(id(2, 2))], "nobody has committed");
         let went_back = [before.clone(), committed(2, 1, &log), reset(id(1, 2))];
-        must_trip(CommitKept::default(), &went_back, "it had committed 3");
+        must_fail(CommitKept::default(), &went_back, "it had committed 3");
         must_pass(CommitKept::default(), &[before, reset(id(1, 2)), committed(2, 1, &log[2..])]);
     }
 
     #[test]
     fn rejects_a_gap_between_first_commits() {
         let log = [no_op(1, 1, 0), no_op(1, 2, 0)];
-        must_trip(CommitKept::default(), &[first_committed(1, &log[1..])], "was to come next");
+        must_fail(CommitKept::default(), &[first_committed(1, &log[1..])], "was to come next");
     }
 }

@@ -21,15 +21,15 @@ use crate::facts::{Fact, RecordFact, Rule};
 use crate::ledger::LedgerEntry;
 
 #[derive(Debug)]
-pub(super) struct KeyedKept;
+pub(super) struct CompactionSafety;
 
-impl Check for KeyedKept {
+impl Check for CompactionSafety {
     fn name(&self) -> &'static str {
         "compaction keeps each key's last record"
     }
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
-        let Fact::Held { life, group, start, clean, committed, records } = fact else { return Ok(()) };
+        let Fact::Contents { life, group, start, clean, committed, records } = fact else { return Ok(()) };
         let agreed = ledger.rule(*group);
         if clean.through > agreed.through || clean.tombstones_before > agreed.tombstones_before {
             return Err(format!(
@@ -41,7 +41,7 @@ impl Check for KeyedKept {
             Survivors::new(ledger.entries(*group), ledger, *clean),
             Survivors::new(ledger.entries(*group), ledger, agreed),
         );
-        let last_held: BTreeMap<u64, Offset> = truth(ledger.entries(*group), ledger)
+        let last_held: BTreeMap<u64, Offset> = committed_records(ledger.entries(*group), ledger)
             .filter(|(index, offset, _)| *index <= clean.through && records.contains_key(offset))
             .filter_map(|(_, offset, record)| Some((record.key?, offset)))
             .collect();
@@ -50,7 +50,7 @@ impl Check for KeyedKept {
                 last_held.get(&key) == Some(&offset) && by_clean.last.get(&key) != by_agreed.last.get(&key)
             })
         };
-        for (index, offset, record) in truth(ledger.entries(*group), ledger) {
+        for (index, offset, record) in committed_records(ledger.entries(*group), ledger) {
             if offset < *start || index > through {
                 continue;
             }
@@ -62,14 +62,14 @@ impl Check for KeyedKept {
                 }
                 Some(_)
                     if index <= clean.through
-                        && !by_clean.has(index, offset, record)
+                        && !by_clean.keeps(index, offset, record)
                         && !stands_in(offset, record) =>
                 {
                     return Err(format!(
                         "{life} holds offset {offset} of group {group} still, though compacted by {clean:?}: {record:?}"
                     ));
                 }
-                None if by_agreed.has(index, offset, record) => {
+                None if by_agreed.keeps(index, offset, record) => {
                     return Err(format!(
                         "{life} lost offset {offset} of group {group}, entry {index}: {record:?}; the group agreed on \
                          {agreed:?}"
@@ -83,7 +83,7 @@ impl Check for KeyedKept {
 }
 
 /// Returns all committed records, each with its entry's index and its offset.
-fn truth<'a>(
+fn committed_records<'a>(
     entries: &'a [LedgerEntry],
     ledger: &'a Ledger,
 ) -> impl Iterator<Item = (Index, Offset, RecordFact)> + 'a {
@@ -103,12 +103,12 @@ struct Survivors {
 
 impl Survivors {
     fn new(entries: &[LedgerEntry], ledger: &Ledger, rule: Rule) -> Self {
-        let covered = truth(entries, ledger).take_while(|(index, _, _)| *index <= rule.through);
+        let covered = committed_records(entries, ledger).take_while(|(index, _, _)| *index <= rule.through);
         let last = covered.filter_map(|(_, offset, record)| Some((record.key?, offset))).collect();
         Self { rule, last }
     }
 
-    fn has(&self, index: Index, offset: Offset, record: RecordFact) -> bool {
+    fn keeps(&self, index: Index, offset: Offset, record: RecordFact) -> bool {
         if index > self.rule.through {
             return true;
         }
@@ -119,7 +119,7 @@ impl Survivors {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::facts::Digest;
 
@@ -152,7 +152,7 @@ mod tests {
         ledger.observe(&first_committed(1, &log));
         let records = held.iter().map(|(offset, record)| (Offset(*offset), *record)).collect();
         let clean = Rule { through: Index(clean.0), tombstones_before: Offset(clean.1) };
-        let fact = Fact::Held {
+        let fact = Fact::Contents {
             life: life(2),
             group: GROUP,
             start: Offset(0),
@@ -160,7 +160,7 @@ mod tests {
             committed: Index(end + 1),
             records: &records,
         };
-        KeyedKept.observe(&fact, &ledger)
+        CompactionSafety.observe(&fact, &ledger)
     }
 
     #[test]

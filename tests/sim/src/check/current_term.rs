@@ -30,13 +30,13 @@ impl Check for CurrentTerm {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
     fn an_older_terms_entry_commits_only_together_with_a_current_one() {
         must_pass(CurrentTerm, &[first_committed(4, &[no_op(2, 1, 0), no_op(2, 2, 0), no_op(4, 3, 0)])]);
-        must_trip(
+        must_fail(
             CurrentTerm,
             &[first_committed(4, &[no_op(2, 1, 0), no_op(2, 2, 0)])],
             "committed 2.2 by counting",

@@ -9,11 +9,11 @@ use super::{Check, Ledger};
 use crate::facts::Fact;
 
 #[derive(Debug, Default)]
-pub(super) struct DeletedGone {
+pub(super) struct DeletionPermanence {
     deleted: BTreeMap<GroupId, Offset>,
 }
 
-impl Check for DeletedGone {
+impl Check for DeletionPermanence {
     fn name(&self) -> &'static str {
         "deleted stays deleted"
     }
@@ -47,7 +47,7 @@ impl Check for DeletedGone {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     fn deleted(offset: u64) -> Fact<'static> {
@@ -63,12 +63,12 @@ mod tests {
         let log = [data(1, 1, 0, 9)];
         let committed = first_committed(1, &log);
         let history = [committed.clone(), deleted(3), deleted(2), last(2)];
-        must_trip(DeletedGone::default(), &history, "all below 3 was deleted");
-        must_pass(DeletedGone::default(), &[committed, deleted(3), last(3)]);
+        must_fail(DeletionPermanence::default(), &history, "all below 3 was deleted");
+        must_pass(DeletionPermanence::default(), &[committed, deleted(3), last(3)]);
     }
 
     #[test]
     fn rejects_a_deletion_past_the_committed_end() {
-        must_trip(DeletedGone::default(), &[deleted(1)], "committed is only up to 0");
+        must_fail(DeletionPermanence::default(), &[deleted(1)], "committed is only up to 0");
     }
 }

@@ -32,12 +32,12 @@ impl Check for ElectionSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
     fn rejects_two_leaders_in_one_term() {
-        must_trip(
+        must_fail(
             ElectionSafety::default(),
             &[elected(1, 3, &[]), elected(2, 3, &[])],
             "two leaders in term 3",
@@ -52,9 +52,9 @@ mod tests {
             term: Term(3),
             log: &[],
             log_start: id(0, 0),
-            memberships: &*THREE,
+            memberships: &*THREE_VOTERS,
         };
-        must_trip(ElectionSafety::default(), &[elected(1, 3, &[]), again], "two leaders");
+        must_fail(ElectionSafety::default(), &[elected(1, 3, &[]), again], "two leaders");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::{Check, Ledger};
 use crate::facts::{Fact, Life};
 
 #[derive(Debug, Default)]
-pub(super) struct GroupsKept {
+pub(super) struct ConsumerGroupSafety {
     /// For each partition of the internal topic, the latest term in which a coordinator led it.
     terms: BTreeMap<GroupId, Term>,
     /// For each group and partition, the highest offset that a coordinator has held or acknowledged.
@@ -27,7 +27,7 @@ pub(super) struct GroupsKept {
     outdated: BTreeMap<RequestId, (i32, i32)>,
 }
 
-impl Check for GroupsKept {
+impl Check for ConsumerGroupSafety {
     fn name(&self) -> &'static str {
         "consumer groups go on"
     }
@@ -78,17 +78,17 @@ impl Check for GroupsKept {
                     return Ok(());
                 }
                 *latest = *term;
-                one_owner_each(*life, records)?;
-                self.offsets_stay(*life, records)?;
-                self.epochs_grow(*life, records)
+                check_single_owner(*life, records)?;
+                self.check_offsets(*life, records)?;
+                self.check_epochs(*life, records)
             }
             _ => Ok(()),
         }
     }
 }
 
-impl GroupsKept {
-    fn offsets_stay(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
+impl ConsumerGroupSafety {
+    fn check_offsets(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
         let mut shown = BTreeMap::new();
         for record in records {
             if let GroupRecord::Offset { group, partition, value: Some(value), .. } = record {
@@ -107,7 +107,7 @@ impl GroupsKept {
         Ok(())
     }
 
-    fn epochs_grow(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
+    fn check_epochs(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
         for record in records {
             let epoch = match record {
                 GroupRecord::Classic { value: Some(value), .. } => value.generation,
@@ -127,7 +127,7 @@ impl GroupsKept {
     }
 }
 
-fn one_owner_each(life: Life, records: &[GroupRecord]) -> Result<(), String> {
+fn check_single_owner(life: Life, records: &[GroupRecord]) -> Result<(), String> {
     let mut owners = BTreeMap::new();
     let mut own = |group: &str, partition: String, member: &str| {
         let of = format!("{partition} of group {group}");
@@ -162,7 +162,7 @@ fn one_owner_each(life: Life, records: &[GroupRecord]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use raftline_machines::consumer_groups::record::{
         ClassicMemberValue, ClassicValue, ConsumerValue, OffsetValue,
@@ -226,10 +226,10 @@ mod tests {
     #[test]
     fn rejects_a_committed_offset_that_decreases_or_disappears() {
         let (five, seven) = ([offset(5)], [offset(7)]);
-        let check = GroupsKept::default;
-        must_trip(check(), &[committed(7), committed(5)], "acknowledged offset 5");
-        must_trip(check(), &[groups(1, 1, &seven), committed(7), groups(2, 2, &five)], "has Some(5)");
-        must_trip(check(), &[groups(1, 1, &seven), groups(2, 2, &[])], "has None");
+        let check = ConsumerGroupSafety::default;
+        must_fail(check(), &[committed(7), committed(5)], "acknowledged offset 5");
+        must_fail(check(), &[groups(1, 1, &seven), committed(7), groups(2, 2, &five)], "has Some(5)");
+        must_fail(check(), &[groups(1, 1, &seven), groups(2, 2, &[])], "has None");
         must_pass(check(), &[groups(2, 2, &seven), groups(1, 1, &five), committed(7), committed(8)]);
     }
 
@@ -237,28 +237,28 @@ mod tests {
     fn rejects_a_fetched_offset_that_was_stale_when_requested() {
         let asked = || Fact::GroupFetchAsked { request: RequestId(2), group: "g" };
         let told = || Fact::GroupFetched { life: LIFE, request: RequestId(2), offsets: &[(0, 10)] };
-        must_trip(GroupsKept::default(), &[committed(40), asked(), told()], "tells offset 10");
-        must_pass(GroupsKept::default(), &[committed(10), asked(), committed(40), told()]);
+        must_fail(ConsumerGroupSafety::default(), &[committed(40), asked(), told()], "tells offset 10");
+        must_pass(ConsumerGroupSafety::default(), &[committed(10), asked(), committed(40), told()]);
     }
 
     #[test]
     fn rejects_two_owners_and_a_decreasing_epoch() {
         let two = [owner("a", 1), owner("b", 1)];
-        must_trip(GroupsKept::default(), &[groups(1, 1, &two)], "t/1 of group g with a and b");
+        must_fail(ConsumerGroupSafety::default(), &[groups(1, 1, &two)], "t/1 of group g with a and b");
         let two = [classic(1, [&[1, 2], &[3, 2]])];
-        must_trip(GroupsKept::default(), &[groups(1, 1, &two)], "2 of group g with m0 and m1");
-        must_pass(GroupsKept::default(), &[groups(1, 1, &[owner("a", 1), owner("b", 2)])]);
+        must_fail(ConsumerGroupSafety::default(), &[groups(1, 1, &two)], "2 of group g with m0 and m1");
+        must_pass(ConsumerGroupSafety::default(), &[groups(1, 1, &[owner("a", 1), owner("b", 2)])]);
         let (four, three) = ([epoch(4)], [epoch(3)]);
-        must_trip(GroupsKept::default(), &[groups(1, 1, &four), groups(1, 1, &three)], "in epoch 3");
+        must_fail(ConsumerGroupSafety::default(), &[groups(1, 1, &four), groups(1, 1, &three)], "in epoch 3");
     }
 
     #[test]
     fn rejects_a_commit_from_an_older_generation() {
         let (four, five) = ([classic(4, [&[1], &[]])], [classic(5, [&[], &[1]]), offset(7)]);
         let (first, second) = (groups(1, 1, &four), groups(1, 1, &five));
-        must_trip(GroupsKept::default(), &[second, asked(4), committed(7)], "generation 4 commit");
+        must_fail(ConsumerGroupSafety::default(), &[second, asked(4), committed(7)], "generation 4 commit");
         // The commit is requested while its generation is still current.
         let second = groups(1, 1, &five);
-        must_pass(GroupsKept::default(), &[first, asked(4), committed(7), second, asked(5)]);
+        must_pass(ConsumerGroupSafety::default(), &[first, asked(4), committed(7), second, asked(5)]);
     }
 }

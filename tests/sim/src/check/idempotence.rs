@@ -14,23 +14,24 @@ use super::{Check, Ledger};
 use crate::facts::{Digest, Fact, Life, first_sequence};
 
 #[derive(Debug, Default)]
-pub(super) struct OncePerProducer {
+pub(super) struct Idempotence {
     next: BTreeMap<(GroupId, ProducerId), (u16, u32)>,
     contents: BTreeSet<(GroupId, u64)>,
     /// The term of each group's latest leader.
     newest: BTreeMap<GroupId, Term>,
 }
 
-impl Check for OncePerProducer {
+impl Check for Idempotence {
     fn name(&self) -> &'static str {
         "each producer's batches once and in order"
     }
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::FirstCommitted { group, entries, .. } => {
-                entries.iter().filter(|entry| entry.is_data()).try_for_each(|entry| self.once(*group, entry))
-            }
+            Fact::FirstCommitted { group, entries, .. } => entries
+                .iter()
+                .filter(|entry| entry.is_data())
+                .try_for_each(|entry| self.check_batch(*group, entry)),
             Fact::Elected { group, term, .. } => {
                 let newest = self.newest.entry(*group).or_default();
                 *newest = (*newest).max(*term);
@@ -54,20 +55,25 @@ impl Check for OncePerProducer {
                 }
             }
             Fact::Producers { life, group, term, next } if !self.is_replaced(*group, *term) => {
-                self.known(*life, *group, next)
+                self.check_producer_state(*life, *group, next)
             }
             _ => Ok(()),
         }
     }
 }
 
-impl OncePerProducer {
+impl Idempotence {
     /// Returns whether a later leader exists, in which case the leader of `term` may not know all committed entries.
     fn is_replaced(&self, group: GroupId, term: Term) -> bool {
         self.newest.get(&group).is_some_and(|newest| *newest > term)
     }
 
-    fn known(&self, life: Life, group: GroupId, known: &[ProducerBatch]) -> Result<(), String> {
+    fn check_producer_state(
+        &self,
+        life: Life,
+        group: GroupId,
+        known: &[ProducerBatch],
+    ) -> Result<(), String> {
         let of_group = self.next.iter().filter(|((of, _), _)| *of == group);
         for ((_, id), (epoch, next)) in of_group {
             let forgot = match known.iter().find(|stamp| stamp.id == *id) {
@@ -87,17 +93,22 @@ impl OncePerProducer {
         Ok(())
     }
 
-    fn once(&mut self, group: GroupId, entry: &Digest) -> Result<(), String> {
+    fn check_batch(&mut self, group: GroupId, entry: &Digest) -> Result<(), String> {
         if !self.contents.insert((group, entry.content)) {
             return Err(format!(
                 "entry {} of group {group} repeats a batch that is there already",
                 entry.id()
             ));
         }
-        entry.producer.map_or(Ok(()), |producer| self.in_sequence(group, entry, producer))
+        entry.producer.map_or(Ok(()), |producer| self.check_sequence(group, entry, producer))
     }
 
-    fn in_sequence(&mut self, group: GroupId, entry: &Digest, producer: ProducerBatch) -> Result<(), String> {
+    fn check_sequence(
+        &mut self,
+        group: GroupId,
+        entry: &Digest,
+        producer: ProducerBatch,
+    ) -> Result<(), String> {
         let next = (producer.base_sequence + entry.header.record_count) & SEQUENCE_MAX;
         let known = self.next.insert((group, producer.id), (producer.epoch, next));
         let (epoch, expected) = known.unwrap_or((producer.epoch, first_sequence(producer.id)));
@@ -123,23 +134,23 @@ fn is_behind(sequence: u32, next: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
     fn rejects_a_duplicate_batch() {
         let log = [data(1, 1, 0, 1), Digest { content: data(1, 1, 0, 1).content, ..data(1, 2, 1, 1) }];
-        must_trip(OncePerProducer::default(), &[first_committed(1, &log)], "repeats a batch");
+        must_fail(Idempotence::default(), &[first_committed(1, &log)], "repeats a batch");
         let log = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 2, 0)];
-        must_trip(OncePerProducer::default(), &[first_committed(1, &log)], "where 2 (epoch 0) comes next");
+        must_fail(Idempotence::default(), &[first_committed(1, &log)], "where 2 (epoch 0) comes next");
     }
 
     #[test]
     fn rejects_a_sequence_gap_and_a_wrong_first_sequence() {
         let gap = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 1, 3)];
-        must_trip(OncePerProducer::default(), &[first_committed(1, &gap)], "where 2 (epoch 0) comes next");
+        must_fail(Idempotence::default(), &[first_committed(1, &gap)], "where 2 (epoch 0) comes next");
         let late = [stamped(1, 1, 0, 2, 5)];
-        must_trip(OncePerProducer::default(), &[first_committed(1, &late)], "where 0 (epoch 0) comes next");
+        must_fail(Idempotence::default(), &[first_committed(1, &late)], "where 0 (epoch 0) comes next");
     }
 
     #[test]
@@ -154,14 +165,14 @@ mod tests {
         };
         let before = [elected(1, 1, &[]), first_committed(1, &log)];
         let [leads, commits] = &before;
-        must_trip(
-            OncePerProducer::default(),
+        must_fail(
+            Idempotence::default(),
             &[leads.clone(), commits.clone(), refused(2)],
             "committed is up to 4",
         );
-        must_pass(OncePerProducer::default(), &[leads.clone(), commits.clone(), refused(6)]);
+        must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), refused(6)]);
         let replaced = elected(2, 2, &log);
-        must_pass(OncePerProducer::default(), &[leads.clone(), commits.clone(), replaced, refused(2)]);
+        must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), replaced, refused(2)]);
     }
 
     #[test]
@@ -176,18 +187,18 @@ mod tests {
             (&[], "knows nothing of producer 1"),
         ] {
             let forgot = Fact::Producers { life: life(2), group: GROUP, term: Term(1), next: known };
-            must_trip(OncePerProducer::default(), &[leads.clone(), commits.clone(), forgot.clone()], words);
+            must_fail(Idempotence::default(), &[leads.clone(), commits.clone(), forgot.clone()], words);
             let replaced = elected(3, 2, &log);
-            must_pass(OncePerProducer::default(), &[leads.clone(), commits.clone(), replaced, forgot]);
+            must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), replaced, forgot]);
         }
         for known in [&stamp(0, 4)[..], &stamp(0, 6), &stamp(1, 0)] {
             let knows = Fact::Producers { life: life(2), group: GROUP, term: Term(1), next: known };
-            must_pass(OncePerProducer::default(), &[leads.clone(), commits.clone(), knows]);
+            must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), knows]);
         }
-        let mut check = OncePerProducer::default();
+        let mut check = Idempotence::default();
         check.next.insert((GROUP, ProducerId(1)), (1, 0));
         let older = Fact::Producers { life: life(2), group: GROUP, term: Term(1), next: &stamp(0, 4) };
-        must_trip(check, &[older], "knows epoch 0");
+        must_fail(check, &[older], "knows epoch 0");
     }
 
     #[test]
@@ -202,18 +213,18 @@ mod tests {
             let producer = ProducerBatch { id: ProducerId(2), epoch: 0, base_sequence };
             [Digest { producer: Some(producer), ..data(1, 1, 0, 2) }]
         };
-        must_pass(OncePerProducer::default(), &[first_committed(1, &of(SEQUENCE_MAX - 20))]);
-        must_trip(OncePerProducer::default(), &[first_committed(1, &of(0))], "where 2147483627 (epoch 0)");
+        must_pass(Idempotence::default(), &[first_committed(1, &of(SEQUENCE_MAX - 20))]);
+        must_fail(Idempotence::default(), &[first_committed(1, &of(0))], "where 2147483627 (epoch 0)");
     }
 
     #[test]
     fn accepts_a_new_epoch_and_a_wrapping_sequence() {
         let mut log = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 2, 2)];
-        must_pass(OncePerProducer::default(), &[first_committed(1, &log)]);
+        must_pass(Idempotence::default(), &[first_committed(1, &log)]);
         log[1].producer =
             log[1].producer.map(|producer| ProducerBatch { epoch: 1, base_sequence: 0, ..producer });
-        must_pass(OncePerProducer::default(), &[first_committed(1, &log)]);
-        let mut check = OncePerProducer::default();
+        must_pass(Idempotence::default(), &[first_committed(1, &log)]);
+        let mut check = Idempotence::default();
         check.next.insert((GROUP, ProducerId(1)), (0, SEQUENCE_MAX));
         must_pass(check, &[first_committed(1, &[stamped(1, 1, 0, 2, SEQUENCE_MAX), stamped(1, 2, 2, 1, 1)])]);
     }

@@ -7,9 +7,9 @@ use super::{Check, Ledger};
 use crate::facts::{Digest, Fact, Life};
 
 #[derive(Debug, Default)]
-pub(super) struct Identical;
+pub(super) struct IdenticalReplicas;
 
-impl Check for Identical {
+impl Check for IdenticalReplicas {
     fn name(&self) -> &'static str {
         "replicas byte-identical"
     }
@@ -37,7 +37,7 @@ fn compare(life: Life, group: GroupId, entries: &[Digest], ledger: &Ledger) -> R
     let truth = |index: Index| ledger.get(group, index).map(|entry| &entry.digest);
     let place = |entry: &Digest| (entry.id(), entry.header.base_offset, entry.header.record_count);
     let differs = |entry: &&Digest| {
-        truth(entry.id().index).is_some_and(|known| match entry.is_whole() {
+        truth(entry.id().index).is_some_and(|known| match entry.is_uncompacted() {
             true => known.bytes != entry.bytes,
             false => place(known) != place(entry),
         })
@@ -53,7 +53,7 @@ fn compare(life: Life, group: GroupId, entries: &[Digest], ledger: &Ledger) -> R
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use raftline_proto::ids::{EntryId, Term};
 
@@ -73,15 +73,19 @@ mod tests {
     fn rejects_different_bytes_under_the_same_entry_id() {
         let good = [data(1, 1, 0, 1)];
         let bad = [Digest { bytes: 5, ..good[0] }];
-        must_trip(Identical, &[first_committed(1, &good), committed(2, 1, &bad)], "other bytes");
-        must_trip(Identical, &[first_committed(1, &good), last(&bad, 1)], "other bytes");
+        must_fail(IdenticalReplicas, &[first_committed(1, &good), committed(2, 1, &bad)], "other bytes");
+        must_fail(IdenticalReplicas, &[first_committed(1, &good), last(&bad, 1)], "other bytes");
     }
 
     #[test]
     fn rejects_a_replica_that_did_not_converge() {
         let log = [data(1, 1, 0, 1), data(1, 2, 1, 1)];
-        must_trip(Identical, &[first_committed(1, &log), last(&log[..1], 1)], "last entry 1 and commit 1");
-        must_trip(Identical, &[first_committed(1, &log), last(&log, 1)], "last entry 2 and commit 1");
-        must_pass(Identical, &[first_committed(1, &log), committed(2, 1, &log), last(&log, 2)]);
+        must_fail(
+            IdenticalReplicas,
+            &[first_committed(1, &log), last(&log[..1], 1)],
+            "last entry 1 and commit 1",
+        );
+        must_fail(IdenticalReplicas, &[first_committed(1, &log), last(&log, 1)], "last entry 2 and commit 1");
+        must_pass(IdenticalReplicas, &[first_committed(1, &log), committed(2, 1, &log), last(&log, 2)]);
     }
 }

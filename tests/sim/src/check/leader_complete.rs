@@ -60,7 +60,13 @@ impl Check for LeaderComplete {
                     .iter()
                     .find(|entry| entry.committed_in < *term && !election.holds(entry.digest.id()));
                 if let Some(entry) = missing {
-                    return Err(lacks(*group, *term, &election, entry.digest.id(), entry.committed_in));
+                    return Err(missing_entry_message(
+                        *group,
+                        *term,
+                        &election,
+                        entry.digest.id(),
+                        entry.committed_in,
+                    ));
                 }
                 self.elected.entry(*group).or_default().insert(*term, election);
                 Ok(())
@@ -70,7 +76,7 @@ impl Check for LeaderComplete {
                     self.elected.get(group).into_iter().flat_map(|elected| elected.range(term.next()..));
                 for (leader_term, election) in later {
                     if let Some(entry) = entries.iter().find(|entry| !election.holds(entry.id())) {
-                        return Err(lacks(*group, *leader_term, election, entry.id(), *term));
+                        return Err(missing_entry_message(*group, *leader_term, election, entry.id(), *term));
                     }
                 }
                 Ok(())
@@ -80,7 +86,13 @@ impl Check for LeaderComplete {
     }
 }
 
-fn lacks(group: GroupId, term: Term, election: &Election, entry: EntryId, committed_in: Term) -> String {
+fn missing_entry_message(
+    group: GroupId,
+    term: Term,
+    election: &Election,
+    entry: EntryId,
+    committed_in: Term,
+) -> String {
     format!(
         "{} leads group {group} in term {term} without entry {entry}, committed in term {committed_in}; its log \
          was {:?} through {}",
@@ -90,13 +102,13 @@ fn lacks(group: GroupId, term: Term, election: &Election, entry: EntryId, commit
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
     fn rejects_a_leader_without_a_committed_entry() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 1)];
-        must_trip(
+        must_fail(
             LeaderComplete::default(),
             &[elected(1, 1, &[]), first_committed(1, &log), elected(2, 2, &log[..1])],
             "without entry 1.2",
@@ -107,7 +119,7 @@ mod tests {
     fn rejects_a_leader_with_a_conflicting_entry() {
         let log = [no_op(1, 1, 0), no_op(2, 2, 0)];
         let other = [no_op(1, 1, 0), no_op(3, 2, 0)];
-        must_trip(
+        must_fail(
             LeaderComplete::default(),
             &[first_committed(2, &log), elected(2, 4, &other)],
             "without entry 2.2",
@@ -117,7 +129,7 @@ mod tests {
     #[test]
     fn rejects_a_late_commit_that_a_newer_leader_lacks() {
         let log = [no_op(1, 1, 0)];
-        must_trip(
+        must_fail(
             LeaderComplete::default(),
             &[elected(2, 2, &[]), first_committed(1, &log)],
             "without entry 1.1",

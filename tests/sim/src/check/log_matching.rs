@@ -50,7 +50,7 @@ impl Check for LogMatching {
         if previous.index.next() != id.index || previous.term > id.term {
             return Err(format!("{life} appended {id} of group {group} right after {previous}"));
         }
-        let bytes = entry.is_whole().then_some(entry.bytes);
+        let bytes = entry.is_uncompacted().then_some(entry.bytes);
         let seen = Seen { by: *life, is_copied: false, previous: *previous, bytes };
         let known = self.entries.entry((*group, id)).or_insert(seen);
         known.bytes = known.bytes.or(bytes);
@@ -74,7 +74,7 @@ impl Check for LogMatching {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::facts::Digest;
 
@@ -82,7 +82,7 @@ mod tests {
     fn rejects_one_id_with_two_contents() {
         let entry = no_op(2, 1, 0);
         let other = Digest { bytes: 99, ..entry };
-        must_trip(
+        must_fail(
             LogMatching::default(),
             &[appended(1, id(0, 0), &entry), appended(2, id(0, 0), &other)],
             "two contents",
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn rejects_one_id_with_two_predecessors() {
         let entry = no_op(3, 2, 0);
-        must_trip(
+        must_fail(
             LogMatching::default(),
             &[appended(1, id(1, 1), &entry), appended(2, id(2, 1), &entry)],
             "follows 1.1 on",
@@ -107,15 +107,15 @@ mod tests {
             || Fact::Reopened { life: life(1), group: GROUP, last: id(1, 1), hard_state: Default::default() };
         must_pass(LogMatching::default(), &[after(1, 1), lost(), after(1, 2)]);
         for known in [elected(1, 3, &[]), after(2, 1)] {
-            must_trip(LogMatching::default(), &[after(1, 1), known, lost(), after(1, 2)], "follows 1.1 on");
+            must_fail(LogMatching::default(), &[after(1, 1), known, lost(), after(1, 2)], "follows 1.1 on");
         }
     }
 
     #[test]
     fn rejects_an_index_gap_and_a_decreasing_term() {
         let entry = no_op(3, 3, 0);
-        must_trip(LogMatching::default(), &[appended(1, id(1, 1), &entry)], "right after 1.1");
-        must_trip(LogMatching::default(), &[appended(1, id(4, 2), &entry)], "right after 4.2");
+        must_fail(LogMatching::default(), &[appended(1, id(1, 1), &entry)], "right after 1.1");
+        must_fail(LogMatching::default(), &[appended(1, id(4, 2), &entry)], "right after 4.2");
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl Check for SameMetadata {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use raftline_proto::ids::ProducerId;
 
@@ -57,6 +57,6 @@ mod tests {
         let lives = [1, 2, 3, 4].map(life);
         let published = |nth: usize| Fact::Published { life: lives[nth], image: &images[nth] };
         must_pass(SameMetadata::default(), &[published(0), published(1), published(2)]);
-        must_trip(SameMetadata::default(), &[published(0), published(2), published(3)], "at entry 5 ");
+        must_fail(SameMetadata::default(), &[published(0), published(2), published(3)], "at entry 5 ");
     }
 }

@@ -54,12 +54,12 @@ fn follow(group: GroupId, entry: &Digest, expected: Offset) -> Result<Offset, St
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
 
     #[test]
     fn rejects_a_log_that_does_not_start_at_zero() {
-        must_trip(OffsetsDense::default(), &[first_committed(1, &[data(1, 1, 1, 1)])], "where 0 comes next");
+        must_fail(OffsetsDense::default(), &[first_committed(1, &[data(1, 1, 1, 1)])], "where 0 comes next");
     }
 
     #[test]
@@ -68,7 +68,7 @@ mod tests {
         for bad in [data(1, 3, 4, 1), data(1, 3, 2, 1), no_op(2, 3, 2)] {
             let entries = [bad];
             let history = [first_committed(1, &first), first_committed(1, &entries)];
-            must_trip(OffsetsDense::default(), &history, "where 3 comes next");
+            must_fail(OffsetsDense::default(), &history, "where 3 comes next");
         }
     }
 

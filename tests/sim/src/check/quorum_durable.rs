@@ -34,28 +34,35 @@ impl Check for QuorumDurable {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::facts::Digest;
     use raftline_proto::ids::{NodeId, Term};
 
     fn with_holders<'a>(entries: &'a [Digest], holders: &'a [Vec<NodeId>]) -> Fact<'a> {
         let (term, is_commit_index) = (Term(1), true);
-        Fact::FirstCommitted { group: GROUP, term, is_commit_index, entries, memberships: &*THREE, holders }
+        Fact::FirstCommitted {
+            group: GROUP,
+            term,
+            is_commit_index,
+            entries,
+            memberships: &*THREE_VOTERS,
+            holders,
+        }
     }
 
     #[test]
     fn rejects_a_commit_on_a_minority_of_disks() {
         let entries = [no_op(1, 1, 0), no_op(1, 2, 0)];
         let holders = [vec![NodeId(1), NodeId(2)], vec![NodeId(1)]];
-        must_trip(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.2");
+        must_fail(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.2");
     }
 
     #[test]
     fn a_learner_does_not_count_towards_the_majority() {
         let entries = [no_op(1, 1, 0)];
         let holders = [vec![NodeId(1), NodeId(9)]];
-        must_trip(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.1");
+        must_fail(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.1");
     }
 
     #[test]

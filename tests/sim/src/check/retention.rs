@@ -16,13 +16,13 @@ use super::{Check, Ledger};
 use crate::facts::{CommandFact, Digest, Fact};
 
 #[derive(Debug, Default)]
-pub(super) struct KeptLongEnough {
-    groups: BTreeMap<GroupId, Known>,
+pub(super) struct RetentionSafety {
+    groups: BTreeMap<GroupId, RetentionState>,
 }
 
 /// The retention settings and trim history of one group.
 #[derive(Debug, Default)]
-struct Known {
+struct RetentionState {
     /// The topic's `retention.bytes`, if it is set.
     bytes: Option<u64>,
     /// The topic's `retention.ms`, if it is set.
@@ -37,19 +37,19 @@ struct Known {
     snapshot: Option<Index>,
 }
 
-impl Check for KeptLongEnough {
+impl Check for RetentionSafety {
     fn name(&self) -> &'static str {
         "no record goes before its time"
     }
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Keeps { group, bytes, age_ms } => {
+            Fact::RetentionSet { group, bytes, age_ms } => {
                 let known = self.groups.entry(*group).or_default();
                 (known.bytes, known.age_ms) = (*bytes, *age_ms);
                 Ok(())
             }
-            Fact::Decided { life, group, below, reason, left_bytes, newest_age_ms } => {
+            Fact::TrimProposed { life, group, below, reason, left_bytes, newest_age_ms } => {
                 let known = self.groups.entry(*group).or_default();
                 known.decided(*reason, *left_bytes, *newest_age_ms).map_err(|why| {
                     format!("{life} has group {group} let go of what is below {below}, by {reason}: {why}")
@@ -68,25 +68,26 @@ impl Check for KeptLongEnough {
                 entries.iter().for_each(|entry| known.committed(entry));
                 Ok(())
             }
-            Fact::Begins { group, start, .. } if self.begins(*group, *start).is_ok() => Ok(()),
+            Fact::OpenedAt { group, start, .. } if self.check_start(*group, *start).is_ok() => Ok(()),
             // An unknown start means that the replica was trimmed just before its process died.
-            Fact::LetGo { life, group, start, start_offset }
-            | Fact::Begins { life, group, start, start_offset } => {
+            Fact::Trimmed { life, group, start, start_offset }
+            | Fact::OpenedAt { life, group, start, start_offset } => {
                 let committed = ledger.get(*group, start.index).map(|entry| entry.digest.id());
                 let known = self.groups.entry(*group).or_default();
-                known.let_go((*start, *start_offset), committed).map_err(|why| {
+                known.check_trim((*start, *start_offset), committed).map_err(|why| {
                     format!(
                         "{life} let go of group {group} up to offset {start_offset}, entry {start}: {why}"
                     )
                 })
             }
-            Fact::Reset { life, group, start } => {
-                self.begins(*group, *start).map_err(|why| format!("{life} began group {group} anew {why}"))
-            }
-            Fact::Final { life, group, log_start, .. } => {
-                self.begins(*group, *log_start).map_err(|why| format!("{life} ends with group {group} {why}"))
-            }
-            Fact::SentOn { life, group, start_offset } | Fact::FinalStart { life, group, start_offset } => {
+            Fact::Reset { life, group, start } => self
+                .check_start(*group, *start)
+                .map_err(|why| format!("{life} began group {group} anew {why}")),
+            Fact::Final { life, group, log_start, .. } => self
+                .check_start(*group, *log_start)
+                .map_err(|why| format!("{life} ends with group {group} {why}")),
+            Fact::BelowStart { life, group, start_offset }
+            | Fact::FinalStart { life, group, start_offset } => {
                 let known = self.groups.entry(*group).or_default();
                 let gone = known.deleted;
                 if *start_offset > gone {
@@ -109,8 +110,8 @@ impl Check for KeptLongEnough {
     }
 }
 
-impl KeptLongEnough {
-    fn begins(&self, group: GroupId, start: EntryId) -> Result<(), String> {
+impl RetentionSafety {
+    fn check_start(&self, group: GroupId, start: EntryId) -> Result<(), String> {
         let is_known = self.groups.get(&group).is_some_and(|known| known.starts.contains(&start));
         if start == EntryId::ZERO || is_known {
             Ok(())
@@ -120,7 +121,7 @@ impl KeptLongEnough {
     }
 }
 
-impl Known {
+impl RetentionState {
     fn committed(&mut self, entry: &Digest) {
         let index = entry.id().index;
         if entry.producer.is_some() {
@@ -146,7 +147,7 @@ impl Known {
         }
     }
 
-    fn let_go(
+    fn check_trim(
         &mut self,
         (start, start_offset): (EntryId, Offset),
         committed: Option<EntryId>,
@@ -171,11 +172,11 @@ const CLOCKS_DIFFER_MS: i64 = 300;
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use raftline_proto::ids::Term;
 
-    const KEEPS: Fact<'static> = Fact::Keeps { group: GROUP, bytes: Some(100), age_ms: Some(1000) };
+    const KEEPS: Fact<'static> = Fact::RetentionSet { group: GROUP, bytes: Some(100), age_ms: Some(1000) };
 
     /// Builds a command entry that deletes the records below `below`.
     fn deleted(index: u64, at: u64, below: u64) -> Digest {
@@ -184,16 +185,16 @@ mod tests {
 
     fn decided(reason: TrimReason, left_bytes: u64, newest_age_ms: Option<i64>) -> Fact<'static> {
         let (life, below) = (life(1), Offset(4));
-        Fact::Decided { life, group: GROUP, below, reason, left_bytes, newest_age_ms }
+        Fact::TrimProposed { life, group: GROUP, below, reason, left_bytes, newest_age_ms }
     }
 
     fn told(index: u64, offset: u64, told: CommandFact) -> Digest {
         Digest { told: Some(told), ..no_op(1, index, offset) }
     }
 
-    fn let_go(index: u64, offset: u64) -> Fact<'static> {
+    fn check_trim(index: u64, offset: u64) -> Fact<'static> {
         let (start, start_offset) = (id(1, index), Offset(offset));
-        Fact::LetGo { life: life(1), group: GROUP, start, start_offset }
+        Fact::Trimmed { life: life(1), group: GROUP, start, start_offset }
     }
 
     fn final_from(start: EntryId) -> Fact<'static> {
@@ -203,57 +204,61 @@ mod tests {
 
     fn shown(offset: u64) -> [Fact<'static>; 2] {
         let (life, group, start_offset) = (life(1), GROUP, Offset(offset));
-        [Fact::SentOn { life, group, start_offset }, Fact::FinalStart { life, group, start_offset }]
+        [Fact::BelowStart { life, group, start_offset }, Fact::FinalStart { life, group, start_offset }]
     }
 
     #[test]
     fn rejects_a_trim_below_retention_bytes() {
         let by_size = |left_bytes| decided(TrimReason::Size, left_bytes, None);
-        must_trip(KeptLongEnough::default(), &[KEEPS, by_size(99)], "99 bytes are left");
-        must_trip(KeptLongEnough::default(), &[by_size(9999)], "where None are kept");
-        must_pass(KeptLongEnough::default(), &[KEEPS, by_size(100)]);
+        must_fail(RetentionSafety::default(), &[KEEPS, by_size(99)], "99 bytes are left");
+        must_fail(RetentionSafety::default(), &[by_size(9999)], "where None are kept");
+        must_pass(RetentionSafety::default(), &[KEEPS, by_size(100)]);
     }
 
     #[test]
     fn rejects_records_trimmed_early_or_kept_past_retention_ms() {
         let by_age = |newest| decided(TrimReason::Age, 0, newest);
-        must_trip(KeptLongEnough::default(), &[KEEPS, by_age(Some(699))], "the newest is Some(699) ms old");
-        must_trip(KeptLongEnough::default(), &[KEEPS, by_age(None)], "the newest is None");
-        must_trip(KeptLongEnough::default(), &[by_age(Some(9999))], "where None ms are kept");
-        must_pass(KeptLongEnough::default(), &[KEEPS, by_age(Some(700))]);
+        must_fail(RetentionSafety::default(), &[KEEPS, by_age(Some(699))], "the newest is Some(699) ms old");
+        must_fail(RetentionSafety::default(), &[KEEPS, by_age(None)], "the newest is None");
+        must_fail(RetentionSafety::default(), &[by_age(Some(9999))], "where None ms are kept");
+        must_pass(RetentionSafety::default(), &[KEEPS, by_age(Some(700))]);
         let ends = |left| Fact::FinalAge { life: life(1), group: GROUP, left };
-        must_trip(KeptLongEnough::default(), &[KEEPS, ends(1)], "ends with 1 offsets");
-        must_pass(KeptLongEnough::default(), &[KEEPS, ends(0)]);
+        must_fail(RetentionSafety::default(), &[KEEPS, ends(1)], "ends with 1 offsets");
+        must_pass(RetentionSafety::default(), &[KEEPS, ends(0)]);
     }
 
     #[test]
     fn rejects_a_trim_past_the_agreed_offset() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), deleted(3, 4, 3)];
         let commits = first_committed(1, &log);
-        must_trip(KeptLongEnough::default(), &[commits.clone(), let_go(2, 4)], "deleted is what is below 3");
-        must_trip(
-            KeptLongEnough::default(),
-            &[KEEPS, commits.clone(), let_go(2, 4)],
+        must_fail(
+            RetentionSafety::default(),
+            &[commits.clone(), check_trim(2, 4)],
             "deleted is what is below 3",
         );
-        must_pass(KeptLongEnough::default(), &[commits, let_go(1, 2)]);
+        must_fail(
+            RetentionSafety::default(),
+            &[KEEPS, commits.clone(), check_trim(2, 4)],
+            "deleted is what is below 3",
+        );
+        must_pass(RetentionSafety::default(), &[commits, check_trim(1, 2)]);
     }
 
     #[test]
     fn rejects_trimming_uncommitted_entries() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2)];
-        let history = [KEEPS, first_committed(1, &log[..1]), let_go(2, 4)];
-        must_trip(KeptLongEnough::default(), &history, "committed there is None");
+        let history = [KEEPS, first_committed(1, &log[..1]), check_trim(2, 4)];
+        must_fail(RetentionSafety::default(), &history, "committed there is None");
         let other = [data(2, 1, 0, 2)];
-        let history = [KEEPS, first_committed(2, &other), let_go(1, 2)];
-        must_trip(KeptLongEnough::default(), &history, "committed there is Some");
+        let history = [KEEPS, first_committed(2, &other), check_trim(1, 2)];
+        must_fail(RetentionSafety::default(), &history, "committed there is Some");
     }
 
     #[test]
     fn producer_entries_may_be_trimmed_only_below_a_snapshot() {
         let early = [stamped(1, 1, 0, 2, 0), deleted(2, 2, 2)];
-        let history = [KEEPS, first_committed(1, &early), let_go(1, 2)];
-        must_trip(KeptLongEnough::default(), &history, "producers is entry None");
+        let history = [KEEPS, first_committed(1, &early), check_trim(1, 2)];
+        must_fail(RetentionSafety::default(), &history, "producers is entry None");
         let log = [
             stamped(1, 1, 0, 2, 0),
             told(2, 2, CommandFact::Producers),
@@ -261,51 +266,51 @@ mod tests {
             deleted(4, 4, 2),
         ];
         let keeps_and = |then: Fact<'static>| [KEEPS, first_committed(1, &log), then];
-        must_pass(KeptLongEnough::default(), &keeps_and(let_go(1, 2)));
-        must_trip(KeptLongEnough::default(), &keeps_and(let_go(2, 2)), "producers is entry Some");
+        must_pass(RetentionSafety::default(), &keeps_and(check_trim(1, 2)));
+        must_fail(RetentionSafety::default(), &keeps_and(check_trim(2, 2)), "producers is entry Some");
     }
 
     #[test]
     fn rejects_a_log_start_to_which_no_replica_was_trimmed() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), data(1, 3, 4, 1), deleted(4, 5, 2)];
-        let before = [KEEPS, first_committed(1, &log), let_go(1, 2)];
+        let before = [KEEPS, first_committed(1, &log), check_trim(1, 2)];
         let then = |fact: Fact<'static>| [&before[..], &[fact]].concat();
         let anew = |start| Fact::Reset { life: life(2), group: GROUP, start };
-        must_trip(KeptLongEnough::default(), &then(anew(id(1, 2))), "where no log let go");
-        must_trip(KeptLongEnough::default(), &then(final_from(id(1, 2))), "where no log let go");
+        must_fail(RetentionSafety::default(), &then(anew(id(1, 2))), "where no log let go");
+        must_fail(RetentionSafety::default(), &then(final_from(id(1, 2))), "where no log let go");
         for start in [EntryId::ZERO, id(1, 1)] {
-            must_pass(KeptLongEnough::default(), &then(anew(start)));
-            must_pass(KeptLongEnough::default(), &then(final_from(start)));
+            must_pass(RetentionSafety::default(), &then(anew(start)));
+            must_pass(RetentionSafety::default(), &then(final_from(start)));
         }
     }
 
     #[test]
     fn rejects_a_log_that_reopens_past_the_agreed_offset() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), data(1, 3, 4, 1), deleted(4, 5, 2)];
-        let before = [KEEPS, first_committed(1, &log), let_go(1, 2)];
+        let before = [KEEPS, first_committed(1, &log), check_trim(1, 2)];
         let opened = |index, offset| {
             let (start, start_offset) = (id(1, index), Offset(offset));
-            let begins = Fact::Begins { life: life(2), group: GROUP, start, start_offset };
+            let begins = Fact::OpenedAt { life: life(2), group: GROUP, start, start_offset };
             [&before[..], &[begins]].concat()
         };
-        must_trip(KeptLongEnough::default(), &opened(2, 4), "deleted is what is below 2");
-        must_pass(KeptLongEnough::default(), &opened(1, 2));
+        must_fail(RetentionSafety::default(), &opened(2, 4), "deleted is what is below 2");
+        must_pass(RetentionSafety::default(), &opened(1, 2));
     }
 
     #[test]
     fn rejects_a_reported_start_offset_past_the_deleted_range() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 2), deleted(3, 4, 1)];
         for (past, there) in shown(2).into_iter().zip(shown(1)) {
-            must_trip(KeptLongEnough::default(), &[first_committed(1, &log), past], "below 1 has gone");
-            must_pass(KeptLongEnough::default(), &[first_committed(1, &log), there]);
+            must_fail(RetentionSafety::default(), &[first_committed(1, &log), past], "below 1 has gone");
+            must_pass(RetentionSafety::default(), &[first_committed(1, &log), there]);
         }
     }
 
     #[test]
     fn rejects_a_log_that_outgrows_its_bound() {
         let ends = |bytes| Fact::FinalBytes { life: life(1), group: GROUP, bytes, unsettled_bytes_max: 50 };
-        must_trip(KeptLongEnough::default(), &[KEEPS, ends(150)], "which keeps 100");
-        must_pass(KeptLongEnough::default(), &[KEEPS, ends(149)]);
-        must_pass(KeptLongEnough::default(), &[ends(150)]);
+        must_fail(RetentionSafety::default(), &[KEEPS, ends(150)], "which keeps 100");
+        must_pass(RetentionSafety::default(), &[KEEPS, ends(149)]);
+        must_pass(RetentionSafety::default(), &[ends(150)]);
     }
 }

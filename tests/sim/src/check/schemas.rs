@@ -7,11 +7,11 @@ use raftline_proto::ids::{Index, SchemaId};
 use raftline_shard::image::Schemas;
 
 use super::{Check, Ledger};
-use crate::clients::registrar::is_closed;
+use crate::clients::schema_registrar::is_closed;
 use crate::facts::Fact;
 
 #[derive(Debug, Default)]
-pub(super) struct OneSchema {
+pub(super) struct SchemaIds {
     given: BTreeMap<SchemaId, [u8; 32]>,
     /// The schemas after each of the most recent metadata entries.
     known: BTreeMap<Index, Schemas>,
@@ -20,7 +20,7 @@ pub(super) struct OneSchema {
 /// The number of most recent indexes to remember.
 const ENTRIES: usize = 200;
 
-impl Check for OneSchema {
+impl Check for SchemaIds {
     fn name(&self) -> &'static str {
         "a schema has one id, and an id one schema"
     }
@@ -60,11 +60,11 @@ impl Check for OneSchema {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use raftline_proto::ids::ClusterId;
     use raftline_proto::metadata::{MetadataRecord, Schema};
-    use raftline_shard::coordinator::apply::apply;
+    use raftline_shard::controller::apply::apply;
     use raftline_shard::image::MetadataImage;
     use std::sync::Arc;
 
@@ -98,9 +98,9 @@ mod tests {
             let facts: Vec<Fact<'_>> =
                 images.iter().map(|image| Fact::Published { life: life(1), image }).collect();
             if what.is_empty() {
-                must_pass(OneSchema::default(), &facts);
+                must_pass(SchemaIds::default(), &facts);
             } else {
-                must_trip(OneSchema::default(), &facts, what);
+                must_fail(SchemaIds::default(), &facts, what);
             }
         };
         let gone = MetadataRecord::SubjectVersionRemoved { subject: "s".into(), version: 1 };

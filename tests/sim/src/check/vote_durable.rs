@@ -16,7 +16,7 @@ impl Check for VoteDurable {
     }
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
-        let Fact::Spoke { life, group, to, message, disk } = fact else {
+        let Fact::Sent { life, group, to, message, disk } = fact else {
             return Ok(());
         };
         let vote = match message {
@@ -40,12 +40,12 @@ fn holds(on_disk: HardState, term: Term, candidate: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::facts::OnDisk;
 
     fn spoke<'a>(message: &'a Message, disk: &'a OnDisk) -> Fact<'a> {
-        Fact::Spoke { life: life(1), group: GROUP, to: NodeId(2), message, disk }
+        Fact::Sent { life: life(1), group: GROUP, to: NodeId(2), message, disk }
     }
 
     fn disk(term: u64, voted_for: Option<u32>) -> OnDisk {
@@ -58,7 +58,7 @@ mod tests {
     fn rejects_a_grant_that_is_not_on_disk() {
         let grant = Message::VoteReply { term: Term(5), granted: true };
         for bad in [disk(4, Some(2)), disk(5, None), disk(5, Some(3))] {
-            must_trip(VoteDurable, &[spoke(&grant, &bad)], "spoke for node 2 in term 5");
+            must_fail(VoteDurable, &[spoke(&grant, &bad)], "spoke for node 2 in term 5");
         }
         must_pass(VoteDurable, &[spoke(&grant, &disk(5, Some(2)))]);
     }
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn rejects_a_request_before_the_candidates_own_vote_is_on_disk() {
         let request = Message::Vote { term: Term(5), last: id(1, 1), transfer: false };
-        must_trip(VoteDurable, &[spoke(&request, &disk(5, None))], "spoke for node 1 in term 5");
+        must_fail(VoteDurable, &[spoke(&request, &disk(5, None))], "spoke for node 1 in term 5");
         must_pass(VoteDurable, &[spoke(&request, &disk(5, Some(1)))]);
     }
 

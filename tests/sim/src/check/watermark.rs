@@ -107,7 +107,7 @@ fn served(
 
 #[cfg(test)]
 mod tests {
-    use super::super::hand_made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::facts::Digest;
 
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn rejects_a_decreasing_watermark() {
         let log = log();
-        must_trip(
+        must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), watermark(5), watermark(2)],
             "fell from 5",
@@ -154,15 +154,15 @@ mod tests {
     #[test]
     fn rejects_a_watermark_past_the_commit() {
         let log = log();
-        must_trip(HighWatermark::default(), &[first_committed(1, &log), watermark(7)], "only up to 6");
-        must_trip(HighWatermark::default(), &[first_committed(1, &log), served(6, 7, &[])], "only up to 6");
+        must_fail(HighWatermark::default(), &[first_committed(1, &log), watermark(7)], "only up to 6");
+        must_fail(HighWatermark::default(), &[first_committed(1, &log), served(6, 7, &[])], "only up to 6");
     }
 
     #[test]
     fn rejects_serving_past_the_watermark() {
         let log = log();
         let batches = [batch(&log[2])];
-        must_trip(
+        must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), served(2, 4, &batches)],
             "past its high watermark 4",
@@ -173,19 +173,19 @@ mod tests {
     fn rejects_serving_wrong_bytes_or_wrong_offsets() {
         let log = log();
         let other = [ServedBatch { content: 1, ..batch(&log[1]) }];
-        must_trip(
+        must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), served(0, 6, &other)],
             "another batch",
         );
         let hole = [batch(&log[1]), batch(&log[3])];
-        must_trip(
+        must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), served(0, 6, &hole)],
             "served 5 to 6 after",
         );
         let late = [batch(&log[3])];
-        must_trip(
+        must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), served(2, 6, &late)],
             "was asked for offset 2",
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn rejects_an_empty_response_below_the_watermark() {
         let log = log();
-        must_trip(HighWatermark::default(), &[first_committed(1, &log), served(2, 6, &[])], "served nothing");
+        must_fail(HighWatermark::default(), &[first_committed(1, &log), served(2, 6, &[])], "served nothing");
         must_pass(HighWatermark::default(), &[first_committed(1, &log), served(6, 6, &[])]);
     }
 

@@ -7,28 +7,28 @@ use std::time::Duration;
 use raftline_executor::payload::OutReply;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Monotonic;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Reply};
+use raftline_shard::types::{ControllerCommand, ControllerError, Reply};
 
-use super::{Around, Ask, Call, Wishes};
+use super::{Call, ClientEnv, ClientOutput, Request};
 
 /// A queue of controller commands that are sent one at a time.
 #[derive(Debug)]
 pub struct Admin {
-    commands: VecDeque<CoordinatorCommand>,
+    commands: VecDeque<ControllerCommand>,
     leader: Option<NodeId>,
-    under_way: Option<(u64, Monotonic)>,
+    in_flight: Option<(u64, Monotonic)>,
     next_tag: u64,
 }
 
 impl Admin {
     /// Creates a client that will send `commands`.
     #[must_use]
-    pub fn new(commands: impl IntoIterator<Item = CoordinatorCommand>) -> Self {
-        Self { commands: commands.into_iter().collect(), leader: None, under_way: None, next_tag: 0 }
+    pub fn new(commands: impl IntoIterator<Item = ControllerCommand>) -> Self {
+        Self { commands: commands.into_iter().collect(), leader: None, in_flight: None, next_tag: 0 }
     }
 
     /// Appends a command to the queue.
-    pub fn add(&mut self, command: CoordinatorCommand) {
+    pub fn add(&mut self, command: ControllerCommand) {
         self.commands.push_back(command);
     }
 
@@ -38,66 +38,66 @@ impl Admin {
         self.commands.is_empty()
     }
 
-    pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
-        let overdue = self.under_way.is_none_or(|(_, since)| since + around.patience <= around.now);
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+        let overdue = self.in_flight.is_none_or(|(_, since)| since + around.timeout <= around.now);
         let Some(command) = self.commands.front() else { return };
         if overdue {
             let to = around.node_or_any(self.leader.take());
             self.next_tag += 1;
-            self.under_way = Some((self.next_tag, around.now));
-            wishes.calls.push(Call { tag: self.next_tag, to, ask: Ask::Coordinate(command.clone()) });
+            self.in_flight = Some((self.next_tag, around.now));
+            wishes.calls.push(Call { tag: self.next_tag, to, ask: Request::Controller(command.clone()) });
         }
-        wishes.wake_at(around.now + around.patience);
+        wishes.wake_at(around.now + around.timeout);
     }
 
-    pub(super) fn answered(
+    pub(super) fn on_response(
         &mut self,
         tag: u64,
         reply: Option<OutReply>,
-        around: &mut Around<'_>,
-        wishes: &mut Wishes,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
     ) {
-        if self.under_way.is_none_or(|(asked, _)| asked != tag) {
+        if self.in_flight.is_none_or(|(asked, _)| asked != tag) {
             return;
         }
-        self.under_way = None;
+        self.in_flight = None;
         let pause = around.rng.span(Duration::from_millis(10), Duration::from_millis(60));
         // Pauses spread the commands over the faults. A real broker does not pause between reports, and has 16 in
         // flight.
-        let goes_on = around.calm && matches!(reply, Some(OutReply::Shard(Reply::Coordinated(Ok(_)))));
+        let goes_on = around.faults_ended && matches!(reply, Some(OutReply::Shard(Reply::Controller(Ok(_)))));
         wishes.wake_at(if goes_on { around.now } else { around.now + pause });
         match reply {
-            Some(OutReply::Shard(Reply::Coordinated(Ok(_)))) => self.done(),
-            Some(OutReply::Shard(Reply::Coordinated(Err(error)))) => match error {
+            Some(OutReply::Shard(Reply::Controller(Ok(_)))) => self.done(),
+            Some(OutReply::Shard(Reply::Controller(Err(error)))) => match error {
                 // An earlier attempt succeeded, but its response was lost.
-                CoordinatorError::TopicExists { .. } => self.done(),
-                CoordinatorError::NotLeader { leader } => self.leader = leader,
+                ControllerError::TopicExists { .. } => self.done(),
+                ControllerError::NotLeader { leader } => self.leader = leader,
                 // Too few brokers are registered yet, so send the other commands first.
-                CoordinatorError::InvalidReplication { .. } => self.commands.rotate_left(1),
-                CoordinatorError::OutcomeUnknown | CoordinatorError::Busy => {}
-                CoordinatorError::UnknownTopic { .. }
-                | CoordinatorError::UnknownPartition { .. }
-                | CoordinatorError::NothingMoves { .. }
-                | CoordinatorError::InvalidTopicName { .. }
-                | CoordinatorError::InternalTopic { .. }
-                | CoordinatorError::InvalidPartitions { .. }
-                | CoordinatorError::InvalidAssignment { .. }
-                | CoordinatorError::InvalidConfig { .. }
-                | CoordinatorError::InvalidFeatureLevel { .. }
-                | CoordinatorError::BrokerFull { .. }
-                | CoordinatorError::IncarnationMismatch { .. }
-                | CoordinatorError::DiskRemoved { .. }
-                | CoordinatorError::InvalidRemoval { .. }
-                | CoordinatorError::UnknownBroker { .. }
-                | CoordinatorError::InvalidVoters { .. }
-                | CoordinatorError::InvalidAccess { .. }
-                | CoordinatorError::InvalidRecovery { .. }
-                | CoordinatorError::SchemasChanged
-                | CoordinatorError::SchemaReferenced { .. }
-                | CoordinatorError::UnknownReference { .. }
-                | CoordinatorError::SchemaIdTaken { .. }
-                | CoordinatorError::LimitExceeded { .. } => {
-                    wishes.outrage = Some(format!("the operator is told {error:?}"));
+                ControllerError::InvalidReplication { .. } => self.commands.rotate_left(1),
+                ControllerError::OutcomeUnknown | ControllerError::Busy => {}
+                ControllerError::UnknownTopic { .. }
+                | ControllerError::UnknownPartition { .. }
+                | ControllerError::NoReassignment { .. }
+                | ControllerError::InvalidTopicName { .. }
+                | ControllerError::InternalTopic { .. }
+                | ControllerError::InvalidPartitions { .. }
+                | ControllerError::InvalidAssignment { .. }
+                | ControllerError::InvalidConfig { .. }
+                | ControllerError::InvalidFeatureLevel { .. }
+                | ControllerError::BrokerFull { .. }
+                | ControllerError::IncarnationMismatch { .. }
+                | ControllerError::DiskRemoved { .. }
+                | ControllerError::InvalidRemoval { .. }
+                | ControllerError::UnknownBroker { .. }
+                | ControllerError::InvalidVoters { .. }
+                | ControllerError::InvalidAccess { .. }
+                | ControllerError::InvalidRecovery { .. }
+                | ControllerError::SchemasChanged
+                | ControllerError::SchemaReferenced { .. }
+                | ControllerError::UnknownReference { .. }
+                | ControllerError::SchemaIdTaken { .. }
+                | ControllerError::LimitExceeded { .. } => {
+                    wishes.violation = Some(format!("the operator is told {error:?}"));
                 }
             },
             _ => {}

@@ -10,7 +10,7 @@ use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{FetchError, OffsetQuery, Reply};
 
-use super::{Around, Ask, Call, Wishes};
+use super::{Call, ClientEnv, ClientOutput, Request};
 use crate::random::Odds;
 
 /// A client that fetches all records of one partition in order.
@@ -25,17 +25,17 @@ pub struct Consumer {
     known_term: Option<Term>,
     /// The node from which it may fetch without validating its epoch first.
     validated: Option<NodeId>,
-    under_way: Option<FetchUnderWay>,
+    in_flight: Option<PendingFetch>,
     next_tag: u64,
     /// The time of the next request.
     ask_at: Monotonic,
     /// Whether unread records may be deleted.
-    records: Lasting,
+    records: RecordLifetime,
 }
 
 /// The request that is in flight.
 #[derive(Clone, Copy, Debug)]
-struct FetchUnderWay {
+struct PendingFetch {
     tag: u64,
     since: Monotonic,
     to: NodeId,
@@ -43,17 +43,17 @@ struct FetchUnderWay {
 
 /// Whether a partition's records can be deleted during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lasting {
+pub enum RecordLifetime {
     /// Records are kept for the whole run.
-    Stay,
+    Permanent,
     /// An operator or retention may delete the oldest records. The checkers verify which ones.
-    MayGo,
+    Deletable,
 }
 
 impl Consumer {
     /// Creates a consumer that starts at time `now`, from offset 0.
     #[must_use]
-    pub fn new(group: GroupId, now: Monotonic, records: Lasting) -> Self {
+    pub fn new(group: GroupId, now: Monotonic, records: RecordLifetime) -> Self {
         Self {
             group,
             next: Offset::ZERO,
@@ -61,7 +61,7 @@ impl Consumer {
             epoch: None,
             known_term: None,
             validated: None,
-            under_way: None,
+            in_flight: None,
             next_tag: 0,
             ask_at: now,
             records,
@@ -80,35 +80,35 @@ impl Consumer {
         self.next
     }
 
-    pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
-        if let Some(FetchUnderWay { since, .. }) = self.under_way
-            && since + around.patience + WAIT <= around.now
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+        if let Some(PendingFetch { since, .. }) = self.in_flight
+            && since + around.timeout + WAIT <= around.now
         {
-            self.under_way = None;
+            self.in_flight = None;
             self.leader = None;
         }
-        if self.under_way.is_none() && self.ask_at <= around.now {
+        if self.in_flight.is_none() && self.ask_at <= around.now {
             self.ask(around, wishes);
         }
-        wishes.wake_at(if self.under_way.is_some() {
-            around.now + around.patience + WAIT
+        wishes.wake_at(if self.in_flight.is_some() {
+            around.now + around.timeout + WAIT
         } else {
             self.ask_at
         });
     }
 
-    fn ask(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
+    fn ask(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         let to = around.node_or_any(self.leader);
         self.leader = Some(to);
         self.next_tag += 1;
-        self.under_way = Some(FetchUnderWay { tag: self.next_tag, since: around.now, to });
+        self.in_flight = Some(PendingFetch { tag: self.next_tag, since: around.now, to });
         if let Some(epoch) = self.epoch.filter(|_| self.validated != Some(to)) {
-            let ask = Ask::Offset { group: self.group, query: OffsetQuery::EndOfTerm(epoch) };
+            let ask = Request::Offset { group: self.group, query: OffsetQuery::EndOfTerm(epoch) };
             wishes.calls.push(Call { tag: self.next_tag, to, ask });
             return;
         }
         let bytes_max = around.rng.between(1, 16 << 10);
-        let ask = Ask::Fetch {
+        let ask = Request::Fetch {
             group: self.group,
             from: self.next,
             known_term: self.known_term,
@@ -118,21 +118,21 @@ impl Consumer {
         };
         // Sometimes fetch from another node, as if redirected to a follower in the same rack.
         let to = if around.rng.hit(Odds::percent(10)) { around.node_or_any(None) } else { to };
-        self.under_way = Some(FetchUnderWay { tag: self.next_tag, since: around.now, to });
+        self.in_flight = Some(PendingFetch { tag: self.next_tag, since: around.now, to });
         wishes.calls.push(Call { tag: self.next_tag, to, ask });
     }
 
-    pub(super) fn answered(
+    pub(super) fn on_response(
         &mut self,
         tag: u64,
         reply: Option<OutReply>,
-        around: &mut Around<'_>,
-        wishes: &mut Wishes,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
     ) {
-        let Some(FetchUnderWay { to, .. }) = self.under_way.filter(|under_way| under_way.tag == tag) else {
+        let Some(PendingFetch { to, .. }) = self.in_flight.filter(|under_way| under_way.tag == tag) else {
             return;
         };
-        self.under_way = None;
+        self.in_flight = None;
         self.ask_at = around.backoff();
         wishes.wake_at(self.ask_at);
         if let Some(OutReply::Shard(Reply::Fetched(Err(FetchError::NotLeader { term, .. })))) = &reply {
@@ -150,23 +150,23 @@ impl Consumer {
                 if self.leader != Some(to) && !matches!(error, FetchError::OffsetOutOfRange { .. }) => {}
             Some(OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error)))) => {
                 self.validated = None;
-                self.refused(&error, wishes);
+                self.on_error(&error, wishes);
             }
             _ => self.leader = None,
         }
     }
 
     /// Fails the run if the last epoch read ends below the position, which means that consumed records were lost.
-    fn validate(&self, end: Offset, wishes: &mut Wishes) {
+    fn validate(&self, end: Offset, wishes: &mut ClientOutput) {
         if end < self.next {
-            wishes.outrage = Some(format!(
+            wishes.violation = Some(format!(
                 "a consumer of group {} at offset {} is told that its leader's part of the log ends at {end}",
                 self.group, self.next
             ));
         }
     }
 
-    fn read(&mut self, parts: &[Bytes], wishes: &mut Wishes) {
+    fn read(&mut self, parts: &[Bytes], wishes: &mut ClientOutput) {
         for part in parts {
             let mut rest = part.clone();
             while let Some(next) = batch::next(&rest) {
@@ -177,7 +177,7 @@ impl Consumer {
                         if let Some((served, known)) =
                             epoch.zip(self.known_term).filter(|(served, known)| served > known)
                         {
-                            wishes.outrage = Some(format!(
+                            wishes.violation = Some(format!(
                                 "a consumer of group {} that knows leader epoch {known} was served records of epoch {served}",
                                 self.group
                             ));
@@ -186,7 +186,7 @@ impl Consumer {
                         rest = rest.slice(length..);
                     }
                     Err(error) => {
-                        wishes.outrage =
+                        wishes.violation =
                             Some(format!("a consumer of group {} was served garbage: {error}", self.group));
                         return;
                     }
@@ -195,7 +195,7 @@ impl Consumer {
         }
     }
 
-    fn refused(&mut self, error: &FetchError, wishes: &mut Wishes) {
+    fn on_error(&mut self, error: &FetchError, wishes: &mut ClientOutput) {
         match error {
             FetchError::NotLeader { leader, .. } => self.leader = *leader,
             // A replica that cannot read its log is closed, which is checked elsewhere. Another one will lead soon.
@@ -203,14 +203,14 @@ impl Consumer {
                 self.leader = None
             }
             FetchError::OffsetOutOfRange { start_offset, .. }
-                if self.records == Lasting::MayGo && *start_offset > self.next =>
+                if self.records == RecordLifetime::Deletable && *start_offset > self.next =>
             {
                 // Skip to the new start. The last epoch read says nothing about the records there.
                 (self.next, self.epoch) = (*start_offset, None);
             }
             // The consumer only uses offsets and terms that it got from the cluster, so these errors are bugs.
             FetchError::OffsetOutOfRange { .. } | FetchError::UnknownTerm { .. } => {
-                wishes.outrage = Some(format!(
+                wishes.violation = Some(format!(
                     "a consumer of group {} at offset {} is told {error:?}",
                     self.group, self.next
                 ));

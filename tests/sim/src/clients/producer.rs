@@ -12,17 +12,17 @@ use raftline_proto::ids::{GroupId, NodeId, ProducerId};
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_shard::types::{
-    CoordinatorCommand, CoordinatorError, CoordinatorReply, Durability, ProduceError, Reply,
+    ControllerCommand, ControllerError, ControllerReply, Durability, ProduceError, Reply,
 };
 
-use super::{Around, Ask, Call, Wishes};
+use super::{Call, ClientEnv, ClientOutput, Request};
 use crate::facts::first_sequence;
 use crate::node::WALL_START;
 use crate::random::Odds;
 
 /// The target, batch shape and pace of a producer.
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
+pub struct ProducerSettings {
     /// A unique number, which makes its records differ from all other producers' records.
     pub name: u64,
     /// The Raft group of the target partition.
@@ -46,7 +46,7 @@ pub struct Habits {
 /// A client that writes unique batches to one partition.
 #[derive(Debug)]
 pub struct Producer {
-    habits: Habits,
+    habits: ProducerSettings,
     id: Option<ProducerId>,
     /// The tag and send time of the pending request for a producer id.
     asking: Option<(u64, Monotonic)>,
@@ -77,7 +77,7 @@ struct Batch {
 impl Producer {
     /// Creates a producer that starts at `now`.
     #[must_use]
-    pub fn new(habits: Habits, now: Monotonic) -> Self {
+    pub fn new(habits: ProducerSettings, now: Monotonic) -> Self {
         Self {
             habits,
             id: None,
@@ -121,36 +121,36 @@ impl Producer {
         )
     }
 
-    pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         if self.habits.idempotent && self.id.is_none() {
             self.ask_for_id(around, wishes);
             return;
         }
-        self.give_up_overdue(around);
-        self.make_batches(around);
+        self.handle_timeouts(around);
+        self.create_batches(around);
         self.send(around, wishes);
         if !self.is_done(around) {
             let next =
-                self.batches.iter().filter_map(|batch| batch.sent).map(|sent| sent + around.patience).min();
+                self.batches.iter().filter_map(|batch| batch.sent).map(|sent| sent + around.timeout).min();
             wishes.wake_at(next.unwrap_or(self.next_batch_at).min(self.next_batch_at).max(around.now + STEP));
         }
     }
 
-    pub(super) fn answered(
+    pub(super) fn on_response(
         &mut self,
         tag: u64,
         reply: Option<OutReply>,
-        around: &mut Around<'_>,
-        wishes: &mut Wishes,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
     ) {
         if self.asking.is_some_and(|(asked, _)| asked == tag) {
             self.asking = None;
             match reply {
-                Some(OutReply::Shard(Reply::Coordinated(Ok(CoordinatorReply::ProducerId(id))))) => {
+                Some(OutReply::Shard(Reply::Controller(Ok(ControllerReply::ProducerId(id))))) => {
                     self.id = Some(id);
                     self.next_sequence = first_sequence(id);
                 }
-                Some(OutReply::Shard(Reply::Coordinated(Err(CoordinatorError::NotLeader { leader })))) => {
+                Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader { leader })))) => {
                     self.leader = leader;
                 }
                 _ => self.leader = None,
@@ -165,40 +165,40 @@ impl Producer {
                 wishes.wake_at(around.now + STEP);
             }
             Some(OutReply::Shard(Reply::Produced(Err(error)))) => {
-                self.refused(number, &error, around, wishes)
+                self.on_error(number, &error, around, wishes)
             }
             _ => self.resend(number, None, AttemptOutcome::Unknown, around, wishes),
         }
     }
 
-    fn is_done(&self, around: &Around<'_>) -> bool {
-        around.calm && self.is_satisfied()
+    fn is_done(&self, around: &ClientEnv<'_>) -> bool {
+        around.faults_ended && self.is_satisfied()
     }
 
-    fn ask_for_id(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
-        if self.asking.is_none_or(|(_, since)| since + around.patience <= around.now) {
+    fn ask_for_id(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+        if self.asking.is_none_or(|(_, since)| since + around.timeout <= around.now) {
             let to = around.node_or_any(self.leader.take());
             let tag = self.tag();
             self.asking = Some((tag, around.now));
             wishes.calls.push(Call {
                 tag,
                 to,
-                ask: Ask::Coordinate(CoordinatorCommand::AllocateProducerIds),
+                ask: Request::Controller(ControllerCommand::AllocateProducerIds),
             });
         }
-        wishes.wake_at(around.now + around.patience);
+        wishes.wake_at(around.now + around.timeout);
     }
 
     /// Handles timeouts. An idempotent producer resends its batches, and a plain one drops those already sent.
-    fn give_up_overdue(&mut self, around: &mut Around<'_>) {
-        let overdue = |batch: &Batch| batch.sent.is_some_and(|sent| sent + around.patience <= around.now);
+    fn handle_timeouts(&mut self, around: &mut ClientEnv<'_>) {
+        let overdue = |batch: &Batch| batch.sent.is_some_and(|sent| sent + around.timeout <= around.now);
         if self.batches.iter().any(overdue) {
             self.leader = None;
             self.forget_or_retry(around);
         }
     }
 
-    fn forget_or_retry(&mut self, around: &mut Around<'_>) {
+    fn forget_or_retry(&mut self, around: &mut ClientEnv<'_>) {
         if self.habits.idempotent {
             self.batches.iter_mut().for_each(|batch| batch.sent = None);
             self.retry_at = around.backoff();
@@ -207,16 +207,16 @@ impl Producer {
         }
     }
 
-    fn make_batches(&mut self, around: &mut Around<'_>) {
+    fn create_batches(&mut self, around: &mut ClientEnv<'_>) {
         // Send the first batch alone, because a broker accepts any sequence from an unknown producer.
         let window = if self.acked == 0 { 1 } else { self.habits.window };
-        let enough = around.calm && self.acked_when_calm;
+        let enough = around.faults_ended && self.acked_when_calm;
         // Count from the oldest unacknowledged batch, because brokers remember only a producer's last five batches.
         let span = self.batches.front().map_or(0, |oldest| self.next_number - oldest.number);
         if span < window && self.next_batch_at <= around.now && !enough {
             let bytes = self.build(around);
             self.batches.push_back(Batch { number: self.next_number, bytes, sent: None });
-            if around.calm {
+            if around.faults_ended {
                 self.first_when_calm.get_or_insert(self.next_number);
             }
             self.next_number += 1;
@@ -226,7 +226,7 @@ impl Producer {
         }
     }
 
-    fn build(&mut self, around: &mut Around<'_>) -> Bytes {
+    fn build(&mut self, around: &mut ClientEnv<'_>) -> Bytes {
         let mut builder = Builder::new(Codec::None);
         let count = u32::try_from(around.rng.between(1, u64::from(self.habits.records_max))).expect("small");
         if let Some(id) = self.id {
@@ -252,7 +252,7 @@ impl Producer {
         builder.build()
     }
 
-    fn send(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
+    fn send(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         if self.retry_at > around.now {
             if self.batches.iter().any(|batch| batch.sent.is_none()) {
                 wishes.wake_at(self.retry_at);
@@ -271,7 +271,7 @@ impl Producer {
             self.calls.insert(tag, batch.number);
             let info = BatchHeader::decode(&batch.bytes).expect("a batch just built").info();
             let (group, durability) = (self.habits.group, self.habits.durability);
-            let ask = Ask::Produce { group, batch: batch.bytes.clone(), info, durability };
+            let ask = Request::Produce { group, batch: batch.bytes.clone(), info, durability };
             wishes.calls.push(Call { tag, to, ask });
         }
     }
@@ -290,10 +290,16 @@ impl Producer {
         }
     }
 
-    fn refused(&mut self, number: u64, error: &ProduceError, around: &mut Around<'_>, wishes: &mut Wishes) {
+    fn on_error(
+        &mut self,
+        number: u64,
+        error: &ProduceError,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
+    ) {
         match error {
             ProduceError::NotLeader { leader, .. } => {
-                self.resend(number, *leader, AttemptOutcome::NotDone, around, wishes);
+                self.resend(number, *leader, AttemptOutcome::NotAppended, around, wishes);
             }
             ProduceError::LeadershipLost { leader } => {
                 self.resend(number, *leader, AttemptOutcome::Unknown, around, wishes);
@@ -302,16 +308,18 @@ impl Producer {
                 self.resend(number, self.leader, AttemptOutcome::Unknown, around, wishes)
             }
             ProduceError::Busy | ProduceError::DiskFull { .. } | ProduceError::Stopping => {
-                self.resend(number, self.leader, AttemptOutcome::NotDone, around, wishes);
+                self.resend(number, self.leader, AttemptOutcome::NotAppended, around, wishes);
             }
-            ProduceError::UnknownGroup => self.resend(number, None, AttemptOutcome::NotDone, around, wishes),
+            ProduceError::UnknownGroup => {
+                self.resend(number, None, AttemptOutcome::NotAppended, around, wishes)
+            }
             // An earlier batch was rejected or lost, this attempt is a delayed one, or the leader was deposed without
             // noticing. The checkers decide whether the error is legitimate.
             ProduceError::OutOfOrderSequence { .. } => {
-                self.resend(number, None, AttemptOutcome::NotDone, around, wishes);
+                self.resend(number, None, AttemptOutcome::NotAppended, around, wishes);
             }
             ProduceError::ProducerFenced { .. } | ProduceError::TooLarge { .. } => {
-                wishes.outrage = Some(format!("{} is told {error:?}", self.describe()));
+                wishes.violation = Some(format!("{} is told {error:?}", self.describe()));
             }
         }
     }
@@ -321,8 +329,8 @@ impl Producer {
         number: u64,
         leader: Option<NodeId>,
         outcome: AttemptOutcome,
-        around: &mut Around<'_>,
-        wishes: &mut Wishes,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
     ) {
         if !self.batches.iter().any(|batch| batch.number == number) {
             return;
@@ -330,7 +338,7 @@ impl Producer {
         self.leader = leader;
         match (self.habits.idempotent, outcome) {
             (true, _) | (false, AttemptOutcome::Unknown) => self.forget_or_retry(around),
-            (false, AttemptOutcome::NotDone) => {
+            (false, AttemptOutcome::NotAppended) => {
                 self.batches.iter_mut().for_each(|batch| batch.sent = None);
                 self.retry_at = around.backoff();
             }
@@ -343,7 +351,7 @@ impl Producer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AttemptOutcome {
     /// The batch was not appended.
-    NotDone,
+    NotAppended,
     /// The batch may have been appended.
     Unknown,
 }

@@ -9,7 +9,7 @@ use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, NodeId, Position
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, SegmentStart, file_name, sequence_of};
 use raftline_storage::{Disk, DiskFile, GroupState, Overlay, SimDisk, StateFile};
 
-use super::watch::hash;
+use super::log_view::hash;
 use super::{Step, World};
 use crate::facts::{Digest, OnDisk};
 use crate::marks::Mark;
@@ -222,7 +222,7 @@ impl DurableLog {
 
     /// Returns the file and byte range of each entry that ends at or below `floor`.
     #[must_use]
-    pub fn places_below(
+    pub fn entry_ranges_below(
         &self,
         disk: &SimDisk,
         group: GroupId,
@@ -357,7 +357,7 @@ fn read_entry<F: DiskFile>(file: &F, length: u64, segment: &Segment) -> Option<(
 
 impl World {
     /// Simulates a killed process: its writes stay in the page cache, and its file handles become invalid.
-    pub(super) fn orphan_disk(&mut self, id: NodeId) {
+    pub(super) fn kill_disk_handles(&mut self, id: NodeId) {
         self.with_node(id, |node| node.disk = node.disk.kill());
     }
 
@@ -365,7 +365,7 @@ impl World {
     pub(super) fn lose_power(&mut self, id: NodeId) {
         let seed = self.rng.any();
         let mut lost = false;
-        self.heal_rot(id);
+        self.forget_corruption(id);
         self.with_node(id, |node| {
             let crashed = node.disk.crash(seed);
             lost = crashed.used_bytes() != node.disk.used_bytes()
@@ -388,16 +388,16 @@ impl World {
             node.is_full = true;
         });
         self.mark(Mark::DiskWasFull);
-        let end = self.heap.now() + self.spell() * 2;
-        self.heap.push(end, Step::Roomy(id));
+        let end = self.heap.now() + self.fault_duration() * 2;
+        self.heap.push(end, Step::FreeDisk(id));
     }
 
-    pub(super) fn roomy(&mut self, id: NodeId) {
+    pub(super) fn end_disk_full(&mut self, id: NodeId) {
         self.trace(Place::on(id), "roomy", 0, || "the disk has room again".to_owned());
-        self.make_room(id);
+        self.free_disk(id);
     }
 
-    pub(super) fn make_room(&mut self, id: NodeId) {
+    pub(super) fn free_disk(&mut self, id: NodeId) {
         self.with_node(id, |node| {
             node.disk.set_capacity(None);
             node.is_full = false;
@@ -406,16 +406,16 @@ impl World {
 
     /// Lets a process open at most three more files for a while. It must keep using its open files, close no replica,
     /// and retry whatever fails.
-    pub(super) fn bound_descriptors(&mut self, id: NodeId) {
+    pub(super) fn limit_descriptors(&mut self, id: NodeId) {
         let more = self.rng.index_through(3);
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.process.is_some()) else { return };
         node.descriptors_max = Some(node.disk.descriptors() + more);
         let shortages = node.disk.counters().shortages;
-        let end = self.heap.now() + self.spell() * 2;
+        let end = self.heap.now() + self.fault_duration() * 2;
         self.heap.push(end, Step::Descriptors(id, shortages));
     }
 
-    pub(super) fn lift_bound(&mut self, id: NodeId, shortages: u64) {
+    pub(super) fn lift_descriptor_limit(&mut self, id: NodeId, shortages: u64) {
         self.trace(Place::on(id), "descriptors", 0, || "it may open what it likes again".to_owned());
         self.with_node(id, |node| node.descriptors_max = None);
         if self.nodes.get(&id).is_some_and(|node| node.disk.counters().shortages > shortages) {
@@ -424,7 +424,7 @@ impl World {
     }
 
     /// Runs `act` under the node's descriptor limit. Files that the checkers opened do not count against the process.
-    pub(super) fn bounded<T>(&mut self, id: NodeId, act: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn with_descriptor_limit<T>(&mut self, id: NodeId, act: impl FnOnce(&mut Self) -> T) -> T {
         let bound = self.nodes.get(&id).and_then(|node| Some((node.disk.clone(), node.descriptors_max?)));
         let Some((disk, most)) = bound else { return act(self) };
         disk.set_descriptors_max(Some(most.max(disk.descriptors())));

@@ -6,19 +6,19 @@ use std::time::Duration;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 
-use super::watch::View;
+use super::log_view::View;
 use super::{Step, World};
 use crate::facts::{Fact, Life};
 use crate::marks::Mark;
-use crate::node::Death;
+use crate::node::CrashKind;
 use crate::plan::{Family, Fault};
 use crate::random::Odds;
 use crate::trace::Place;
 
 impl World {
     /// Injects the plan's fault with index `number`, and schedules its next occurrence.
-    pub(super) fn fault(&mut self, number: usize) {
-        if self.calm_since.is_some() {
+    pub(super) fn inject_fault(&mut self, number: usize) {
+        if self.faults_ended_at.is_some() {
             return;
         }
         let (fault, mean) = self.plan.faults[number];
@@ -28,24 +28,24 @@ impl World {
         let Some(victim) = self.victim() else { return };
         self.trace(Place::on(victim), "fault", fault as u64, || format!("{fault:?}"));
         match fault {
-            Fault::Kill => self.die(victim, Death::Kill),
-            Fault::PowerLoss => self.die(victim, Death::PowerLoss),
+            Fault::Kill => self.die(victim, CrashKind::Kill),
+            Fault::PowerLoss => self.die(victim, CrashKind::PowerLoss),
             Fault::PowerLossOfAll => {
                 self.mark(Mark::PowerLossOfAll);
                 for id in self.ids() {
-                    self.die(id, Death::PowerLoss);
+                    self.die(id, CrashKind::PowerLoss);
                 }
             }
             Fault::CrashInTurn => {
                 let effects = self.rng.index_through(30);
-                let death = if self.rng.coin() { Death::Kill } else { Death::PowerLoss };
+                let death = if self.rng.coin() { CrashKind::Kill } else { CrashKind::PowerLoss };
                 self.with_node(victim, |node| node.dies_after = Some((effects, death)));
             }
             Fault::Partition => self.partition(victim),
             Fault::OneWay => self.one_way(victim),
             Fault::Reset => self.reset(victim),
             Fault::Pause => {
-                let until = self.heap.now() + self.spell();
+                let until = self.heap.now() + self.fault_duration();
                 self.mark(Mark::Paused);
                 self.with_node(victim, |node| node.paused_until = until);
                 // In runs that alter topics, a paused controller may resume without having heard of its successor.
@@ -57,7 +57,7 @@ impl World {
             }
             Fault::PauseShard => self.pause_shard(victim),
             Fault::HangDisk => {
-                let until = self.heap.now() + self.spell() * 4;
+                let until = self.heap.now() + self.fault_duration() * 4;
                 self.with_node(victim, |node| node.hangs_until = until);
             }
             Fault::ClockJump if self.plan.upkeep.retention_ms_max().is_some() => self.clock_jumps_far(victim),
@@ -66,14 +66,14 @@ impl World {
                 self.with_node(victim, |node| node.wall_skew += jump);
             }
             Fault::SlowDisk => {
-                let until = self.heap.now() + self.spell() * 3;
+                let until = self.heap.now() + self.fault_duration() * 3;
                 self.with_node(victim, |node| node.slow_until = until);
             }
             Fault::DiskFull => self.fill_disk(victim),
             Fault::SyncFails => self.fail_next_sync(victim),
             Fault::Transfer => self.ask_for_transfer(),
-            Fault::Rot => self.rot(victim),
-            Fault::FewDescriptors => self.bound_descriptors(victim),
+            Fault::Rot => self.corrupt_log(victim),
+            Fault::FewDescriptors => self.limit_descriptors(victim),
             Fault::WrongDisk => self.swap_disk_soon(victim),
             Fault::LostDisk => self.lose_disk(victim),
             Fault::Retirement => self.begin_retiring(victim),
@@ -85,26 +85,26 @@ impl World {
     }
 
     /// Sometimes schedules a new leader to fail during its first replication.
-    pub(super) fn shorten_reign(&mut self, life: Life, group: GroupId) {
+    pub(super) fn maybe_fail_leader(&mut self, life: Life, group: GroupId) {
         let settled = self.heap.now() > Monotonic::ZERO + self.plan.grace;
-        if settled && self.calm_since.is_none() && self.rng.hit(self.plan.short_reigns) {
-            let at = self.heap.now() + self.rng.span(Duration::ZERO, REIGN_MAX);
-            self.heap.push(at, Step::Fall(life, group));
+        if settled && self.faults_ended_at.is_none() && self.rng.hit(self.plan.short_reigns) {
+            let at = self.heap.now() + self.rng.span(Duration::ZERO, SHORT_TERM_MAX);
+            self.heap.push(at, Step::FailLeader(life, group));
         }
     }
 
     /// Isolates or kills a leader, if it still leads.
-    pub(super) fn fall(&mut self, life: Life, group: GroupId) {
+    pub(super) fn fail_leader(&mut self, life: Life, group: GroupId) {
         let leads = self.views.get(&(life.node, group)).is_some_and(|view| view.life == life && view.leads);
-        if self.calm_since.is_some() || !leads {
+        if self.faults_ended_at.is_some() || !leads {
             return;
         }
         self.counts.faults += 1;
         self.mark(Mark::ReignCutShort);
         self.trace(Place::at(life.node, group), "falls", 0, String::new);
         match self.rng.between(0, 3) {
-            0 => self.die(life.node, Death::Kill),
-            1 => self.die(life.node, Death::PowerLoss),
+            0 => self.die(life.node, CrashKind::Kill),
+            1 => self.die(life.node, CrashKind::PowerLoss),
             _ => {
                 let mut pairs = self.network.pairs();
                 pairs.retain(|(from, to)| *from == life.node || *to == life.node);
@@ -114,13 +114,13 @@ impl World {
     }
 
     /// Crashes a node's process, and schedules its restart.
-    pub(super) fn die(&mut self, id: NodeId, death: Death) {
+    pub(super) fn die(&mut self, id: NodeId, death: CrashKind) {
         let now = self.heap.now();
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let Some(process) = node.process.take() else { return };
         // While one disk is lost, a power cut could take the tail of a second replica.
-        let death = if self.replacing.is_some() { Death::Kill } else { death };
-        if death == Death::PowerLoss {
+        let death = if self.replacing.is_some() { CrashKind::Kill } else { death };
+        if death == CrashKind::PowerLoss {
             self.power_lost = Some(now);
         }
         let life = process.life;
@@ -132,20 +132,20 @@ impl World {
             node.wall_skew = 0;
         }
         drop(process);
-        let told = death == Death::Kill;
+        let told = death == CrashKind::Kill;
         self.trace(Place::on(id), "dies", u64::from(told), || format!("{death:?}"));
         match death {
-            Death::Kill => self.orphan_disk(id),
-            Death::PowerLoss => {
+            CrashKind::Kill => self.kill_disk_handles(id),
+            CrashKind::PowerLoss => {
                 self.lose_power(id);
-                self.rot_tails(id);
+                self.corrupt_tails(id);
             }
         }
         self.views.retain(|(node, _), _| *node != id);
         self.durable.forget(id);
         self.drop_requests(life, told);
         self.disconnect_after_death(id, told);
-        let down = self.spell();
+        let down = self.fault_duration();
         self.heap.push(now + down, Step::Start(id));
     }
 
@@ -224,14 +224,14 @@ impl World {
 
     fn cut(&mut self, pairs: Vec<(NodeId, NodeId)>) {
         self.network.cut(&pairs);
-        let end = self.heap.now() + self.spell() * 2;
-        self.heap.push(end, Step::Mend(pairs));
+        let end = self.heap.now() + self.fault_duration() * 2;
+        self.heap.push(end, Step::HealPartition(pairs));
     }
 
     /// Ends a network partition. About half of the affected connections turn out to be broken.
-    pub(super) fn mend(&mut self, pairs: &[(NodeId, NodeId)]) {
+    pub(super) fn heal_partition(&mut self, pairs: &[(NodeId, NodeId)]) {
         self.trace(Place::WORLD, "mend", pairs.len() as u64, || format!("{pairs:?}"));
-        self.network.mend(pairs);
+        self.network.heal(pairs);
         for (from, to) in pairs {
             if self.rng.coin() {
                 self.break_connection(*from, *to);
@@ -242,7 +242,7 @@ impl World {
     /// Suspends one shard's thread, while the node's other shards and its heartbeats continue.
     fn pause_shard(&mut self, victim: NodeId) {
         let now = self.heap.now();
-        let until = now + self.spell() * 2;
+        let until = now + self.fault_duration() * 2;
         let shard = self.rng.index_through(self.shards() - 1);
         let Some(life) = self.nodes.get(&victim).and_then(|node| node.life()) else { return };
         if let Some(unit) = self.nodes.get_mut(&victim).and_then(|node| node.unit(life, shard)) {
@@ -278,14 +278,15 @@ impl World {
                 }
             });
         }
-        let is_voteless = reason == VOTES_LOST && self.unknown.is_some_and(|(node, _)| node == life.node);
-        if is_voteless || self.closed_by_loss(life, group) || self.closed_by_rot(life, group) {
+        let is_voteless =
+            reason == VOTES_LOST && self.awaiting_terms.is_some_and(|(node, _)| node == life.node);
+        if is_voteless || self.closed_by_loss(life, group) || self.closed_by_corruption(life, group) {
             return;
         }
         let excused = |node: &crate::node::Node| node.sync_fails && reason.contains("sync");
         if self.nodes.get(&life.node).is_some_and(excused) {
             self.counts.closed_by_disk += 1;
-            self.with_node(life.node, |node| node.dies_after = Some((0, Death::Kill)));
+            self.with_node(life.node, |node| node.dies_after = Some((0, CrashKind::Kill)));
         } else {
             self.judge.fact(&Fact::Failed { life, group, reason });
         }
@@ -294,16 +295,16 @@ impl World {
     /// Sometimes crashes the process after it has removed a deleted topic's files, but before the shard is notified.
     pub(super) fn dies_after_removal(&mut self, life: Life) -> bool {
         let deletes = self.plan.upkeep.meddling.as_ref().is_some_and(|meddling| meddling.deletes);
-        let dies = deletes && self.calm_since.is_none() && self.rng.hit(Odds::percent(8));
+        let dies = deletes && self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(8));
         if dies {
-            let death = if self.rng.coin() { Death::Kill } else { Death::PowerLoss };
+            let death = if self.rng.coin() { CrashKind::Kill } else { CrashKind::PowerLoss };
             self.die(life.node, death);
         }
         dies
     }
 
     /// Returns a random duration for a fault.
-    pub(super) fn spell(&mut self) -> Duration {
+    pub(super) fn fault_duration(&mut self) -> Duration {
         let (least, most) = match self.plan.family {
             Family::Plain => (20, 2500),
             Family::Adversarial => (2, 500),
@@ -342,4 +343,4 @@ impl World {
 }
 
 /// The longest time until a new leader fails: a few round trips and fsyncs in the adversarial family.
-const REIGN_MAX: Duration = Duration::from_millis(60);
+const SHORT_TERM_MAX: Duration = Duration::from_millis(60);

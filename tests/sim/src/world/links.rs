@@ -9,22 +9,22 @@ use raftline_proto::ids::{BootId, GroupId, NodeId};
 use raftline_raft::types::{AppendResult, Message};
 use raftline_shard::types::Event;
 
-use super::pulse::News;
+use super::heartbeat::HeartbeatInput;
 use super::{Step, World};
 use crate::facts::{Fact, Life};
 use crate::marks::Mark;
-use crate::network::{Arrival, Fate, Flight};
+use crate::network::{Arrival, Delivery, Transit};
 use crate::trace::{Place, mix};
 
 impl World {
     /// Reports a message that an executor sent, and schedules its delivery.
-    pub(super) fn sent(&mut self, life: Life, to: NodeId, message: PeerMessage, fate: Fate) {
+    pub(super) fn sent(&mut self, life: Life, to: NodeId, message: PeerMessage, fate: Delivery) {
         let PeerMessage { group, body } = &message;
         if let PeerBody::Raft { message: raft, .. } = body {
             self.counts.messages += 1;
-            self.spoke(life, to, *group, raft, &fate);
+            self.report_message(life, to, *group, raft, &fate);
         }
-        let Fate::Arrives { at, flight, overtakes } = fate else { return };
+        let Delivery::Arrives { at, flight, overtakes } = fate else { return };
         if at.len() > 1 {
             self.mark(Mark::Duplicated);
         }
@@ -42,11 +42,11 @@ impl World {
     }
 
     /// Traces a Raft message. Reports votes and acknowledgements to the checkers, with the sender's durable state.
-    fn spoke(&mut self, life: Life, to: NodeId, group: GroupId, message: &Message, fate: &Fate) {
+    fn report_message(&mut self, life: Life, to: NodeId, group: GroupId, message: &Message, fate: &Delivery) {
         let word = match fate {
-            Fate::Busy => "busy",
-            Fate::Lost => "send lost",
-            Fate::Arrives { .. } => "send",
+            Delivery::Busy => "busy",
+            Delivery::Lost => "send lost",
+            Delivery::Arrives { .. } => "send",
         };
         self.trace(Place::at(life.node, group), word, digest(message) ^ mix(u64::from(to.0)), || {
             format!("to n{to} {message:?}")
@@ -58,7 +58,7 @@ impl World {
                 let Some(node) = self.nodes.get(&life.node) else { return };
                 let shards = self.plan.shards;
                 match self.durable.on_disk(node, group, shards) {
-                    Ok(disk) => self.judge.fact(&Fact::Spoke { life, group, to, message, disk: &disk }),
+                    Ok(disk) => self.judge.fact(&Fact::Sent { life, group, to, message, disk: &disk }),
                     Err(reason) => self.judge.fact(&Fact::Failed { life, group, reason: &reason }),
                 }
             }
@@ -79,9 +79,9 @@ impl World {
     }
 
     /// Delivers one copy of a message to its node, unless the network drops it.
-    pub(super) fn arrive(&mut self, flight: Flight, boot: BootId, message: PeerMessage, nth: usize) {
+    pub(super) fn arrive(&mut self, flight: Transit, boot: BootId, message: PeerMessage, nth: usize) {
         match self.network.arrive(flight) {
-            Arrival::Dead => return,
+            Arrival::Dropped => return,
             Arrival::Stale => self.mark(Mark::StaleDelivered),
             Arrival::Good => {}
         }
@@ -90,13 +90,13 @@ impl World {
         match body {
             // These messages belong to broker code outside the shard, which is not simulated.
             PeerBody::Leads(_) | PeerBody::Closed { .. } | PeerBody::Applied(_) => {}
-            PeerBody::Alive(sign) => self.news(to, News::Sign(from, boot, sign)),
+            PeerBody::Alive(sign) => self.notify_monitor(to, HeartbeatInput::Heartbeat(from, boot, sign)),
             PeerBody::Side { message, entries } => {
                 self.trace(Place::at(to, group), "arrive", u64::from(from.0), || {
                     format!("from n{from} {message:?}")
                 });
                 let mut bytes = entries.concat();
-                self.garbles(&mut bytes);
+                self.maybe_corrupt(&mut bytes);
                 let payload = (!bytes.is_empty()).then(|| Payload::Entries(bytes.into()));
                 self.deliver(to, self.shard_of(group), Event::Side { from, group, message, payload });
             }
@@ -109,7 +109,7 @@ impl World {
                 );
                 let mut bytes = BytesMut::new();
                 entries.iter().for_each(|part| bytes.extend_from_slice(part));
-                if self.garbles(&mut bytes) {
+                if self.maybe_corrupt(&mut bytes) {
                     assert!(decode_run(&bytes.freeze()).is_err(), "a flipped bit passes for an entry");
                     return;
                 }
@@ -131,8 +131,9 @@ impl World {
     }
 
     /// Flips a bit in `entries` with the same probability as message loss. Returns whether it did.
-    fn garbles(&mut self, entries: &mut [u8]) -> bool {
-        let does = !entries.is_empty() && self.calm_since.is_none() && self.rng.hit(self.plan.network.loss);
+    fn maybe_corrupt(&mut self, entries: &mut [u8]) -> bool {
+        let does =
+            !entries.is_empty() && self.faults_ended_at.is_none() && self.rng.hit(self.plan.network.loss);
         if does {
             entries[self.rng.index_through(entries.len() - 1)] ^= 1 << self.rng.between(0, 7);
         }
@@ -165,7 +166,7 @@ impl World {
     }
 
     /// Notifies the dialling node that its connection broke, and schedules a reconnection.
-    pub(super) fn broken(&mut self, from: NodeId, to: NodeId, generation: u64) {
+    pub(super) fn on_disconnected(&mut self, from: NodeId, to: NodeId, generation: u64) {
         if self.network.connection(from, to) == Some(generation) {
             self.network.hang_up(from, to);
         }
@@ -173,8 +174,8 @@ impl World {
             return;
         }
         self.trace(Place::on(from), "disconnected", u64::from(to.0), || format!("from n{to}"));
-        self.with_node(from, |node| node.keep_heard(to));
-        self.news(from, News::Disconnected(to));
+        self.with_node(from, |node| node.save_peer_record(to));
+        self.notify_monitor(from, HeartbeatInput::Disconnected(to));
         self.dial_soon(from, to, Duration::from_millis(20));
     }
 
@@ -193,17 +194,17 @@ impl World {
         }
         let there = runs(&to);
         if there && self.network.dial(from, to) {
-            if !self.shake_hands(from, to) {
+            if !self.handshake(from, to) {
                 self.network.hang_up(from, to);
                 self.dial_soon(from, to, Duration::from_millis(120));
                 return;
             }
             self.trace(Place::on(from), "connected", u64::from(to.0), || format!("to n{to}"));
-            self.news(from, News::Connected(to));
+            self.notify_monitor(from, HeartbeatInput::Connected(to));
             return;
         }
         if !there && self.rng.coin() {
-            self.news(from, News::Refused(to));
+            self.notify_monitor(from, HeartbeatInput::Refused(to));
         }
         self.dial_soon(from, to, Duration::from_millis(120));
     }

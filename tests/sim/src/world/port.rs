@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use raftline_executor::payload::{OutReply, PeerBody, PeerMessage, SendOutcome};
 use raftline_executor::trash::Trash;
-use raftline_executor::{CompactionJob, FileWork, Outside, ReadJob, SyncRound};
+use raftline_executor::{CompactionJob, Environment, FileWork, ReadJob, SyncRound};
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{Message, Role};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{CoordinatorCommand, RequestId, ShardAlarm};
+use raftline_shard::types::{ControllerCommand, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, SimDisk};
 
-use crate::network::{Class, Fate, Network};
+use crate::network::{Delivery, Network, StreamClass};
 
 /// The environment that is passed to an executor for one call.
 pub struct Port<'a> {
@@ -29,7 +29,7 @@ pub struct Port<'a> {
 /// One action that an executor requested from its environment.
 pub enum Out {
     /// A message to a peer, with the outcome that the network chose.
-    Message(NodeId, PeerMessage, Fate),
+    Message(NodeId, PeerMessage, Delivery),
     /// A reply to a request.
     Reply(RequestId, OutReply),
     /// A sync round to run.
@@ -53,7 +53,7 @@ pub enum Out {
         role: Role,
     },
     /// A command for the controller.
-    Report(CoordinatorCommand),
+    Report(ControllerCommand),
     /// A broken invariant.
     Alarm(GroupId, ShardAlarm),
     /// A replica was closed.
@@ -70,11 +70,11 @@ pub enum Out {
     Drained,
 }
 
-impl Outside<SimDisk> for Port<'_> {
+impl Environment<SimDisk> for Port<'_> {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
-        let (class, bytes) = weigh(&message);
+        let (class, bytes) = class_and_size(&message);
         let fate = self.network.send(self.now, self.from, to, class, bytes);
-        let outcome = if fate == Fate::Busy { SendOutcome::Busy } else { SendOutcome::Sent };
+        let outcome = if fate == Delivery::Busy { SendOutcome::Busy } else { SendOutcome::Sent };
         self.out.push(Out::Message(to, message, fate));
         outcome
     }
@@ -126,7 +126,7 @@ impl Outside<SimDisk> for Port<'_> {
         self.out.push(Out::Leader { group, term, leader, role });
     }
 
-    fn report(&mut self, command: CoordinatorCommand) {
+    fn report(&mut self, command: ControllerCommand) {
         self.out.push(Out::Report(command));
     }
 
@@ -156,17 +156,17 @@ impl Outside<SimDisk> for Port<'_> {
 }
 
 /// Returns a message's stream and size, following the real transport.
-fn weigh(message: &PeerMessage) -> (Class, u64) {
+fn class_and_size(message: &PeerMessage) -> (StreamClass, u64) {
     const ENVELOPE_BYTES: u64 = 40;
     let class = match &message.body {
-        PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => Class::Bulk,
-        PeerBody::Side { entries, .. } if !entries.is_empty() => Class::Bulk,
+        PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => StreamClass::Bulk,
+        PeerBody::Side { entries, .. } if !entries.is_empty() => StreamClass::Bulk,
         PeerBody::Raft { .. }
         | PeerBody::Side { .. }
         | PeerBody::Alive(_)
         | PeerBody::Leads(_)
         | PeerBody::Closed { .. }
-        | PeerBody::Applied(_) => Class::Control,
+        | PeerBody::Applied(_) => StreamClass::Control,
     };
     (class, message.entry_bytes() + ENVELOPE_BYTES)
 }

@@ -9,8 +9,8 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{Durability, OffsetQuery, RequestId, ServedBy};
 
-use super::users::Way;
-use super::watch::{content_of, records, served};
+use super::client_traffic::Direction;
+use super::log_view::{content_of, records, served};
 use super::{Step, World};
 use crate::clients::Response;
 use crate::facts::{Fact, Life, RecordFact};
@@ -19,14 +19,14 @@ use crate::trace::{Place, mix};
 
 /// A request that a node has not yet answered.
 pub(super) struct Pending {
-    pub(super) asker: Asker,
+    pub(super) asker: Requester,
     pub(super) life: Life,
     pub(super) since: Monotonic,
-    pub(super) asked: Asked,
+    pub(super) asked: RequestInfo,
 }
 
 /// The sender that waits for a reply.
-pub(super) enum Asker {
+pub(super) enum Requester {
     /// A client, with its index, its tag for the request, and the offset that the request commits, if any.
     Client { number: usize, tag: u64, commits: Option<GroupCommit> },
     /// The group coordinator with id `number`, which runs on `group`'s log.
@@ -34,7 +34,7 @@ pub(super) enum Asker {
 }
 
 /// The details of a request that the checkers need when it is answered.
-pub(super) enum Asked {
+pub(super) enum RequestInfo {
     Produce { group: GroupId, content: u64, info: BatchInfo, durability: Durability },
     Fetch { group: GroupId, from: raftline_proto::ids::Offset, served_by: ServedBy },
     Delete { group: GroupId },
@@ -50,18 +50,24 @@ impl World {
     }
 
     /// Records a request as pending.
-    pub(super) fn pend(&mut self, request: RequestId, asker: Asker, life: Life, asked: Asked) {
+    pub(super) fn add_pending(
+        &mut self,
+        request: RequestId,
+        asker: Requester,
+        life: Life,
+        asked: RequestInfo,
+    ) {
         let since = self.heap.now();
         self.users.pending.insert(request, Pending { asker, life, since, asked });
     }
 
     /// Removes a pending request, and returns its sender.
-    pub(super) fn answered(&mut self, request: RequestId) -> Option<Asker> {
+    pub(super) fn take_pending(&mut self, request: RequestId) -> Option<Requester> {
         self.users.pending.remove(&request).map(|pending| pending.asker)
     }
 
     /// Reports a batch's records to the checkers the first time that it is sent. Returns the batch's hash.
-    pub(super) fn announce(&mut self, to: NodeId, batch: &Bytes) -> u64 {
+    pub(super) fn report_batch(&mut self, to: NodeId, batch: &Bytes) -> u64 {
         let content = content_of(batch);
         if !self.users.first_asked.contains_key(&content) {
             let said = records(batch).expect("a batch just built");
@@ -72,7 +78,7 @@ impl World {
         content
     }
 
-    pub(super) fn judge_fetch(
+    pub(super) fn report_fetch(
         &mut self,
         life: Life,
         group: GroupId,
@@ -106,7 +112,7 @@ impl World {
     pub(super) fn send_back(&mut self, client: usize, from: NodeId, tag: u64, reply: Option<Response>) {
         let delay = self.users.delay();
         let now = self.heap.now();
-        let at = self.users.arrival(now, client, from, Way::Back, delay);
+        let at = self.users.arrival(now, client, from, Direction::ToClient, delay);
         self.heap.push(at, Step::Response { client, tag, reply: reply.map(Box::new) });
     }
 
@@ -121,7 +127,7 @@ impl World {
             .collect();
         for request in held {
             let Some(pending) = self.users.pending.remove(&request) else { continue };
-            if let (true, Asker::Client { number, tag, .. }) = (told, pending.asker) {
+            if let (true, Requester::Client { number, tag, .. }) = (told, pending.asker) {
                 self.send_back(number, life.node, tag, None);
             }
         }

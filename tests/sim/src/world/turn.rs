@@ -13,11 +13,11 @@ use raftline_shard::types::{Effect, Event, FetchRequest, LogRead};
 use raftline_storage::{Allocation, SimDisk};
 
 use super::port::{Out, Port};
-use super::retaining::Decision;
+use super::retention::TrimProposal;
 use super::{Step, World};
 use crate::facts::{Fact, Life};
 use crate::marks::Mark;
-use crate::node::{SyncInFlight, Unit};
+use crate::node::{ShardRunner, SyncInFlight};
 use crate::trace::{Place, mix};
 
 /// The maximum number of events in a turn. It is small so that many different batchings are tried.
@@ -33,8 +33,8 @@ impl World {
         let Some(unit) = self.nodes.get_mut(&to).and_then(|node| node.unit(life, shard)) else { return };
         unit.inbox.push_back(event);
         let level = unit.inbox.len() as u64;
-        self.judge.fact(&Fact::Filled { life, what: "inbox", level, bound: INBOX_BOUND });
-        self.plan_turn(life, shard);
+        self.judge.fact(&Fact::QueueLevel { life, what: "inbox", level, bound: INBOX_BOUND });
+        self.schedule_turn(life, shard);
     }
 
     /// Returns the index of the shard that owns `group`.
@@ -60,7 +60,7 @@ impl World {
         let taken = unit.inbox.len().min(bound);
         let taken: Vec<Event<Payload>> = unit.inbox.drain(..taken).collect();
         let mut events = Vec::new();
-        self.with_port(life, shard, |Unit { shard, executor, .. }, port, _| {
+        self.with_port(life, shard, |ShardRunner { shard, executor, .. }, port, _| {
             events = executor.admit(clocks.monotonic, taken, |produce| shard.may_append(produce), port);
         });
         let mut touched = BTreeSet::new();
@@ -77,10 +77,10 @@ impl World {
             }
         });
         for (group, described) in last_words {
-            self.last_words(life, shard, group, described);
+            self.report_closed_replica(life, shard, group, described);
         }
         touched.extend(effects.iter().filter_map(group_of_effect));
-        self.report_cuts(life, &effects);
+        self.report_truncations(life, &effects);
         self.report_commits(life, shard, &touched);
         self.perform_touched(life, shard, effects, &touched);
     }
@@ -101,12 +101,12 @@ impl World {
             if self.dies_now(life) {
                 return;
             }
-            let decision = Decision::of(&effect);
+            let decision = TrimProposal::of(&effect);
             self.with_port(life, shard, |unit, port, answers| {
                 unit.executor.perform(&mut vec![effect], port, answers);
             });
             if let Some(decision) = decision {
-                self.show_decision(life, shard, &decision);
+                self.report_trim_proposal(life, shard, &decision);
             }
         }
         if self.dies_now(life) {
@@ -116,7 +116,7 @@ impl World {
         let Some(clocks) = self.nodes.get(&life.node).map(|node| node.clocks(now)) else { return };
         self.with_port(life, shard, |unit, port, answers| unit.executor.end_turn(clocks, port, answers));
         self.report_turn(life, shard, touched);
-        self.plan_next(life, shard);
+        self.schedule_next(life, shard);
     }
 
     /// Calls `act` with a shard's executor and environment, then handles the output.
@@ -124,9 +124,9 @@ impl World {
         &mut self,
         life: Life,
         shard: usize,
-        act: impl FnOnce(&mut Unit, &mut Port<'_>, &mut Vec<Event<Payload>>),
+        act: impl FnOnce(&mut ShardRunner, &mut Port<'_>, &mut Vec<Event<Payload>>),
     ) {
-        let out = self.bounded(life.node, |world| {
+        let out = self.with_descriptor_limit(life.node, |world| {
             let now = world.heap.now();
             let unit = world.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard))?;
             let mut port = Port { from: life.node, now, network: &mut world.network, out: Vec::new() };
@@ -137,11 +137,11 @@ impl World {
             Some(port.out)
         });
         for one in out.into_iter().flatten() {
-            self.came_out(life, shard, one);
+            self.handle_output(life, shard, one);
         }
     }
 
-    fn came_out(&mut self, life: Life, shard: usize, out: Out) {
+    fn handle_output(&mut self, life: Life, shard: usize, out: Out) {
         let id = life.node;
         match out {
             Out::Message(to, message, fate) => self.sent(life, to, message, fate),
@@ -172,23 +172,23 @@ impl World {
                 self.trace(Place::on(id), "image", image.applied.0, || format!("applied {}", image.applied));
                 for group in self.users.learn(&image) {
                     self.views.retain(|(_, other), _| *other != group);
-                    self.rotten.retain(|(other, _)| *other != group);
+                    self.corrupt.retain(|(other, _)| *other != group);
                     self.mark(Mark::TopicDeleted);
                 }
                 for other in (0..self.shards()).filter(|other| *other != shard) {
                     self.deliver(id, other, Event::Image(image.clone()));
                 }
                 if let Some(process) = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut()) {
-                    process.pulse.learn(image.brokers.keys().copied());
+                    process.heartbeat.add_peers(image.brokers.keys().copied());
                 }
                 if id.0 > self.plan.founders {
                     self.mark(Mark::Joined);
                 }
-                if image.coordinators.as_ref().is_some_and(|voters| voters.wanted > 0) {
+                if image.metadata_voters.as_ref().is_some_and(|voters| voters.wanted > 0) {
                     self.mark(Mark::VotersCounted);
                 }
                 self.judge.fact(&Fact::Published { life, image: &image });
-                self.know_image(life, &image);
+                self.on_image(life, &image);
                 self.spawn_clients();
             }
             Out::Leader { group, term, leader, role } => {
@@ -199,7 +199,7 @@ impl World {
                     format!("{role:?} in term {term}, leader {leader}")
                 });
                 self.note_role(life, group, role);
-                self.know_role(life, group, term, role);
+                self.on_role_change(life, group, term, role);
             }
             Out::Alarm(group, alarm) if self.is_of_torn_tail(life, group, &alarm) => {}
             Out::Alarm(group, alarm) => {
@@ -215,7 +215,7 @@ impl World {
                 self.trace(Place::on(id), "sync failed", 0, || reason);
                 self.mark(Mark::SyncFailed);
                 self.with_node(id, |node| node.sync_fails = false);
-                self.die(id, crate::node::Death::Kill);
+                self.die(id, crate::node::CrashKind::Kill);
             }
             Out::Deleted(group) => self.replica_deleted(id, group),
             Out::Repaired(group) => self.replica_repaired(id, group),
@@ -265,14 +265,14 @@ impl World {
             let at = hangs.max(now) + self.sync_span(slow);
             self.heap.push(at, Step::SyncPart { life, shard, round: number, part, early });
             if early {
-                self.run_part(life, shard, number, part, Last::No);
+                self.run_part(life, shard, number, part, CompletesPart::No);
             }
         }
     }
 
     fn sync_span(&mut self, slow: bool) -> Duration {
         let disks = self.plan.disks;
-        let stalls = self.calm_since.is_none() && (slow || self.rng.hit(disks.stall));
+        let stalls = self.faults_ended_at.is_none() && (slow || self.rng.hit(disks.stall));
         self.rng.span(disks.sync_min, if stalls { disks.stall_max } else { disks.sync_max })
     }
 
@@ -288,23 +288,23 @@ impl World {
         if early {
             self.part_done(life, shard, round, Ok(()));
         } else {
-            self.run_part(life, shard, round, part, Last::Yes);
+            self.run_part(life, shard, round, part, CompletesPart::Yes);
         }
     }
 
-    fn run_part(&mut self, life: Life, shard: usize, number: u64, part: usize, counts: Last) {
-        let result = self.bounded(life.node, |world| {
+    fn run_part(&mut self, life: Life, shard: usize, number: u64, part: usize, counts: CompletesPart) {
+        let result = self.with_descriptor_limit(life.node, |world| {
             let unit = world.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard))?;
             let round = unit.round.as_ref().filter(|_| unit.rounds == number)?;
             Some(round.parts[part].run())
         });
         let Some(result) = result else { return };
         match (counts, result) {
-            (Last::No, Ok(())) => {}
-            (Last::No, Err(error)) | (Last::Yes, Err(error)) => {
+            (CompletesPart::No, Ok(())) => {}
+            (CompletesPart::No, Err(error)) | (CompletesPart::Yes, Err(error)) => {
                 self.part_done(life, shard, number, Err(error))
             }
-            (Last::Yes, Ok(())) => self.part_done(life, shard, number, Ok(())),
+            (CompletesPart::Yes, Ok(())) => self.part_done(life, shard, number, Ok(())),
         }
     }
 
@@ -335,9 +335,9 @@ impl World {
             unit.executor.sync_done(round.whole, &result, port, answers);
         });
         for before in starts {
-            self.show_let_go(life, shard, before);
+            self.report_trim(life, shard, before);
         }
-        self.plan_turn(life, shard);
+        self.schedule_turn(life, shard);
     }
 
     pub(super) fn allocate(
@@ -351,7 +351,7 @@ impl World {
         self.with_port(life, shard, |unit, port, _| {
             unit.executor.allocated(group, allocation, result, port);
         });
-        self.plan_turn(life, shard);
+        self.schedule_turn(life, shard);
     }
 
     /// Renames or removes files, and notifies the shard.
@@ -364,7 +364,7 @@ impl World {
             return;
         }
         self.with_port(life, shard, |unit, port, answers| unit.executor.files_done(done, port, answers));
-        self.plan_turn(life, shard);
+        self.schedule_turn(life, shard);
     }
 
     pub(super) fn free(&self, life: Life, trash: Trash<SimDisk>) {
@@ -374,7 +374,7 @@ impl World {
     }
 
     /// Performs a background read on the files' current contents, and notifies the shard.
-    pub(super) fn read_elsewhere(&mut self, life: Life, shard: usize, job: ReadJob<SimDisk>) {
+    pub(super) fn read_in_background(&mut self, life: Life, shard: usize, job: ReadJob<SimDisk>) {
         let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) else { return };
         if node.paused_until > self.heap.now() {
             self.heap.push(node.paused_until, Step::Read { life, shard, job });
@@ -389,21 +389,21 @@ impl World {
         if has_replicated {
             self.mark(Mark::ReplicatedCold);
         }
-        self.plan_turn(life, shard);
+        self.schedule_turn(life, shard);
     }
 
-    pub(super) fn woken(&mut self, life: Life, shard: usize, at: Monotonic) {
+    pub(super) fn on_wake(&mut self, life: Life, shard: usize, at: Monotonic) {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
         };
         if unit.wake_at == Some(at) {
             unit.wake_at = None;
-            self.plan_turn(life, shard);
+            self.schedule_turn(life, shard);
         }
     }
 
     /// Schedules a turn within 80 µs, unless one is already scheduled.
-    pub(super) fn plan_turn(&mut self, life: Life, shard: usize) {
+    pub(super) fn schedule_turn(&mut self, life: Life, shard: usize) {
         let at = self.heap.now() + self.rng.span(Duration::from_micros(1), Duration::from_micros(80));
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
@@ -415,7 +415,7 @@ impl World {
     }
 
     /// Schedules a wake-up for the shard's next deadline, and another turn if events are waiting.
-    fn plan_next(&mut self, life: Life, shard: usize) {
+    fn schedule_next(&mut self, life: Life, shard: usize) {
         let Some(node) = self.nodes.get_mut(&life.node) else { return };
         let Some(unit) = node.unit(life, shard) else { return };
         let busy = !unit.answers.is_empty() || !unit.inbox.is_empty();
@@ -429,7 +429,7 @@ impl World {
             self.heap.push(at, Step::Wake(life, shard, at));
         }
         if busy {
-            self.plan_turn(life, shard);
+            self.schedule_turn(life, shard);
         }
     }
 
@@ -440,7 +440,7 @@ impl World {
 
 /// Whether running a part of a sync round also completes it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Last {
+enum CompletesPart {
     Yes,
     No,
 }

@@ -4,7 +4,7 @@ use raftline_client::descriptions::{
 };
 
 /// Builds a healthy cluster of three nodes and three partitions. Each node has all replicas and leads one partition.
-fn healthy() -> Sight {
+fn healthy() -> ClusterSnapshot {
     let partition = |partition: u32| {
         PartitionInfo::default()
             .partition(partition)
@@ -39,10 +39,10 @@ fn healthy() -> Sight {
                     .collect(),
             )
     };
-    Sight { metadata, nodes: (1..=3).map(|node| (node, Ok(status(node)))).collect() }
+    ClusterSnapshot { metadata, nodes: (1..=3).map(|node| (node, Ok(status(node)))).collect() }
 }
 
-fn of(change: impl FnOnce(&mut Sight, &mut NodeStatus)) -> Health {
+fn of(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus)) -> Health {
     let mut sight = healthy();
     let mut status = sight.nodes[&1].clone().expect("up");
     change(&mut sight, &mut status);
@@ -52,7 +52,7 @@ fn of(change: impl FnOnce(&mut Sight, &mut NodeStatus)) -> Health {
     Health::of(&sight)
 }
 
-fn check(change: impl FnOnce(&mut Sight, &mut NodeStatus), named: &str) {
+fn check(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus), named: &str) {
     let problems = of(change).problems;
     assert!(problems.len() == 1 && problems[0].contains(named), "{problems:?} should name `{named}`");
 }
@@ -61,7 +61,7 @@ fn check(change: impl FnOnce(&mut Sight, &mut NodeStatus), named: &str) {
 fn metadata_voters_count_once_the_change_is_committed() {
     let change = |voters: &[u32], before: &[u32]| {
         let (voters, voters_before) = (voters.to_vec(), before.to_vec());
-        move |sight: &mut Sight, status: &mut NodeStatus| {
+        move |sight: &mut ClusterSnapshot, status: &mut NodeStatus| {
             let wanted = |node| BrokerInfo::default().node(node).voter(true);
             sight.metadata.brokers = (1..=3).map(wanted).collect();
             status.replicas.push(ReplicaStatus::default().voters(voters).voters_before(voters_before));
@@ -86,7 +86,7 @@ fn every_kind_of_problem_is_reported() {
     check(|sight, _| sight.metadata.cluster_id.clear(), "not formed");
     check(|sight, _| sight.metadata.coordinator_node = None, "the metadata group has no leader");
     check(|sight, _| sight.metadata.topics[0].partitions[0].leader_node = None, "t/0 has no leader");
-    let leaderless = |sight: &mut Sight, _: &mut NodeStatus| {
+    let leaderless = |sight: &mut ClusterSnapshot, _: &mut NodeStatus| {
         for partition in &mut sight.metadata.topics[0].partitions {
             partition.leader_node = None;
         }

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use raftline_proto::time::Monotonic;
 
 /// A classic member converted for a KIP-848 group, with the partitions that it owns.
-pub(in crate::consumer_groups) struct Migrating {
+pub(in crate::consumer_groups) struct MigratedMember {
     pub member_id: String,
     pub value: ConsumerMemberValue,
     pub assigned: Assignment,
@@ -21,7 +21,7 @@ pub(in crate::consumer_groups) struct Migrating {
 impl ClassicGroup {
     /// Converts the members for a KIP-848 group. Returns `None` if they are not consumers with valid subscriptions, or
     /// are too large for one record batch.
-    pub fn migrating(&self) -> Option<Vec<Migrating>> {
+    pub fn to_migrated(&self) -> Option<Vec<MigratedMember>> {
         if self.protocol_type() != super::view::CONSUMER {
             return None;
         }
@@ -31,7 +31,7 @@ impl ClassicGroup {
         if bytes > GROUP_BYTES_MAX {
             return None;
         }
-        self.members.iter().map(|(id, member)| member.migrating(id)).collect()
+        self.members.iter().map(|(id, member)| member.to_migrated(id)).collect()
     }
 
     pub const fn generation(&self) -> i32 {
@@ -66,7 +66,7 @@ impl ClassicGroup {
 }
 
 impl Member {
-    fn migrating(&self, id: &str) -> Option<Migrating> {
+    fn to_migrated(&self, id: &str) -> Option<MigratedMember> {
         let subscription = Subscription::read(&self.protocols.first()?.metadata)?;
         if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
             return None;
@@ -92,6 +92,6 @@ impl Member {
                 protocols: self.protocols.clone(),
             }),
         };
-        Some(Migrating { member_id: String::from(id), value, assigned })
+        Some(MigratedMember { member_id: String::from(id), value, assigned })
     }
 }

@@ -1,11 +1,11 @@
 //! JoinGroup for classic groups: admits new, returning and static members.
 
-use super::{ClassicGroup, ClassicState, Joining, Member, member_bytes};
+use super::{ClassicGroup, ClassicState, JoinPhase, Member, member_bytes};
 use crate::consumer_groups::limits::{
     GROUP_BYTES_MAX, MEMBERS_MAX, NEW_MEMBER_JOIN_TIMEOUT, PENDING_MEMBERS_MAX, REBALANCE_TIMEOUT_MAX,
 };
-use crate::consumer_groups::log::{After, Turn};
 use crate::consumer_groups::names::member_id;
+use crate::consumer_groups::pending_log::{CallContext, CommitAction};
 use crate::consumer_groups::types::{GroupError, GroupResponse, JoinGroup, Joined, MemberIdRule};
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -17,7 +17,7 @@ use raftline_shard::types::RequestId;
 impl ClassicGroup {
     /// Handles JoinGroup. The response is sent when the next generation starts, or immediately if no rebalance is
     /// needed.
-    pub fn join(&mut self, join: JoinGroup, request: RequestId, turn: &mut Turn<'_>) {
+    pub fn join(&mut self, join: JoinGroup, request: RequestId, turn: &mut CallContext<'_>) {
         if let Err(error) = self.check_join(&join, turn) {
             turn.refuse(request, error);
             return;
@@ -32,7 +32,7 @@ impl ClassicGroup {
         }
     }
 
-    fn check_join(&self, join: &JoinGroup, turn: &Turn<'_>) -> Result<(), GroupError> {
+    fn check_join(&self, join: &JoinGroup, turn: &CallContext<'_>) -> Result<(), GroupError> {
         if !self.supports(join) {
             return Err(GroupError::InconsistentGroupProtocol);
         }
@@ -56,7 +56,7 @@ impl ClassicGroup {
     }
 
     /// Handles a JoinGroup that has no member id.
-    fn join_new(&mut self, join: JoinGroup, request: RequestId, turn: &mut Turn<'_>) {
+    fn join_new(&mut self, join: JoinGroup, request: RequestId, turn: &mut CallContext<'_>) {
         let prefix = join.instance_id.as_ref().unwrap_or(&join.client_id);
         let id = member_id(prefix, join.fresh_id);
         match &join.instance_id {
@@ -77,7 +77,7 @@ impl ClassicGroup {
     }
 
     /// Handles a JoinGroup from an existing member.
-    fn join_known(&mut self, join: JoinGroup, request: RequestId, turn: &mut Turn<'_>) {
+    fn join_known(&mut self, join: JoinGroup, request: RequestId, turn: &mut CallContext<'_>) {
         let id = join.member_id.clone();
         let Some(member) = self.members.get_mut(&id) else {
             turn.refuse(request, GroupError::UnknownMemberId);
@@ -88,14 +88,14 @@ impl ClassicGroup {
         match self.state {
             // The member lost the response and retried, so the generation is unchanged.
             ClassicState::CompletingRebalance(_) if same => {
-                let joined = self.joined(&id);
-                self.alive(&id, turn);
+                let joined = self.join_response(&id);
+                self.renew_session(&id, turn);
                 turn.respond(request, Ok(GroupResponse::Joined(joined)));
             }
             // An unchanged follower needs no rebalance. The leader rejoins to request a new assignment.
             ClassicState::Stable if same && !is_leader => {
-                let joined = Joined { members: Vec::new(), ..self.joined(&id) };
-                self.alive(&id, turn);
+                let joined = Joined { members: Vec::new(), ..self.join_response(&id) };
+                self.renew_session(&id, turn);
                 turn.respond(request, Ok(GroupResponse::Joined(joined)));
             }
             ClassicState::PreparingRebalance(_)
@@ -109,7 +109,7 @@ impl ClassicGroup {
         }
     }
 
-    fn add_member(&mut self, id: String, join: JoinGroup, request: RequestId, turn: &mut Turn<'_>) {
+    fn add_member(&mut self, id: String, join: JoinGroup, request: RequestId, turn: &mut CallContext<'_>) {
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type.clone());
         }
@@ -134,7 +134,7 @@ impl ClassicGroup {
         member.update(join);
         member.wait_for_join(request, turn);
         self.members.insert(id, member);
-        if let ClassicState::PreparingRebalance(Joining { initial: Some(initial), .. }) = &mut self.state {
+        if let ClassicState::PreparingRebalance(JoinPhase { initial: Some(initial), .. }) = &mut self.state {
             initial.member_added = true;
         }
         self.rebalance(turn);
@@ -148,7 +148,7 @@ impl ClassicGroup {
         id: String,
         join: JoinGroup,
         request: RequestId,
-        turn: &mut Turn<'_>,
+        turn: &mut CallContext<'_>,
     ) {
         let Some(mut member) = self.members.remove(old_id) else { return };
         for waiting in [member.joining.take(), member.syncing.take()].into_iter().flatten() {
@@ -164,12 +164,12 @@ impl ClassicGroup {
         }
         let can_skip_assignment = join.can_skip_assignment;
         member.update(join);
-        member.alive(turn.now.monotonic);
+        member.renew_session(turn.now.monotonic);
         self.members.insert(id.clone(), member);
         if self.state == ClassicState::Stable && self.protocol == self.select_protocol() {
             // No rebalance is needed: the member keeps its previous assignment.
             turn.append(vec![self.record()]);
-            let mut joined = self.joined(&id);
+            let mut joined = self.join_response(&id);
             if can_skip_assignment {
                 joined.skip_assignment = is_leader;
             } else {
@@ -177,7 +177,7 @@ impl ClassicGroup {
                 joined.members = Vec::new();
                 joined.leader = old_leader.unwrap_or_default();
             }
-            turn.after_commit(After::Respond {
+            turn.after_commit(CommitAction::Respond {
                 request,
                 group: self.id.clone(),
                 response: GroupResponse::Joined(joined),
@@ -191,7 +191,7 @@ impl ClassicGroup {
     }
 
     /// Builds a member's JoinGroup response. Only the leader's response lists the members.
-    pub(super) fn joined(&self, id: &str) -> Joined {
+    pub(super) fn join_response(&self, id: &str) -> Joined {
         let leads = self.leader.as_deref() == Some(id);
         Joined {
             generation: self.generation,
@@ -218,9 +218,9 @@ impl ClassicGroup {
                 .any(|protocol| self.members.values().all(|member| offers(&protocol.name, member)))
     }
 
-    fn alive(&mut self, id: &str, turn: &Turn<'_>) {
+    fn renew_session(&mut self, id: &str, turn: &CallContext<'_>) {
         if let Some(member) = self.members.get_mut(id) {
-            member.alive(turn.now.monotonic);
+            member.renew_session(turn.now.monotonic);
         }
     }
 }
@@ -235,7 +235,7 @@ impl Member {
         self.protocols = join.protocols;
     }
 
-    fn wait_for_join(&mut self, request: RequestId, turn: &mut Turn<'_>) {
+    fn wait_for_join(&mut self, request: RequestId, turn: &mut CallContext<'_>) {
         let superseded = [self.joining.replace(request), self.syncing.take()];
         for earlier in superseded.into_iter().flatten() {
             turn.refuse(earlier, GroupError::RebalanceInProgress);

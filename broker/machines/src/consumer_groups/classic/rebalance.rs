@@ -1,7 +1,7 @@
 //! Rebalances of classic groups, from the join phase to the next generation, and the groups' timeouts.
 
-use super::{Assigning, ClassicGroup, ClassicState, InitialDelay, Joining, Member};
-use crate::consumer_groups::log::Turn;
+use super::{AssignmentProgress, ClassicGroup, ClassicState, InitialDelay, JoinPhase, Member};
+use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::types::{GroupError, GroupResponse, JoinedMember};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -13,7 +13,7 @@ use raftline_proto::time::Monotonic;
 
 impl ClassicGroup {
     /// Handles expired pending ids, sessions, and join and sync deadlines.
-    pub fn tick(&mut self, turn: &mut Turn<'_>) {
+    pub fn tick(&mut self, turn: &mut CallContext<'_>) {
         let now = turn.now.monotonic;
         let pending = self.pending.len();
         self.pending.retain(|_, deadline| *deadline > now);
@@ -34,21 +34,21 @@ impl ClassicGroup {
     }
 
     /// Starts or advances a rebalance, in which all members must rejoin.
-    pub fn rebalance(&mut self, turn: &mut Turn<'_>) {
+    pub fn rebalance(&mut self, turn: &mut CallContext<'_>) {
         match self.state {
             ClassicState::PreparingRebalance(_) => self.maybe_complete_join(turn),
             ClassicState::Empty => self.prepare_first(turn),
             ClassicState::CompletingRebalance(_) | ClassicState::Stable => {
                 self.refuse_syncs(&GroupError::RebalanceInProgress, turn);
                 let deadline = turn.now.monotonic + self.rebalance_timeout();
-                self.state = ClassicState::PreparingRebalance(Joining { deadline, initial: None });
+                self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial: None });
                 self.maybe_complete_join(turn);
             }
         }
     }
 
     /// Removes the matching members, and rebalances if there were any.
-    pub(super) fn remove_where(&mut self, remove: impl Fn(&Member) -> bool, turn: &mut Turn<'_>) {
+    pub(super) fn remove_where(&mut self, remove: impl Fn(&Member) -> bool, turn: &mut CallContext<'_>) {
         let gone = self.members.iter().filter(|(_, member)| remove(member)).map(|(id, _)| id.clone());
         let gone: Vec<String> = gone.collect();
         for id in &gone {
@@ -60,7 +60,7 @@ impl ClassicGroup {
     }
 
     /// Removes a member and fails its waiting requests, without starting a rebalance.
-    pub(super) fn remove(&mut self, id: &str, turn: &mut Turn<'_>) {
+    pub(super) fn remove(&mut self, id: &str, turn: &mut CallContext<'_>) {
         let Some(mut member) = self.members.remove(id) else { return };
         for waiting in [member.joining.take(), member.syncing.take()].into_iter().flatten() {
             turn.refuse(waiting, GroupError::UnknownMemberId);
@@ -74,21 +74,21 @@ impl ClassicGroup {
     }
 
     /// Starts the next generation if all members have rejoined and no initial delay is running.
-    pub(super) fn maybe_complete_join(&mut self, turn: &mut Turn<'_>) {
-        let ClassicState::PreparingRebalance(Joining { initial: None, .. }) = self.state else { return };
+    pub(super) fn maybe_complete_join(&mut self, turn: &mut CallContext<'_>) {
+        let ClassicState::PreparingRebalance(JoinPhase { initial: None, .. }) = self.state else { return };
         if self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some()) {
             self.complete_join(turn);
         }
     }
 
     /// Fails the waiting SyncGroup requests, and restarts the sessions of their members.
-    pub(super) fn refuse_syncs(&mut self, error: &GroupError, turn: &mut Turn<'_>) {
+    pub(super) fn refuse_syncs(&mut self, error: &GroupError, turn: &mut CallContext<'_>) {
         self.sync_deadline = None;
         for member in self.members.values_mut() {
             member.owes_sync = false;
             if let Some(request) = member.syncing.take() {
                 turn.refuse(request, error.clone());
-                member.alive(turn.now.monotonic);
+                member.renew_session(turn.now.monotonic);
             }
         }
     }
@@ -121,36 +121,36 @@ impl ClassicGroup {
     }
 
     /// Starts the first rebalance of an empty group, with an initial delay in which more members can join.
-    fn prepare_first(&mut self, turn: &mut Turn<'_>) {
+    fn prepare_first(&mut self, turn: &mut CallContext<'_>) {
         let delay = turn.config.initial_rebalance_delay;
         if delay.is_zero() {
             let deadline = turn.now.monotonic;
-            self.state = ClassicState::PreparingRebalance(Joining { deadline, initial: None });
+            self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial: None });
             self.complete_join(turn);
             return;
         }
         let remaining = self.rebalance_timeout().saturating_sub(delay);
         let initial = Some(InitialDelay { remaining, member_added: false });
         let deadline = turn.now.monotonic + delay;
-        self.state = ClassicState::PreparingRebalance(Joining { deadline, initial });
+        self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial });
     }
 
     /// Ends the join phase, or extends the initial delay if members are still arriving.
-    fn join_deadline(&mut self, joining: Joining, turn: &mut Turn<'_>) {
+    fn join_deadline(&mut self, joining: JoinPhase, turn: &mut CallContext<'_>) {
         match joining.initial {
             Some(InitialDelay { remaining, member_added: true }) if !remaining.is_zero() => {
                 let delay = turn.config.initial_rebalance_delay.min(remaining);
                 let remaining = remaining.saturating_sub(delay);
                 let initial = Some(InitialDelay { remaining, member_added: false });
                 let deadline = turn.now.monotonic + delay;
-                self.state = ClassicState::PreparingRebalance(Joining { deadline, initial });
+                self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial });
             }
             Some(_) | None => self.complete_join(turn),
         }
     }
 
     /// Starts the next generation. It consists of the members that rejoined and all static members.
-    fn complete_join(&mut self, turn: &mut Turn<'_>) {
+    fn complete_join(&mut self, turn: &mut CallContext<'_>) {
         let gone = |member: &Member| member.joining.is_none() && member.instance_id.is_none();
         let gone: Vec<String> =
             self.members.iter().filter(|(_, member)| gone(member)).map(|(id, _)| id.clone()).collect();
@@ -160,7 +160,7 @@ impl ClassicGroup {
         if !self.members.is_empty() && !self.elect_leader() {
             // Only static members remain, and none has rejoined. Wait until one does or their sessions expire.
             let deadline = turn.now.monotonic + self.rebalance_timeout().max(SILENT_WAIT_MIN);
-            self.state = ClassicState::PreparingRebalance(Joining { deadline, initial: None });
+            self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial: None });
             return;
         }
         // The generation wraps around to 1. No member from the previous cycle can remain.
@@ -175,22 +175,22 @@ impl ClassicGroup {
             turn.append(vec![self.record()]);
             return;
         }
-        self.state = ClassicState::CompletingRebalance(Assigning::Awaited);
+        self.state = ClassicState::CompletingRebalance(AssignmentProgress::Awaited);
         self.sync_deadline = Some(turn.now.monotonic + self.rebalance_timeout());
         self.answer_joins(turn.now.monotonic, turn);
     }
 
-    fn answer_joins(&mut self, now: Monotonic, turn: &mut Turn<'_>) {
+    fn answer_joins(&mut self, now: Monotonic, turn: &mut CallContext<'_>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
-            let joined = self.joined(&id);
+            let joined = self.join_response(&id);
             let Some(member) = self.members.get_mut(&id) else { continue };
             member.is_new = false;
             member.owes_sync = true;
             // The previous generation's assignment does not carry over.
             member.assignment = Vec::new();
             if let Some(request) = member.joining.take() {
-                member.alive(now);
+                member.renew_session(now);
                 turn.respond(request, Ok(GroupResponse::Joined(joined)));
             }
         }

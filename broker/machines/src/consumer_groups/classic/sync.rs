@@ -1,8 +1,8 @@
 //! SyncGroup, Heartbeat and LeaveGroup for classic groups.
 
-use super::{Assigning, ClassicGroup, ClassicState};
+use super::{AssignmentProgress, ClassicGroup, ClassicState};
 use crate::consumer_groups::limits::GROUP_BYTES_MAX;
-use crate::consumer_groups::log::{After, Turn};
+use crate::consumer_groups::pending_log::{CallContext, CommitAction};
 use crate::consumer_groups::types::{
     GroupError, GroupResponse, Heartbeat, LeaveGroup, LeavingMember, LeftMember, SyncGroup, Synced,
 };
@@ -14,7 +14,7 @@ use raftline_shard::types::RequestId;
 
 impl ClassicGroup {
     /// Handles SyncGroup. The leader's request carries the assignments of all members.
-    pub fn sync(&mut self, sync: SyncGroup, request: RequestId, turn: &mut Turn<'_>) {
+    pub fn sync(&mut self, sync: SyncGroup, request: RequestId, turn: &mut CallContext<'_>) {
         if let Err(error) = self.check_sync(&sync) {
             turn.refuse(request, error);
             return;
@@ -32,15 +32,15 @@ impl ClassicGroup {
                 if let Some(earlier) = member.syncing.replace(request) {
                     turn.refuse(earlier, GroupError::RebalanceInProgress);
                 }
-                if assigning == Assigning::Awaited && self.leader.as_ref() == Some(&sync.member_id) {
+                if assigning == AssignmentProgress::Awaited && self.leader.as_ref() == Some(&sync.member_id) {
                     self.assign(sync.assignments, turn);
                 }
             }
             ClassicState::Stable => {
                 member.owes_sync = false;
-                member.alive(turn.now.monotonic);
+                member.renew_session(turn.now.monotonic);
                 let assignment = member.assignment.clone();
-                let synced = self.synced_with(assignment);
+                let synced = self.sync_response(assignment);
                 turn.respond(request, Ok(synced));
             }
         }
@@ -48,9 +48,9 @@ impl ClassicGroup {
     }
 
     /// Marks the group stable after its assignment is committed, and answers the waiting SyncGroup requests.
-    pub fn synced(&mut self, generation: i32, turn: &mut Turn<'_>) {
+    pub fn complete_sync(&mut self, generation: i32, turn: &mut CallContext<'_>) {
         if generation != self.generation
-            || self.state != ClassicState::CompletingRebalance(Assigning::Storing)
+            || self.state != ClassicState::CompletingRebalance(AssignmentProgress::Storing)
         {
             return;
         }
@@ -59,9 +59,9 @@ impl ClassicGroup {
         for id in ids {
             let Some(member) = self.members.get_mut(&id) else { continue };
             let Some(request) = member.syncing.take() else { continue };
-            member.alive(turn.now.monotonic);
+            member.renew_session(turn.now.monotonic);
             let assignment = member.assignment.clone();
-            let synced = self.synced_with(assignment);
+            let synced = self.sync_response(assignment);
             turn.respond(request, Ok(synced));
         }
         self.maybe_all_synced();
@@ -69,9 +69,9 @@ impl ClassicGroup {
 
     /// Handles an assignment that was rejected or timed out. It may still commit, so the group moves to a new
     /// generation.
-    pub fn sync_failed(&mut self, generation: i32, turn: &mut Turn<'_>) {
+    pub fn sync_failed(&mut self, generation: i32, turn: &mut CallContext<'_>) {
         if generation == self.generation
-            && self.state == ClassicState::CompletingRebalance(Assigning::Storing)
+            && self.state == ClassicState::CompletingRebalance(AssignmentProgress::Storing)
         {
             self.refuse_syncs(&GroupError::CoordinatorNotAvailable, turn);
             self.rebalance(turn);
@@ -82,13 +82,13 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// Fails if the member is unknown or fenced, has another generation, or must rejoin.
-    pub fn heartbeat(&mut self, heartbeat: &Heartbeat, turn: &Turn<'_>) -> Result<(), GroupError> {
+    pub fn heartbeat(&mut self, heartbeat: &Heartbeat, turn: &CallContext<'_>) -> Result<(), GroupError> {
         self.check_member(&heartbeat.member_id, heartbeat.instance_id.as_ref())?;
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
         if let Some(member) = self.members.get_mut(&heartbeat.member_id) {
-            member.alive(turn.now.monotonic);
+            member.renew_session(turn.now.monotonic);
         }
         match self.state {
             ClassicState::Empty => Err(GroupError::UnknownMemberId),
@@ -98,7 +98,7 @@ impl ClassicGroup {
     }
 
     /// Handles LeaveGroup. If the group becomes empty, the response waits for the commit of its record.
-    pub fn leave(&mut self, leave: LeaveGroup, request: RequestId, turn: &mut Turn<'_>) {
+    pub fn leave(&mut self, leave: LeaveGroup, request: RequestId, turn: &mut CallContext<'_>) {
         let mut left = Vec::with_capacity(leave.members.len());
         let members = self.members.len();
         for leaving in leave.members {
@@ -119,7 +119,7 @@ impl ClassicGroup {
         }
     }
 
-    fn leave_one(&mut self, leaving: &LeavingMember, turn: &mut Turn<'_>) -> Result<(), GroupError> {
+    fn leave_one(&mut self, leaving: &LeavingMember, turn: &mut CallContext<'_>) -> Result<(), GroupError> {
         if leaving.instance_id.is_none() && self.pending.remove(&leaving.member_id).is_some() {
             return Ok(());
         }
@@ -149,7 +149,7 @@ impl ClassicGroup {
     }
 
     /// Stores and appends the leader's assignment. Members that it omits get an empty assignment.
-    fn assign(&mut self, assignments: Vec<(String, Vec<u8>)>, turn: &mut Turn<'_>) {
+    fn assign(&mut self, assignments: Vec<(String, Vec<u8>)>, turn: &mut CallContext<'_>) {
         let mut assignments: BTreeMap<String, Vec<u8>> = assignments.into_iter().collect();
         let bytes: usize = assignments.values().map(Vec::len).sum();
         if bytes > GROUP_BYTES_MAX {
@@ -160,14 +160,14 @@ impl ClassicGroup {
         for (id, member) in &mut self.members {
             member.assignment = assignments.remove(id).unwrap_or_default();
         }
-        self.state = ClassicState::CompletingRebalance(Assigning::Storing);
+        self.state = ClassicState::CompletingRebalance(AssignmentProgress::Storing);
         self.state_timestamp = turn.now.wall;
         self.recorded = true;
         turn.append(vec![self.record()]);
-        turn.after_commit(After::Synced { group: self.id.clone(), generation: self.generation });
+        turn.after_commit(CommitAction::Synced { group: self.id.clone(), generation: self.generation });
     }
 
-    fn synced_with(&self, assignment: Vec<u8>) -> GroupResponse {
+    fn sync_response(&self, assignment: Vec<u8>) -> GroupResponse {
         GroupResponse::Synced(Synced {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             protocol: self.protocol.clone().unwrap_or_default(),

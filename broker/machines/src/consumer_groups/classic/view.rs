@@ -1,7 +1,7 @@
 //! Descriptions of a classic group, and the membership checks for offset requests.
 
 use super::{ClassicGroup, ClassicState, Member};
-use crate::consumer_groups::log::Turn;
+use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::subscription::topics_of;
 use crate::consumer_groups::types::{ClassicDescription, ClassicMemberDescription, GroupError, OffsetCommit};
 use alloc::borrow::ToOwned;
@@ -45,7 +45,7 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// Fails if the member is unknown or fenced, has another generation, or is waiting for its assignment.
-    pub fn check_commit(&mut self, commit: &OffsetCommit, turn: &Turn<'_>) -> Result<(), GroupError> {
+    pub fn check_commit(&mut self, commit: &OffsetCommit, turn: &CallContext<'_>) -> Result<(), GroupError> {
         if commit.generation < 0 && self.state == ClassicState::Empty {
             return Ok(());
         }
@@ -61,7 +61,7 @@ impl ClassicGroup {
             ClassicState::Empty | ClassicState::PreparingRebalance(_) | ClassicState::Stable => {}
         }
         if let Some(member) = self.members.get_mut(&commit.member_id) {
-            member.alive(turn.now.monotonic);
+            member.renew_session(turn.now.monotonic);
         }
         Ok(())
     }

@@ -21,7 +21,7 @@
 //! 2. The group is deleted with a tombstone in Kafka's format, which compaction eventually removes.
 //! 3. The next leader loads the legacy record, and the group reappears.
 //!
-//! [`moved`] prevents this by writing a tombstone for the legacy key and the new record in one batch.
+//! [`rewrite_batches`] prevents this by writing a tombstone for the legacy key and the new record in one batch.
 
 mod read;
 #[cfg(test)]
@@ -68,7 +68,7 @@ pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, Reco
 /// Builds the batches that rewrite in Kafka's format those committed `records` whose legacy keys are in `earlier`. Each
 /// batch is small enough for any log, and leaves the state unchanged.
 #[must_use]
-pub fn moved(
+pub fn rewrite_batches(
     records: impl Iterator<Item = GroupRecord>,
     earlier: &BTreeSet<Vec<u8>>,
     topic_id: TopicIds<'_>,

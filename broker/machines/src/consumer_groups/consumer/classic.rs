@@ -6,10 +6,10 @@
 //! follower.
 
 use super::{ConsumerGroup, Session};
-use crate::consumer_groups::expressions::Catalog;
+use crate::consumer_groups::expression_cache::Catalog;
 use crate::consumer_groups::limits::{MEMBERS_MAX, SUBSCRIBED_TOPICS_MAX};
-use crate::consumer_groups::log::Turn;
 use crate::consumer_groups::names::member_id;
+use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{
     ClassicSupport, ConsumerMemberValue, CurrentValue, GroupRecord, MemberState,
 };
@@ -33,7 +33,7 @@ impl ConsumerGroup {
         join: JoinGroup,
         request: RequestId,
         catalog: &mut Catalog<'_>,
-        turn: &mut Turn<'_>,
+        turn: &mut CallContext<'_>,
     ) {
         let (subscription, id) = match self.admit_classic(&join, turn) {
             Ok(admitted) => admitted,
@@ -72,7 +72,7 @@ impl ConsumerGroup {
             self.plan(GroupRecord::ConsumerMember { group, member_id, value: Some(after) }, &mut plan);
         }
         if matters || resolves {
-            self.move_epoch(catalog, turn.now.wall, &mut plan);
+            self.bump_epoch(catalog, turn.now.wall, &mut plan);
         }
         if self.group_value().epoch > self.target_epoch() {
             self.make_target(catalog, &mut plan);
@@ -98,7 +98,7 @@ impl ConsumerGroup {
     }
 
     /// Handles SyncGroup, which returns the member's current assignment.
-    pub fn sync_classic(&mut self, sync: &SyncGroup, request: RequestId, turn: &mut Turn<'_>) {
+    pub fn sync_classic(&mut self, sync: &SyncGroup, request: RequestId, turn: &mut CallContext<'_>) {
         let synced = self.synced(sync, turn);
         match synced {
             Ok(synced) => turn.respond_committed(request, &self.id, GroupResponse::Synced(synced)),
@@ -106,7 +106,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn synced(&mut self, sync: &SyncGroup, turn: &Turn<'_>) -> Result<Synced, GroupError> {
+    fn synced(&mut self, sync: &SyncGroup, turn: &CallContext<'_>) -> Result<Synced, GroupError> {
         let (classic, current) = self.classic_member(&sync.member_id, sync.instance_id.as_ref())?;
         let offers = |name: &String| classic.protocols.iter().any(|protocol| protocol.name == *name);
         let is_other_type = sync.protocol_type.as_ref().is_some_and(|asked| asked != CONSUMER);
@@ -119,7 +119,7 @@ impl ConsumerGroup {
         // A member that must revoke partitions is not sent back to rejoin: this response tells it which ones to keep.
         let is_behind = current.member_epoch < self.group_value().epoch;
         if is_behind && current.state != MemberState::UnrevokedPartitions {
-            self.call_to_rejoin(&sync.member_id, turn.now.monotonic);
+            self.start_rejoin_timeout(&sync.member_id, turn.now.monotonic);
             return Err(GroupError::RebalanceInProgress);
         }
         let first = classic.protocols.first();
@@ -140,7 +140,11 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// `REBALANCE_IN_PROGRESS` if the member must rejoin. Also fails if it is unknown, fenced or in another generation.
-    pub fn heartbeat_classic(&mut self, heartbeat: &Heartbeat, turn: &Turn<'_>) -> Result<(), GroupError> {
+    pub fn heartbeat_classic(
+        &mut self,
+        heartbeat: &Heartbeat,
+        turn: &CallContext<'_>,
+    ) -> Result<(), GroupError> {
         let (_, current) = self.classic_member(&heartbeat.member_id, heartbeat.instance_id.as_ref())?;
         if heartbeat.generation != current.member_epoch {
             return Err(GroupError::IllegalGeneration);
@@ -148,12 +152,12 @@ impl ConsumerGroup {
         let has_to_rejoin = match current.state {
             _ if current.member_epoch < self.group_value().epoch => true,
             MemberState::UnrevokedPartitions => true,
-            MemberState::UnreleasedPartitions => self.gets_more(&heartbeat.member_id, &current),
+            MemberState::UnreleasedPartitions => self.has_released_partitions(&heartbeat.member_id, &current),
             MemberState::Stable => false,
         };
         self.keep_alive(&heartbeat.member_id, turn.now.monotonic);
         if has_to_rejoin {
-            self.call_to_rejoin(&heartbeat.member_id, turn.now.monotonic);
+            self.start_rejoin_timeout(&heartbeat.member_id, turn.now.monotonic);
             return Err(GroupError::RebalanceInProgress);
         }
         Ok(())
@@ -166,7 +170,7 @@ impl ConsumerGroup {
         leave: LeaveGroup,
         request: RequestId,
         catalog: &mut Catalog<'_>,
-        turn: &mut Turn<'_>,
+        turn: &mut CallContext<'_>,
     ) {
         let (mut gone, mut left) = (Vec::new(), Vec::with_capacity(leave.members.len()));
         for leaving in leave.members {
@@ -198,7 +202,11 @@ impl ConsumerGroup {
     }
 
     /// Validates a JoinGroup, and returns the member's subscription and member id.
-    fn admit_classic(&self, join: &JoinGroup, turn: &Turn<'_>) -> Result<(Subscription, String), GroupError> {
+    fn admit_classic(
+        &self,
+        join: &JoinGroup,
+        turn: &CallContext<'_>,
+    ) -> Result<(Subscription, String), GroupError> {
         let subscription = join.protocols.first().and_then(|protocol| Subscription::read(&protocol.metadata));
         let Some(subscription) = subscription.filter(|_| join.protocol_type == CONSUMER) else {
             return Err(GroupError::InconsistentGroupProtocol);
@@ -251,7 +259,7 @@ impl ConsumerGroup {
     }
 
     /// Returns whether other members have released a partition that this member is waiting for.
-    fn gets_more(&self, id: &str, current: &CurrentValue) -> bool {
+    fn has_released_partitions(&self, id: &str, current: &CurrentValue) -> bool {
         let others = self.state.currents.iter().filter(|(other, _)| **other != id);
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
         let has = |assignment: &crate::consumer_groups::record::Assignment, topic: &str, partition: i32| {
@@ -280,7 +288,7 @@ impl ConsumerGroup {
     }
 
     /// Starts the rebalance timeout within which the member must rejoin, unless it is already running.
-    fn call_to_rejoin(&mut self, id: &str, now: Monotonic) {
+    fn start_rejoin_timeout(&mut self, id: &str, now: Monotonic) {
         let span = self.state.members.get(id).map_or(0, |member| member.rebalance_timeout_ms);
         let by = now + Duration::from_millis(u64::from(span));
         if let Some(Session { rejoin_by, .. }) = self.sessions.get_mut(id) {

@@ -5,10 +5,10 @@
 //! confuses the two. A conversion is written as one record batch.
 
 use super::{ConsumerGroup, Session};
-use crate::consumer_groups::classic::{ClassicGroup, Migrating};
-use crate::consumer_groups::expressions::Catalog;
+use crate::consumer_groups::classic::{ClassicGroup, MigratedMember};
+use crate::consumer_groups::expression_cache::Catalog;
 use crate::consumer_groups::limits::GROUP_BYTES_MAX;
-use crate::consumer_groups::log::Turn;
+use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{
     Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue,
     CurrentValue, GroupRecord, MemberState,
@@ -25,15 +25,15 @@ impl ConsumerGroup {
     /// Builds a KIP-848 group from the members of a classic group. Also returns the records that create it.
     pub fn from_classic(
         id: &str,
-        migrating: Vec<Migrating>,
+        migrating: Vec<MigratedMember>,
         generation: i32,
         catalog: &mut Catalog<'_>,
-        turn: &Turn<'_>,
+        turn: &CallContext<'_>,
     ) -> (Self, Vec<GroupRecord>) {
         let (mut group, mut plan) = (Self::new(id.to_owned()), Vec::new());
         let epoch = generation.max(1);
         let mut taken: BTreeSet<(String, i32)> = BTreeSet::new();
-        for Migrating { member_id, value, assigned } in migrating {
+        for MigratedMember { member_id, value, assigned } in migrating {
             let assigned = claim(&assigned, catalog, &mut taken);
             let current = CurrentValue {
                 member_epoch: epoch,
@@ -68,7 +68,7 @@ impl ConsumerGroup {
     }
 
     /// Converts the group to a classic one. Returns `None` unless it has members and all of them are classic.
-    pub fn to_classic(&self, turn: &Turn<'_>) -> Option<ClassicGroup> {
+    pub fn to_classic(&self, turn: &CallContext<'_>) -> Option<ClassicGroup> {
         let members: Option<Vec<(&String, &ConsumerMemberValue, &ClassicSupport)>> = self
             .state
             .members

@@ -4,10 +4,10 @@ use super::convert::session_ends;
 use super::reconcile::reconcile;
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::assignor::{assign, preferred};
-use crate::consumer_groups::expressions::Catalog;
+use crate::consumer_groups::expression_cache::Catalog;
 use crate::consumer_groups::limits::{MEMBERS_MAX, RECONCILING_HEARTBEAT_INTERVAL};
-use crate::consumer_groups::log::Turn;
 use crate::consumer_groups::names::uuid;
+use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{
     Assignment, ConsumerMemberValue, CurrentValue, GroupRecord, MemberState,
 };
@@ -19,13 +19,13 @@ use core::time::Duration;
 use raftline_shard::types::RequestId;
 
 /// The relation of a heartbeat's sender to the group.
-enum Who {
+enum Sender {
     /// A consumer that is not a member yet.
     New,
     /// An existing member.
     Known,
     /// A restarted static member, which replaces the given member id.
-    InPlaceOf(String),
+    Replaces(String),
 }
 
 impl ConsumerGroup {
@@ -35,7 +35,7 @@ impl ConsumerGroup {
         mut beat: ConsumerHeartbeat,
         request: RequestId,
         catalog: &mut Catalog<'_>,
-        turn: &mut Turn<'_>,
+        turn: &mut CallContext<'_>,
     ) {
         if beat.member_id.is_empty() {
             beat.member_id = uuid(beat.fresh_id);
@@ -45,15 +45,15 @@ impl ConsumerGroup {
             Err(error) => return turn.refuse(request, error),
         };
         let mut plan = Vec::new();
-        if let Who::InPlaceOf(old_id) = &who {
-            self.following.hand_over(old_id, &beat.member_id);
+        if let Sender::Replaces(old_id) = &who {
+            self.tracker.hand_over(old_id, &beat.member_id);
             self.replace(old_id, &beat.member_id, &mut plan);
         }
         let resolves = self.resolve_expressions();
         let resubscribes = self.update_member(&beat, &mut plan);
         let sees_other_topics = self.update_filter(&beat.member_id, beat.topic_filter.take(), catalog);
-        if resubscribes || sees_other_topics || resolves || matches!(who, Who::New) {
-            self.move_epoch(catalog, turn.now.wall, &mut plan);
+        if resubscribes || sees_other_topics || resolves || matches!(who, Sender::New) {
+            self.bump_epoch(catalog, turn.now.wall, &mut plan);
         }
         if self.group_value().epoch > self.target_epoch() {
             self.make_target(catalog, &mut plan);
@@ -78,7 +78,7 @@ impl ConsumerGroup {
     }
 
     /// Validates the member id, instance id and epoch, without changing the group.
-    fn identify(&self, beat: &ConsumerHeartbeat, turn: &Turn<'_>) -> Result<Who, GroupError> {
+    fn identify(&self, beat: &ConsumerHeartbeat, turn: &CallContext<'_>) -> Result<Sender, GroupError> {
         let joins = beat.member_epoch == 0;
         if let Some(instance_id) = &beat.instance_id
             && let Some(holder) = self.holder(instance_id)
@@ -87,9 +87,9 @@ impl ConsumerGroup {
             return match self.state.currents.get(holder) {
                 // The holder has left temporarily, or is a classic member that restarted with the KIP-848 protocol.
                 Some(current)
-                    if joins && (current.member_epoch == LEFT_FOR_A_WHILE || self.is_classic(holder)) =>
+                    if joins && (current.member_epoch == STATIC_LEAVE_EPOCH || self.is_classic(holder)) =>
                 {
-                    Ok(Who::InPlaceOf(holder.clone()))
+                    Ok(Sender::Replaces(holder.clone()))
                 }
                 Some(_) | None if joins => Err(GroupError::UnreleasedInstanceId),
                 Some(_) | None => Err(GroupError::FencedInstanceId),
@@ -99,7 +99,7 @@ impl ConsumerGroup {
             if !joins {
                 self.check_epoch(beat)?;
             }
-            return Ok(Who::Known);
+            return Ok(Sender::Known);
         }
         if !joins {
             return Err(GroupError::UnknownMemberId);
@@ -107,7 +107,7 @@ impl ConsumerGroup {
         if self.state.members.len() >= turn.config.members_max.min(MEMBERS_MAX) {
             return Err(GroupError::GroupMaxSizeReached);
         }
-        Ok(Who::New)
+        Ok(Sender::New)
     }
 
     /// Accepts the member's current epoch. Also accepts the previous one, in case a response was lost, if the member
@@ -225,7 +225,7 @@ impl ConsumerGroup {
         member_id: &str,
         before: &CurrentValue,
         after: &CurrentValue,
-        turn: &Turn<'_>,
+        turn: &CallContext<'_>,
     ) {
         let now = turn.now.monotonic;
         let member = self.state.members.get(member_id);
@@ -244,7 +244,7 @@ impl ConsumerGroup {
 }
 
 /// The member epoch of a static member that has left temporarily.
-pub(super) const LEFT_FOR_A_WHILE: i32 = -2;
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 fn is_subset(owned: &Assignment, assigned: &Assignment) -> bool {
     owned.iter().all(|(topic, partitions)| {

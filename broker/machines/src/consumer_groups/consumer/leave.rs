@@ -1,9 +1,9 @@
 //! Removes members from a KIP-848 group when they leave, time out, or fail to revoke partitions in time.
 
-use super::heartbeat::LEFT_FOR_A_WHILE;
+use super::heartbeat::STATIC_LEAVE_EPOCH;
 use super::{ConsumerGroup, TopicsChange};
-use crate::consumer_groups::expressions::Catalog;
-use crate::consumer_groups::log::Turn;
+use crate::consumer_groups::expression_cache::Catalog;
+use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{Assignment, CurrentValue, GroupRecord, MemberState};
 use crate::consumer_groups::types::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupResponse};
 use alloc::string::String;
@@ -17,15 +17,15 @@ impl ConsumerGroup {
         beat: ConsumerHeartbeat,
         request: RequestId,
         catalog: &mut Catalog<'_>,
-        turn: &mut Turn<'_>,
+        turn: &mut CallContext<'_>,
     ) {
         if let Err(error) = self.check_leave(&beat) {
             turn.refuse(request, error);
             return;
         }
         let mut plan = Vec::new();
-        if beat.member_epoch == LEFT_FOR_A_WHILE {
-            self.leave_for_a_while(&beat.member_id, &mut plan);
+        if beat.member_epoch == STATIC_LEAVE_EPOCH {
+            self.leave_temporarily(&beat.member_id, &mut plan);
         } else {
             self.fence(core::slice::from_ref(&beat.member_id), catalog, turn, &mut plan);
         }
@@ -41,7 +41,7 @@ impl ConsumerGroup {
     }
 
     /// Removes members whose deadlines have passed, and checks the topics when the cooldown ends.
-    pub fn tick(&mut self, catalog: &mut Catalog<'_>, turn: &mut Turn<'_>) {
+    pub fn tick(&mut self, catalog: &mut Catalog<'_>, turn: &mut CallContext<'_>) {
         let now = turn.now.monotonic;
         let due = self.sessions.iter().filter(|(_, session)| {
             let is_due = |deadline: Option<_>| deadline.is_some_and(|deadline| deadline <= now);
@@ -53,8 +53,8 @@ impl ConsumerGroup {
             self.fence(&due, catalog, turn, &mut plan);
             turn.append_each(plan);
         }
-        if self.following.deadline().is_some_and(|deadline| deadline <= now) {
-            self.topics_changed(TopicsChange::Came, catalog, turn);
+        if self.tracker.deadline().is_some_and(|deadline| deadline <= now) {
+            self.topics_changed(TopicsChange::Added, catalog, turn);
         }
     }
 
@@ -77,10 +77,10 @@ impl ConsumerGroup {
         &mut self,
         ids: &[String],
         catalog: &mut Catalog<'_>,
-        turn: &Turn<'_>,
+        turn: &CallContext<'_>,
         plan: &mut Vec<GroupRecord>,
     ) {
-        self.move_epoch(catalog, turn.now.wall, plan);
+        self.bump_epoch(catalog, turn.now.wall, plan);
         for id in ids {
             for tombstone in self.member_tombstones(id) {
                 self.plan(tombstone, plan);
@@ -91,16 +91,16 @@ impl ConsumerGroup {
 
     /// Marks a static member as temporarily absent. It keeps its partitions until its session expires, and any pending
     /// revocation counts as complete.
-    fn leave_for_a_while(&mut self, id: &str, plan: &mut Vec<GroupRecord>) {
+    fn leave_temporarily(&mut self, id: &str, plan: &mut Vec<GroupRecord>) {
         let current = self.state.currents.get(id).cloned().unwrap_or_default();
         let value = CurrentValue {
             previous_epoch: current.member_epoch,
-            member_epoch: LEFT_FOR_A_WHILE,
+            member_epoch: STATIC_LEAVE_EPOCH,
             state: MemberState::Stable,
             revoking: Assignment::new(),
             ..current.clone()
         };
-        let value = value.after(&current);
+        let value = value.with_epochs_from(&current);
         let (group, member_id) = (self.id.clone(), String::from(id));
         self.plan(GroupRecord::ConsumerCurrent { group, member_id, value: Some(value) }, plan);
         if let Some(session) = self.sessions.get_mut(id) {

@@ -18,7 +18,7 @@ pub(super) fn reconcile(
             current.clone()
         }
         MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
-            advance(current, target_epoch, target, owned, others).after(current)
+            advance(current, target_epoch, target, owned, others).with_epochs_from(current)
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::ConsumerGroup;
 use crate::consumer_groups::assignor::preferred;
-use crate::consumer_groups::expressions::{Catalog, TopicNames, matched_topics};
+use crate::consumer_groups::expression_cache::{Catalog, TopicNames, matched_topics};
 use crate::consumer_groups::record::Assignment;
 use crate::consumer_groups::record::{ConsumerMemberValue, CurrentValue, MemberState};
 use crate::consumer_groups::types::{
@@ -37,7 +37,7 @@ impl ConsumerGroup {
 
     /// Returns a predicate over a member id and the epoch that the member knows. It is true if the member's next
     /// heartbeat would change its epoch or assignment.
-    pub fn news(&self) -> impl Fn(&str, i32) -> bool {
+    pub fn change_predicate(&self) -> impl Fn(&str, i32) -> bool {
         let owned =
             || self.state.currents.values().flat_map(|current| [&current.assigned, &current.revoking]);
         let taken = LazyCell::new(move || owned().flat_map(partitions).collect::<BTreeSet<_>>());
@@ -101,7 +101,9 @@ impl ConsumerGroup {
         let checked = self.check_member(&commit.member_id, commit.generation);
         match self.state.currents.get(&commit.member_id) {
             Some(current)
-                if checked.is_err() && !self.is_classic(&commit.member_id) && current.has_had(commit) =>
+                if checked.is_err()
+                    && !self.is_classic(&commit.member_id)
+                    && current.covers_commit(commit) =>
             {
                 Ok(())
             }
@@ -154,7 +156,7 @@ impl ConsumerGroup {
 
 impl CurrentValue {
     /// Returns whether the commit has an older epoch, and the member has owned all its partitions since that epoch.
-    fn has_had(&self, commit: &OffsetCommit) -> bool {
+    fn covers_commit(&self, commit: &OffsetCommit) -> bool {
         let mut partitions = commit.offsets.iter().map(|offset| &offset.topic_partition);
         commit.generation < self.member_epoch
             && partitions.all(|TopicPartition { topic, partition }| {

@@ -55,7 +55,7 @@ pub struct ConsumerHeartbeatAnswer {
 /// The current state of a KIP-848 group, as ConsumerGroupDescribe reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerDescription {
-    /// One of `Empty`, `Assigning`, `Reconciling` and `Stable`.
+    /// One of `Empty`, `AssignmentProgress`, `Reconciling` and `Stable`.
     pub state: String,
     /// A counter that increases with every change of members or subscriptions.
     pub group_epoch: i32,

@@ -1,8 +1,8 @@
 //! TLS certificates of listeners, clients and brokers.
 
-use super::{Secured, config, until};
+use super::{SecuredBroker, config, until};
 use crate::client::Connection;
-use crate::common::Running;
+use crate::common::RunningBroker;
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use raftline_proto::access::Permission::Allow;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Opens a TLS connection that trusts `authority`. Presents the certificate `own` and requests the ALPN `protocol`,
 /// unless they are empty.
 async fn dial(
-    secured: &Secured,
+    secured: &SecuredBroker,
     address: &str,
     [authority, own, protocol]: [&str; 3],
 ) -> std::io::Result<Box<dyn Duplex>> {
@@ -30,7 +30,7 @@ async fn dial(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_listener_enforces_its_scheme() {
-    let secured = Secured::start("--tls-principal-rules=RULE:CN=(A.*)/$1/L --http=sasl+tls://#").await;
+    let secured = SecuredBroker::start("--tls-principal-rules=RULE:CN=(A.*)/$1/L --http=sasl+tls://#").await;
     secured.grant(Allow, "ann", "describe topic:t").await;
     let open = async |listener, own| {
         Connection::over(dial(&secured, &secured.kafka(listener), ["ca.pem", own, ""]).await.unwrap())
@@ -44,7 +44,7 @@ async fn each_listener_enforces_its_scheme() {
         let mut connection = open(listener, "").await;
         assert_eq!(
             (
-                connection.show_password("ann", "pencil").await.error_code,
+                connection.log_in_with_password("ann", "pencil").await.error_code,
                 connection.described("t").await.error_code
             ),
             (0, 0)
@@ -71,7 +71,7 @@ async fn each_listener_enforces_its_scheme() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_reloaded_without_closing_connections() {
-    let secured = Secured::start("").await;
+    let secured = SecuredBroker::start("").await;
     let (address, expiry) =
         (secured.kafka("optional"), r#"certificate_expiry_timestamp_seconds{file="server"}"#);
     let health = async || secured.http(&secured.bearer("root"), "GET /health/ready", "").await;
@@ -108,7 +108,7 @@ async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_identity_comes_only_from_its_certificate() {
-    let secured = Secured::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
+    let secured = SecuredBroker::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
     let address = &secured.broker.address;
     for (own, expected) in [
         ("node-2", "node 1 refuses node 3: its certificate belongs to node 2"),
@@ -145,7 +145,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
         let flags = format!(
             "--node-id=3 --data-dir=@/{tls} --tls-cert=@/node-3.pem --tls-key=@/node-3.key --peer-tls={tls} --grpc={own} --acls=off --peer=3={own} --peer={peer}={address}"
         );
-        let mut third = Running::start(config(&secured.path(""), &flags)).await;
+        let mut third = RunningBroker::start(config(&secured.path(""), &flags)).await;
         until(async || {
             format!("{:?}", third.client.node_status(raftline_proto::api::NodeStatusRequest::default()).await)
                 .contains(expected)
@@ -159,7 +159,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsafe_security_settings_prevent_startup() {
-    let secured = Secured::start("").await;
+    let secured = SecuredBroker::start("").await;
     std::fs::set_permissions(secured.path("node-3.key"), PermissionsExt::from_mode(0o644)).unwrap();
     for (flags, expected) in [
         ("--http=0.0.0.0:0", "--insecure-listen"),
@@ -184,7 +184,7 @@ async fn unsafe_security_settings_prevent_startup() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_in_the_trust_file_is_accepted_without_its_ca() {
-    let secured = Secured::start(
+    let secured = SecuredBroker::start(
         "--tls-client-ca=@/other/Ann.pem --tls-principal-rules=RULE:^CN=(?<cn>[^,]*).*$/${cn}/L",
     )
     .await;

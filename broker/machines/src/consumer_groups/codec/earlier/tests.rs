@@ -128,7 +128,7 @@ fn rewritten_records_keep_the_state_and_stay_deleted() {
                 earlier.remove(key);
             }
         }
-        let batches = moved(before.records(), &earlier, &|_| None);
+        let batches = rewrite_batches(before.records(), &earlier, &|_| None);
         // A leader may crash between two batches.
         for cut in 0..=batches.len() {
             let some: Vec<KeyValue> = log.iter().chain(batches[..cut].iter().flatten()).cloned().collect();
@@ -147,7 +147,7 @@ fn rewritten_records_keep_the_state_and_stay_deleted() {
 #[test]
 fn records_in_kafka_format_are_not_rewritten() {
     let record = GroupRecord::ConsumerTargetEpoch { group: "g".into(), value: Some(1) };
-    assert!(moved([record].into_iter(), &BTreeSet::new(), &|_| None).is_empty());
+    assert!(rewrite_batches([record].into_iter(), &BTreeSet::new(), &|_| None).is_empty());
 }
 
 /// Each batch must be small enough for the log, and keep a group together with its target epoch.
@@ -162,7 +162,7 @@ fn large_rewrite_is_split_into_batches() {
         store.apply(&GroupRecord::ConsumerTargetEpoch { group: key, value: Some(9) });
     }
     let earlier: BTreeSet<Vec<u8>> = store.records().map(|record| key(&record)).collect();
-    let batches = moved(store.records(), &earlier, &|_| None);
+    let batches = rewrite_batches(store.records(), &earlier, &|_| None);
     assert!(batches.len() > 10, "{}", batches.len());
     for batch in &batches {
         let bytes: usize =

@@ -1,0 +1,97 @@
+//! Converts the group coordinator's errors into gRPC errors.
+
+use crate::errors::{display_name, error, rejection};
+use raftline_machines::consumer_groups::types::GroupError;
+use raftline_proto::api::{Error, ErrorCode};
+use raftline_services::groups::no_group_coordinator;
+
+/// Converts the coordinator's error for a request about `group`.
+pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
+    let group = display_name(group);
+    match found {
+        GroupError::NotCoordinator => rejection(no_group_coordinator(&group, None)),
+        GroupError::CoordinatorLoadInProgress => error(
+            ErrorCode::Busy,
+            format!(
+                "group `{group}` was not changed: its coordinator is starting or overloaded, or the \
+                 brokers' disks are full (see `raftline cluster health`); try again in a moment"
+            ),
+        ),
+        GroupError::CoordinatorNotAvailable => error(
+            ErrorCode::TimedOut,
+            format!(
+                "group `{group}`: the change may or may not have been written (it timed out, or the \
+                 brokers' disks are full): try again; if this persists, see `raftline cluster health`"
+            ),
+        ),
+        GroupError::GroupIdNotFound => not_found(&group),
+        GroupError::UnknownTopicOrPartition => error(
+            ErrorCode::UnknownTopicOrPartition,
+            "there is no such partition: `raftline topic describe` lists the partitions".to_owned(),
+        ),
+        GroupError::NonEmptyGroup => not_empty(&group),
+        GroupError::GroupSubscribedToTopic => error(
+            ErrorCode::GroupSubscribedToTopic,
+            format!("a member of group `{group}` reads this topic: stop the group's consumers first"),
+        ),
+        GroupError::InconsistentGroupProtocol => other_protocol(&group),
+        GroupError::UnknownMemberId | GroupError::IllegalGeneration | GroupError::MemberIdRequired { .. } => {
+            error(ErrorCode::UnknownMember, format!("group `{group}` has no such member: join (again) first"))
+        }
+        GroupError::FencedMemberEpoch | GroupError::FencedInstanceId => error(
+            ErrorCode::FencedMemberEpoch,
+            format!("group `{group}` has removed this member: give up all partitions, then join again"),
+        ),
+        GroupError::StaleMemberEpoch | GroupError::RebalanceInProgress => error(
+            ErrorCode::StaleMemberEpoch,
+            format!("the member epoch in group `{group}` is stale: send a heartbeat, then try again"),
+        ),
+        GroupError::GroupMaxSizeReached | GroupError::InvalidCommitOffsetSize => {
+            error(ErrorCode::LimitExceeded, format!("group `{group}`: {}", found.message()))
+        }
+        GroupError::UnknownServerError
+        | GroupError::OffsetMetadataTooLarge
+        | GroupError::InvalidGroupId
+        | GroupError::InvalidSessionTimeout
+        | GroupError::InvalidRequest(_)
+        | GroupError::UnsupportedAssignor
+        | GroupError::InvalidRegularExpression { .. } => {
+            error(ErrorCode::InvalidRequest, format!("group `{group}`: {}", found.message()))
+        }
+        // The old member may have crashed, so its successor should retry until the old session expires.
+        GroupError::UnreleasedInstanceId => {
+            error(ErrorCode::Busy, format!("group `{group}`: {}", found.message()))
+        }
+    }
+}
+
+pub(super) fn not_found(group: &str) -> Error {
+    error(
+        ErrorCode::GroupNotFound,
+        format!(
+            "there is no consumer group `{}`: `raftline group list` lists the existing groups",
+            display_name(group)
+        ),
+    )
+}
+
+pub(super) fn not_empty(group: &str) -> Error {
+    let group = display_name(group);
+    error(
+        ErrorCode::GroupNotEmpty,
+        format!(
+            "group `{group}` has members: stop its consumers first (`raftline group describe {group}` names them)"
+        ),
+    )
+}
+
+pub(super) fn other_protocol(group: &str) -> Error {
+    error(
+        ErrorCode::GroupTypeMismatch,
+        format!(
+            "group `{}` has members that use Kafka's classic group protocol, or had them a moment ago: stop them \
+             first, or use another group",
+            display_name(group)
+        ),
+    )
+}

@@ -1,0 +1,347 @@
+//! The middleware in front of every gRPC method, for clients and for peers: authentication, admission, declared
+//! permissions and the memory budget.
+
+use super::errors;
+use super::fetch_body::with_own_body;
+use super::message_reader::{MessageReader, ReaderExtension, ReceivedMessage};
+use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
+use http_body_util::Full;
+use raftline_config::security::AclMode;
+use raftline_listener::client_identity::ClientIdentity;
+use raftline_listener::connection_security::ConnectionInfo;
+use raftline_proto::CLIENT_ID_HEADER;
+use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
+use raftline_proto::limits::MESSAGE_BYTES_MAX;
+use raftline_services::admission::permissions::RequiredPermission::{self, ByName, OnCluster, Public};
+use raftline_services::admission::receive_memory::ReceiveMemory;
+use raftline_services::admission::{Admitted, Denied};
+use raftline_services::broker::Broker;
+use raftline_services::request::{GRPC, RequestContext, Work};
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use tonic::server::NamedService;
+use tonic::{Request, Status};
+
+/// A gRPC service wrapped in the admission checks.
+#[derive(Clone)]
+pub struct GatedService<S> {
+    service: S,
+    broker: Arc<Broker>,
+    methods: &'static [(&'static str, Work, RequiredPermission)],
+    /// Builds the base request context from the connection's identity, as a client or as a broker.
+    caller: fn(&ClientIdentity) -> RequestContext,
+}
+
+impl<S> GatedService<S> {
+    /// Wraps a service that clients call.
+    pub fn for_clients(service: S, broker: Arc<Broker>) -> Self {
+        Self { service, broker, methods: &METHODS, caller: |visitor| visitor.client.clone() }
+    }
+
+    /// Wraps a service that other brokers call.
+    pub fn for_brokers(service: S, broker: Arc<Broker>) -> Self {
+        Self { service, broker, methods: &PEER_METHODS, caller: ClientIdentity::as_broker }
+    }
+
+    fn context(
+        &self,
+        request: &http::Request<Body>,
+    ) -> Option<(ConnectionInfo, RequestContext, RequiredPermission)> {
+        let method = request.uri().path().rsplit('/').next()?;
+        let (api, work, right) = self.methods.iter().copied().find(|(name, ..)| *name == method)?;
+        let header = |name| request.headers().get(name)?.to_str().ok();
+        let patience = header("grpc-timeout").and_then(parse_timeout);
+        let connection = request.extensions().get::<ConnectionInfo>()?;
+        let context = RequestContext {
+            client_id: header(CLIENT_ID_HEADER).or_else(|| header("user-agent")).unwrap_or_default().into(),
+            api,
+            work,
+            // The transport cancels the request at the client's timeout, so an error that explains the delay must be
+            // sent earlier.
+            deadline: patience.map(|patience| self.broker.clock.after(patience.mul_f64(0.9))),
+            ..(self.caller)(&connection.identity)
+        };
+        Some((connection.clone(), context, right))
+    }
+}
+
+impl<S: NamedService> NamedService for GatedService<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S> Service<http::Request<Body>> for GatedService<S>
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
+    S: Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.service.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let Some((ConnectionInfo { identity: visitor, read_ahead }, context, right)) = self.context(&request)
+        else {
+            let unknown = Status::unimplemented("this broker does not implement the method");
+            return Box::pin(std::future::ready(Ok(unknown.into_http())));
+        };
+        if !is_grpc(&request) {
+            self.broker.admission.count_unadmitted(&context);
+            let mut refusal = Status::invalid_argument(
+                "unsupported content type: send the request with content-type: application/grpc",
+            )
+            .into_http();
+            *refusal.status_mut() = http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            return Box::pin(std::future::ready(Ok(refusal)));
+        }
+        // Use the service that `poll_ready` found ready. The clone must be polled again.
+        let clone = self.service.clone();
+        let mut service = std::mem::replace(&mut self.service, clone);
+        let broker = Arc::clone(&self.broker);
+        let authorization = request.headers_mut().remove(http::header::AUTHORIZATION);
+        let is_from_client = &*context.listener == GRPC;
+        if let Some(read_ahead) = read_ahead.filter(|_| is_from_client) {
+            request = request.map(|body| Body::new(read_ahead.track(body)));
+        }
+        Box::pin(async move {
+            let (context, _admitted) = match admit(&broker, &visitor, (context, right), authorization).await {
+                Ok(admitted) => admitted,
+                Err(refusal) => return Ok(refusal.into_http()),
+            };
+            let budgeted = match is_from_client {
+                true => budget_body(&broker, (&context, right), &mut request).await,
+                false => Ok(None),
+            };
+            let _memory = match budgeted {
+                Ok(memory) => memory,
+                Err(refusal) => {
+                    broker.admission.count_error(&context);
+                    return Ok(refusal.into_http());
+                }
+            };
+            request.extensions_mut().insert(Arc::clone(&context));
+            request.extensions_mut().insert((context.address, visitor.peer));
+            let response = broker.admission.serve(&context, std::pin::pin!(service.call(request))).await?;
+            if response.headers().contains_key(Status::GRPC_STATUS)
+                || response.extensions().get::<errors::HasError>().is_some()
+            {
+                broker.admission.count_error(&context);
+            }
+            Ok(with_own_body(response))
+        })
+    }
+}
+
+/// Makes the messages of a client's call use the memory budget. Returns the memory that the request of a unary call holds.
+async fn budget_body(
+    broker: &Arc<Broker>,
+    (context, right): (&RequestContext, RequiredPermission),
+    request: &mut http::Request<Body>,
+) -> Result<Option<ReceiveMemory>, Status> {
+    if SMALL_MESSAGES.contains(&context.api) {
+        return Ok(None);
+    }
+    let is_produce = context.api == "Produce";
+    let needs_decoding_to_authorize = broker.security.config.acls == AclMode::Enforce && right == ByName;
+    let bytes_max = if needs_decoding_to_authorize && !is_produce {
+        AUTHORIZED_REQUEST_BYTES_MAX
+    } else {
+        MESSAGE_BYTES_MAX
+    };
+    let body = std::mem::take(request.body_mut());
+    let reader = MessageReader::new(Arc::clone(broker), Arc::clone(&context.principal), bytes_max, body);
+    if is_produce {
+        request.extensions_mut().insert(ReaderExtension::new(reader));
+        return Ok(None);
+    }
+    let Some(ReceivedMessage { framed, memory }) = reader.only_message().await? else { return Ok(None) };
+    *request.body_mut() = Body::new(Full::new(framed));
+    Ok(memory)
+}
+
+/// Checks the content type, which tonic does not. Any website can make a browser send some other content types together
+/// with its client certificate.
+fn is_grpc(request: &http::Request<Body>) -> bool {
+    request
+        .headers()
+        .get(http::header::CONTENT_TYPE)
+        .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Authenticates and admits a request using only its headers, so that a rejected client's body is never decoded.
+async fn admit(
+    broker: &Broker,
+    visitor: &ClientIdentity,
+    (mut context, right): (RequestContext, RequiredPermission),
+    authorization: Option<http::HeaderValue>,
+) -> Result<(Arc<RequestContext>, Option<Admitted>), Status> {
+    visitor
+        .identify(broker, &mut context, right, authorization.as_ref().map(http::HeaderValue::as_bytes))
+        .await
+        .inspect_err(|_| broker.admission.count_unadmitted(&context))
+        .map_err(errors::login_status)?;
+    let mut context = Arc::new(context);
+    let admitted = match STREAMS.contains(&context.api) {
+        true => broker.admission.ask_gate(&context).map(|()| None),
+        false => broker.admission.admit_after_throttle(&mut context).await.map(Some),
+    };
+    let admitted = admitted.map_err(|Denied| Status::permission_denied(errors::denied(&context).message))?;
+    broker
+        .admission
+        .require_declared(&context, right, None)
+        .inspect_err(|_| broker.admission.count_error(&context))
+        .map_err(errors::denial_status)?;
+    Ok((context, admitted))
+}
+
+/// Returns the context that `GatedService` attached to an admitted request.
+pub(crate) fn context<T>(request: &Request<T>) -> Result<Arc<RequestContext>, Status> {
+    let context = request.extensions().get::<Arc<RequestContext>>();
+    context.cloned().ok_or_else(|| Status::internal("internal error: the request bypassed admission"))
+}
+
+/// Parses a `grpc-timeout` header: up to 8 digits and a unit.
+fn parse_timeout(value: &str) -> Option<Duration> {
+    let unit = value.chars().last()?;
+    let count: u32 = value[..value.len() - unit.len_utf8()].parse().ok()?;
+    let unit = match unit {
+        'H' => Duration::from_secs(3600),
+        'M' => Duration::from_secs(60),
+        'S' => Duration::from_secs(1),
+        'm' => Duration::from_millis(1),
+        'u' => Duration::from_micros(1),
+        'n' => Duration::from_nanos(1),
+        _ => return None,
+    };
+    Some(unit * count)
+}
+
+/// Streaming methods. Opening one passes only the gate; each produce request or subscription reply is then admitted
+/// separately.
+const STREAMS: [&str; 5] = ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch"];
+
+/// The methods whose services limit messages to the size of a login. Of all other methods, only Produce has a request
+/// stream.
+const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
+
+/// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
+/// permission.
+const METHODS: [(&str, Work, RequiredPermission); 53] = [
+    ("Produce", Work::Produce, ByName),
+    ("TraceProduce", Work::Produce, ByName),
+    ("Fetch", Work::Fetch, ByName),
+    ("Subscribe", Work::Fetch, ByName),
+    ("ListOffset", Work::Describe, ByName),
+    ("DeleteRecords", Work::Alter, ByName),
+    ("Metadata", Work::Describe, ByName),
+    ("InitProducer", Work::Produce, ByName),
+    ("CreateTopic", Work::Alter, ByName),
+    ("DeleteTopic", Work::Alter, ByName),
+    ("AlterTopic", Work::Alter, ByName),
+    ("AddPartitions", Work::Alter, ByName),
+    ("MovePartition", Work::Alter, OnCluster(Alter)),
+    ("DescribeTopic", Work::Describe, ByName),
+    ("NodeStatus", Work::Describe, OnCluster(Describe)),
+    ("ReadMetrics", Work::Describe, OnCluster(Describe)),
+    // Needs `Alter` because the log reveals users, addresses and every topic name.
+    ("ReadDiagnostics", Work::Describe, OnCluster(Alter)),
+    ("Transfer", Work::Alter, OnCluster(Alter)),
+    ("TrustClock", Work::Alter, OnCluster(Alter)),
+    ("FinalizeUpgrade", Work::Alter, OnCluster(Alter)),
+    ("RemoveBroker", Work::Alter, OnCluster(Alter)),
+    ("CountVoters", Work::Alter, OnCluster(Alter)),
+    ("CordonBroker", Work::Alter, OnCluster(AlterConfigs)),
+    ("SnapshotMetadata", Work::Alter, OnCluster(Alter)),
+    ("RecoverPartition", Work::Alter, OnCluster(Alter)),
+    ("RecoverMetadata", Work::Alter, OnCluster(Alter)),
+    ("PrioritizeBroker", Work::Alter, OnCluster(AlterConfigs)),
+    ("ListConsumerGroups", Work::Describe, ByName),
+    ("DescribeConsumerGroup", Work::Describe, ByName),
+    ("ConsumerGroupHeartbeat", Work::Groups, ByName),
+    ("HoldHeartbeat", Work::Groups, ByName),
+    ("CommitOffsets", Work::Groups, ByName),
+    ("FetchOffsets", Work::Groups, ByName),
+    ("DeleteOffsets", Work::Alter, ByName),
+    ("DeleteConsumerGroup", Work::Alter, ByName),
+    ("RegisterSchema", Work::Alter, ByName),
+    ("CheckSchema", Work::Describe, ByName),
+    ("GetSchema", Work::Describe, ByName),
+    ("ListSubjects", Work::Describe, ByName),
+    ("DeleteSchema", Work::Alter, ByName),
+    ("DescribeSubject", Work::Describe, ByName),
+    ("AlterSubject", Work::Alter, ByName),
+    ("ListUsers", Work::Describe, OnCluster(Describe)),
+    ("SetUser", Work::Alter, OnCluster(Alter)),
+    ("ListAcls", Work::Describe, OnCluster(Describe)),
+    ("AlterAcls", Work::Alter, OnCluster(Alter)),
+    ("TestAcl", Work::Describe, OnCluster(Describe)),
+    ("ListQuotas", Work::Describe, OnCluster(DescribeConfigs)),
+    ("AlterQuotas", Work::Alter, OnCluster(AlterConfigs)),
+    ("Authenticate", Work::Describe, Public),
+    ("Check", Work::Describe, Public),
+    ("Watch", Work::Describe, Public),
+    ("ServerReflectionInfo", Work::Describe, OnCluster(Describe)),
+];
+
+/// The methods of `peer.proto`. ACLs do not apply to them: only brokers can call them, and brokers may access any
+/// resource.
+const PEER_METHODS: [(&str, Work, RequiredPermission); 10] = [
+    ("Coordinate", Work::Alter, ByName),
+    ("AskConsumerGroup", Work::Groups, ByName),
+    ("ListConsumerGroups", Work::Describe, ByName),
+    ("TransferLeadership", Work::Alter, ByName),
+    ("ReadMetadata", Work::Describe, ByName),
+    ("ReadEnds", Work::Describe, ByName),
+    ("ReadTerms", Work::Describe, ByName),
+    ("DescribeMembers", Work::Describe, ByName),
+    ("AppendAudit", Work::Produce, ByName),
+    ("Inspect", Work::Describe, ByName),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn method_tables_match_the_proto_files() {
+        // These come from gRPC's standard services, not from our `.proto` files.
+        let standard = ["Check", "Watch", "ServerReflectionInfo"];
+        let api = include_str!("../../../proto/proto/api.proto");
+        let peer = include_str!("../../../proto/proto/peer.proto");
+        for (text, methods) in [(api, METHODS.as_slice()), (peer, PEER_METHODS.as_slice())] {
+            let described =
+                text.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
+            let known = methods.iter().map(|(name, ..)| *name).filter(|name| !standard.contains(name));
+            assert!(described.eq(known), "the table and the description differ");
+        }
+    }
+
+    #[test]
+    fn every_request_stream_is_known_to_the_memory_budget() {
+        let api = include_str!("../../../proto/proto/api.proto");
+        let streams = api.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));
+        for (method, _) in streams.filter(|(_, request)| request.starts_with("stream ")) {
+            assert!(method == "Produce" || SMALL_MESSAGES.contains(&method), "{method}");
+        }
+    }
+
+    #[test]
+    fn grpc_timeout_is_parsed_in_every_unit() {
+        let found = ["2H", "3M", "99999999S", "15m", "7u", "1n"].map(parse_timeout);
+        let seconds = [7200, 180, 99_999_999].map(Duration::from_secs);
+        let short = [Duration::from_millis(15), Duration::from_micros(7), Duration::from_nanos(1)];
+        assert!(found.into_iter().flatten().eq(seconds.into_iter().chain(short)));
+        for none in ["", "S", "5", "5s", "-1S", "1.5S", "é", "99999999999S"] {
+            assert_eq!(parse_timeout(none), None, "{none}");
+        }
+    }
+}

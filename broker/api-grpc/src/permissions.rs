@@ -1,0 +1,84 @@
+//! The permissions that each request needs on the resources it names. They match those of the equivalent Kafka request.
+//! Cluster permissions are in the method table in `gated`.
+//!
+//! A request is denied as a whole. The exceptions are Metadata, Produce and Subscribe, which check each topic, request
+//! or reply separately.
+
+use super::Broker;
+use raftline_proto::access::Operation::{
+    Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use raftline_proto::access::Resource;
+use raftline_proto::api as pb;
+use raftline_services::admission::permissions::Denial;
+use raftline_services::admission::subjects::subject_resource;
+use raftline_services::request::RequestContext;
+
+pub(crate) trait RequiresPermissions {
+    fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial>;
+}
+
+/// Implements `RequiresPermissions` from one row per request. A row lists operations, each followed by the resources that it is
+/// needed on.
+macro_rules! needs {
+    ($($type:ident($request:ident): $($operation:ident $resources:expr),+;)+) => {
+        $(impl RequiresPermissions for pb::$type {
+            fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+                let $request = self;
+                $($resources.into_iter().try_for_each(|resource| broker.admission.require(context, $operation, resource))?;)+
+                Ok(())
+            }
+        })+
+    };
+}
+
+needs! {
+    FetchRequest(it): Read [Resource::topic(&it.topic)];
+    ListOffsetRequest(it): Describe [Resource::topic(&it.topic)];
+    DeleteRecordsRequest(it): Delete [Resource::topic(&it.topic)];
+    AlterTopicRequest(it): AlterConfigs [Resource::topic(&it.name)];
+    AddPartitionsRequest(it): Alter [Resource::topic(&it.name)];
+    DescribeTopicRequest(it): Describe [Resource::topic(&it.name)];
+    DescribeConsumerGroupRequest(it): Describe [Resource::group(&it.group)];
+    ConsumerGroupHeartbeatRequest(it):
+        Read [Resource::group(&it.group)], Describe it.subscribed_topics.iter().map(|name| Resource::topic(name));
+    HoldHeartbeatRequest(it): Read [Resource::group(&it.group)];
+    CommitOffsetsRequest(it):
+        Read [Resource::group(&it.group)], Read it.offsets.iter().map(|offset| Resource::topic(&offset.topic));
+    FetchOffsetsRequest(it): Describe [Resource::group(&it.group)], Describe topics(&it.partitions);
+    DeleteOffsetsRequest(it): Delete [Resource::group(&it.group)], Read topics(&it.partitions);
+    DeleteConsumerGroupRequest(it): Delete [Resource::group(&it.group)];
+    RegisterSchemaRequest(it): Write [subject_resource(&it.subject)], Describe references(it.schema.as_ref());
+    CheckSchemaRequest(it): Describe [subject_resource(&it.subject)], Describe references(it.schema.as_ref());
+    // A lookup by id is authorised after the schema has been found.
+    GetSchemaRequest(it): Describe (it.id == 0).then(|| subject_resource(&it.subject));
+    DeleteSchemaRequest(it): Delete [subject_resource(&it.subject)];
+    DescribeSubjectRequest(it): DescribeConfigs [subject_resource(&it.subject)];
+    AlterSubjectRequest(it): AlterConfigs [subject_resource(&it.subject)];
+}
+
+impl RequiresPermissions for pb::CreateTopicRequest {
+    fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+        broker.admission.require_create(context, &self.name)
+    }
+}
+
+impl RequiresPermissions for pb::DeleteTopicRequest {
+    fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+        broker.admission.require_delete(context, &self.name)
+    }
+}
+
+impl RequiresPermissions for pb::InitProducerRequest {
+    fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+        broker.admission.require_producer_id(context)
+    }
+}
+
+fn topics(named: &[pb::TopicPartitions]) -> impl Iterator<Item = Resource<'_>> {
+    named.iter().map(|partitions| Resource::topic(&partitions.topic))
+}
+
+fn references(schema: Option<&pb::SchemaText>) -> impl Iterator<Item = Resource<'_>> {
+    schema.into_iter().flat_map(|schema| &schema.references).map(|named| subject_resource(&named.subject))
+}

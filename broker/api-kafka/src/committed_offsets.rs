@@ -1,0 +1,281 @@
+//! Committed offsets of consumer groups: OffsetCommit, OffsetFetch and OffsetDelete.
+
+use super::call::Call;
+use super::errors::OK;
+use super::groups::{ask_audited, owned, unexpected};
+use super::listener::{ListenerState, text};
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use raftline_kafka::kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use raftline_kafka::kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
+    OffsetFetchResponse, TopicName,
+};
+use raftline_machines::consumer_groups::types::{
+    CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetDelete,
+    OffsetFetch, TopicPartition,
+};
+use raftline_proto::access::Operation;
+use std::collections::{BTreeSet, VecDeque};
+
+/// Handles OffsetCommit. Responds once the offsets are committed in the log, like any record.
+pub(crate) async fn commit(
+    listener: &ListenerState,
+    call: &Call,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let group = request.group_id.to_string();
+    let denied = denied(listener, call, request.topics.iter().map(|topic| &topic.name));
+    let offsets = request.topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(|topic| {
+        topic.partitions.iter().map(|partition| CommitOffset {
+            topic_partition: topic_partition(&topic.name, partition.partition_index),
+            offset: partition.committed_offset,
+            leader_epoch: partition.committed_leader_epoch,
+            metadata: owned(partition.committed_metadata.as_ref()).unwrap_or_default(),
+        })
+    });
+    let asked = OffsetCommit {
+        group: group.clone(),
+        member_id: request.member_id.to_string(),
+        instance_id: owned(request.group_instance_id.as_ref()),
+        generation: request.generation_id_or_member_epoch,
+        offsets: offsets.collect(),
+    };
+    let answer = listener.groups.ask(GroupRequest::OffsetCommit(asked)).await;
+    // Until this broker has all the metadata, it cannot claim that a partition is unknown.
+    let is_refused =
+        answer.is_err() && !listener.broker.view.may_lack_topics(listener.broker.identity.node());
+    let mut codes = codes(answer);
+    let topics = request.topics.into_iter().map(|topic| {
+        // An error for the whole request applies only to the partitions that exist.
+        let known = if is_refused { listener.broker.cluster.topic(&topic.name) } else { None };
+        let known = known.map_or(0, |topic| topic.partitions.len());
+        let partitions = topic.partitions.iter().map(|partition| {
+            let is_there = usize::try_from(partition.partition_index).is_ok_and(|at| at < known);
+            let code = if denied.contains(&topic.name) {
+                DENIED
+            } else if is_refused && !is_there {
+                GroupError::UnknownTopicOrPartition.code()
+            } else {
+                codes.next()
+            };
+            OffsetCommitResponsePartition::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(code)
+        });
+        let partitions = partitions.collect();
+        OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+    });
+    let topics = topics.collect();
+    OffsetCommitResponse::default().with_topics(topics)
+}
+
+/// Handles OffsetDelete.
+pub(crate) async fn delete(
+    listener: &ListenerState,
+    call: &Call,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
+    let group = request.group_id.to_string();
+    let denied = denied(listener, call, request.topics.iter().map(|topic| &topic.name));
+    let partitions = request.topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(|topic| {
+        topic.partitions.iter().map(|partition| topic_partition(&topic.name, partition.partition_index))
+    });
+    let asked = OffsetDelete { group: group.clone(), partitions: partitions.collect() };
+    let answer = ask_audited(listener, GroupRequest::OffsetDelete(asked)).await;
+    if let Err(error) = &answer {
+        return OffsetDeleteResponse::default().with_error_code(error.code());
+    }
+    let mut codes = codes(answer);
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            OffsetDeleteResponsePartition::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(if denied.contains(&topic.name) { DENIED } else { codes.next() })
+        });
+        let partitions = partitions.collect();
+        OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+    });
+    let topics = topics.collect();
+    OffsetDeleteResponse::default().with_topics(topics)
+}
+
+/// Returns the topics whose offsets the client may not change.
+fn denied<'a>(
+    listener: &ListenerState,
+    call: &Call,
+    topics: impl Iterator<Item = &'a TopicName>,
+) -> BTreeSet<TopicName> {
+    topics.filter(|name| listener.require_topic(call, Operation::Read, name).is_err()).cloned().collect()
+}
+
+fn topic_partition(topic: &TopicName, partition: i32) -> TopicPartition {
+    TopicPartition { topic: topic.to_string(), partition }
+}
+
+/// The error code of each partition of a request, in request order.
+struct Codes {
+    each: VecDeque<i16>,
+    /// The code for every partition, if the whole request failed.
+    all: i16,
+}
+
+impl Codes {
+    fn next(&mut self) -> i16 {
+        self.each.pop_front().unwrap_or(self.all)
+    }
+}
+
+fn codes(answer: Result<GroupResponse, GroupError>) -> Codes {
+    match answer {
+        Ok(GroupResponse::Partitions(outcomes)) => {
+            let each = outcomes.into_iter().map(|outcome| outcome.error.map_or(OK, |error| error.code()));
+            Codes { each: each.collect(), all: OK }
+        }
+        Ok(other) => Codes { each: VecDeque::new(), all: unexpected(&other) },
+        Err(error) => Codes { each: VecDeque::new(), all: error.code() },
+    }
+}
+
+/// Handles OffsetFetch, for one group or, from version 8, for several.
+pub(crate) async fn fetch(
+    listener: &ListenerState,
+    call: &Call,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    let version = call.version();
+    if version >= GROUPS_FROM {
+        let mut groups = Vec::with_capacity(request.groups.len());
+        for group in request.groups {
+            let partitions = group.topics.map(|topics| {
+                let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+                topics.collect::<Vec<_>>()
+            });
+            let asked = OffsetFetch {
+                group: group.group_id.to_string(),
+                member_id: owned(group.member_id.as_ref()),
+                member_epoch: group.member_epoch,
+                partitions: partitions.map(|topics| topic_partitions(&topics)),
+            };
+            let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+            groups.push(match fetch_group_offsets(listener, call, asked).await {
+                Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
+                    let partitions = partitions.into_iter().map(|(found, code)| {
+                        OffsetFetchResponsePartitions::default()
+                            .with_partition_index(found.topic_partition.partition)
+                            .with_error_code(code)
+                            .with_committed_offset(found.offset)
+                            .with_committed_leader_epoch(found.leader_epoch)
+                            .with_metadata(Some(text(found.metadata)))
+                    });
+                    OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
+                })),
+                Err(error) => response.with_error_code(error),
+            });
+        }
+        return OffsetFetchResponse::default().with_groups(groups);
+    }
+    let topics = request.topics.map(|topics| {
+        topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>()
+    });
+    let asked = OffsetFetch {
+        group: request.group_id.to_string(),
+        member_id: None,
+        member_epoch: -1,
+        partitions: topics.as_ref().map(|topics| topic_partitions(topics)),
+    };
+    let response = OffsetFetchResponse::default();
+    match fetch_group_offsets(listener, call, asked).await {
+        Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
+            let partitions = partitions.into_iter().map(|(found, code)| {
+                let epoch = if version >= EPOCHS_FROM { found.leader_epoch } else { -1 };
+                OffsetFetchResponsePartition::default()
+                    .with_partition_index(found.topic_partition.partition)
+                    .with_error_code(code)
+                    .with_committed_offset(found.offset)
+                    .with_committed_leader_epoch(epoch)
+                    .with_metadata(Some(text(found.metadata)))
+            });
+            OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+        })),
+        Err(error) if version >= ERROR_FROM => response.with_error_code(error),
+        // Version 1 has no top-level error code, so each partition carries the error.
+        Err(error) => {
+            let refused = topics.unwrap_or_default().into_iter().map(|(name, partitions)| {
+                let partitions = partitions.into_iter().map(|partition| {
+                    OffsetFetchResponsePartition::default()
+                        .with_partition_index(partition)
+                        .with_committed_offset(-1)
+                        .with_metadata(Some(text("")))
+                        .with_error_code(error)
+                });
+                OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+            });
+            response.with_topics(refused.collect())
+        }
+    }
+}
+
+fn topic_partitions(topics: &[(TopicName, Vec<i32>)]) -> Vec<TopicPartition> {
+    let all = topics
+        .iter()
+        .flat_map(|(name, partitions)| partitions.iter().map(|partition| topic_partition(name, *partition)));
+    all.collect()
+}
+
+/// Fetches a group's offsets, each with an error code. A topic that the client may not describe gets an error if the
+/// request names it, and is otherwise omitted.
+async fn fetch_group_offsets(
+    listener: &ListenerState,
+    call: &Call,
+    asked: OffsetFetch,
+) -> Result<Vec<(FetchedOffset, i16)>, i16> {
+    listener.require_group(call, Operation::Describe, &asked.group)?;
+    let is_of_all = asked.partitions.is_none();
+    let judge = |found: FetchedOffset| {
+        let topic = &found.topic_partition.topic;
+        if is_of_all {
+            return listener.broker.admission.may_see_topic(&call.context, topic).then_some((found, OK));
+        }
+        Some(match listener.require_topic(call, Operation::Describe, topic) {
+            Ok(()) => (found, OK),
+            Err(_) => {
+                (FetchedOffset { offset: -1, leader_epoch: -1, metadata: String::new(), ..found }, DENIED)
+            }
+        })
+    };
+    let deadline = call.arrived + crate::limits::OFFSET_FETCH_FORWARD_WAIT;
+    match listener.broker.group_router.fetch_offsets_anywhere(asked, deadline).await {
+        Ok(GroupResponse::Offsets(offsets)) => Ok(offsets.into_iter().filter_map(judge).collect()),
+        Ok(other) => Err(unexpected(&other)),
+        Err(error) => Err(error.code()),
+    }
+}
+
+/// Groups consecutive partitions of the same topic.
+fn by_topic<T>(
+    offsets: Vec<(FetchedOffset, i16)>,
+    make: impl Fn(TopicName, Vec<(FetchedOffset, i16)>) -> T,
+) -> Vec<T> {
+    let mut topics: Vec<(String, Vec<(FetchedOffset, i16)>)> = Vec::new();
+    for offset in offsets {
+        match topics.last_mut() {
+            Some((topic, partitions)) if *topic == offset.0.topic_partition.topic => partitions.push(offset),
+            _ => topics.push((offset.0.topic_partition.topic.clone(), vec![offset])),
+        }
+    }
+    topics.into_iter().map(|(topic, partitions)| make(TopicName(text(topic)), partitions)).collect()
+}
+
+const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
+const ERROR_FROM: i16 = 2;
+const EPOCHS_FROM: i16 = 5;
+const GROUPS_FROM: i16 = 8;

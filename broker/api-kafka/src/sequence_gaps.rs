@@ -1,0 +1,61 @@
+//! Hides gaps in a producer's sequence that this broker caused itself.
+//!
+//! When a batch fails with a transient error, for example during a leadership transfer, the batches pipelined behind it
+//! are out of order. On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka starts a new epoch and resends every unacknowledged
+//! batch, for all partitions, with new sequence numbers. That duplicates any of them that had committed. So the
+//! pipelined batches get the same error as the first one.
+
+use raftline_kafka::error::ErrorCode;
+use raftline_proto::ids::TopicId;
+use raftline_shard::limits::{BATCHES_REMEMBERED, CLUSTER_PARTITIONS_MAX};
+use std::collections::HashMap;
+
+/// The partitions whose last batch on one connection failed with a transient error. Each maps to that error and the
+/// number of batches that may still be pipelined behind it.
+#[derive(Debug, Default)]
+pub(crate) struct SequenceGaps(HashMap<(TopicId, i32), (ErrorCode, usize)>);
+
+impl SequenceGaps {
+    /// Returns the error to report in place of `error`. Must be called for every produce result, in order.
+    pub(crate) fn error_to_report(&mut self, partition: (TopicId, i32), error: ErrorCode) -> ErrorCode {
+        let (told, behind) = match (error, self.0.remove(&partition)) {
+            (ErrorCode::OutOfOrderSequenceNumber, Some((first, behind @ 1..))) => (first, behind - 1),
+            _ if TRANSIENT_ERRORS.contains(&error) => (error, BATCHES_REMEMBERED),
+            _ => return error,
+        };
+        if self.0.len() >= CLUSTER_PARTITIONS_MAX {
+            self.0.clear();
+        }
+        self.0.insert(partition, (told, behind));
+        told
+    }
+}
+
+const TRANSIENT_ERRORS: [ErrorCode; 4] = [
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::LeaderNotAvailable,
+    ErrorCode::NotEnoughReplicas,
+    ErrorCode::KafkaStorageError,
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pipelined_batches_share_a_transient_error_and_real_gaps_are_reported() {
+        let (mut gaps, partition, gap) =
+            (SequenceGaps::default(), (TopicId(1), 0), ErrorCode::OutOfOrderSequenceNumber);
+        for refusal in TRANSIENT_ERRORS {
+            assert_eq!(gaps.error_to_report(partition, refusal), refusal);
+            assert_eq!(gaps.error_to_report((TopicId(1), 1), gap), gap, "of another partition");
+            for _ in 0..BATCHES_REMEMBERED {
+                assert_eq!(gaps.error_to_report(partition, gap), refusal);
+            }
+            assert_eq!(gaps.error_to_report(partition, gap), gap, "no producer pipelines this many batches");
+            gaps.error_to_report(partition, refusal);
+            gaps.error_to_report(partition, ErrorCode::None);
+            assert_eq!(gaps.error_to_report(partition, gap), gap, "after the retry succeeded");
+        }
+    }
+}

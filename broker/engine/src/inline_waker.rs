@@ -1,0 +1,127 @@
+//! A future that the waking thread polls inline, if that thread has spare time. Writing one small response costs less
+//! than waking another thread for it (docs/decisions/0032).
+
+use parking_lot::Mutex;
+use std::cell::Cell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use tokio::runtime::Handle;
+
+thread_local!(static POLLS_INLINE: Cell<bool> = const { Cell::new(false) });
+
+/// Runs `wake`, and polls inline any [`poll_inline`] future that it wakes. The caller must hold no lock that those futures
+/// take.
+pub(crate) fn with_inline_polling(wake: impl FnOnce()) {
+    POLLS_INLINE.set(true);
+    wake();
+    POLLS_INLINE.set(false);
+}
+
+/// Runs a future that waking threads may poll inline. Each poll must be short and must not block.
+pub async fn poll_inline<F: Future<Output: Send> + Send + 'static>(future: F) -> F::Output {
+    let (stage, task) = (Mutex::new(Stage::Running(Box::pin(future))), Mutex::new(Waker::noop().clone()));
+    let eager = DropGuard(Arc::new(InlineWaker { stage, task, runtime: Handle::current() }));
+    let own = Waker::from(Arc::clone(&eager.0));
+    std::future::poll_fn(|context| {
+        eager.0.task.lock().clone_from(context.waker());
+        let mut stage = eager.0.stage.lock();
+        stage.poll(&own);
+        match std::mem::replace(&mut *stage, Stage::Gone) {
+            Stage::Done(output) => Poll::Ready(output),
+            other => {
+                *stage = other;
+                Poll::Pending
+            }
+        }
+    })
+    .await
+}
+
+struct InlineWaker<F: Future> {
+    stage: Mutex<Stage<F>>,
+    /// The waker of the task that awaits the future.
+    task: Mutex<Waker>,
+    runtime: Handle,
+}
+
+enum Stage<F: Future> {
+    Running(Pin<Box<F>>),
+    Done(F::Output),
+    Gone,
+}
+
+impl<F: Future> Stage<F> {
+    fn poll(&mut self, waker: &Waker) {
+        if let Self::Running(future) = self
+            && let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker))
+        {
+            *self = Self::Done(output);
+        }
+    }
+}
+
+impl<F: Future<Output: Send> + Send + 'static> Wake for InlineWaker<F> {
+    fn wake(self: Arc<Self>) {
+        if POLLS_INLINE.get()
+            && let Some(mut stage) = self.stage.try_lock()
+        {
+            let _for_timers = self.runtime.enter();
+            stage.poll(&Waker::from(Arc::clone(&self)));
+            if matches!(*stage, Stage::Running(_)) {
+                return;
+            }
+        }
+        let task = self.task.lock().clone();
+        task.wake();
+    }
+}
+
+/// A guard that drops the future with its task. It breaks the reference cycle from the future through the awaited
+/// resource to the waker, which holds the future.
+struct DropGuard<F: Future>(Arc<InlineWaker<F>>);
+
+impl<F: Future> Drop for DropGuard<F> {
+    fn drop(&mut self) {
+        *self.0.stage.lock() = Stage::Gone;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::thread;
+    use tokio::sync::mpsc;
+
+    #[tokio::test]
+    async fn future_is_polled_inline_only_when_the_waker_allows_it() {
+        let ((ask, mut asked), (tell, mut told)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let task = tokio::spawn(poll_inline(async move {
+            while let Some(()) = asked.recv().await {
+                tell.send(thread::current().id()).unwrap();
+            }
+            7
+        }));
+        let elsewhere = |work: &(dyn Fn() + Sync)| {
+            thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, work).unwrap().thread().id())
+        };
+        elsewhere(&|| ask.send(()).unwrap());
+        assert_eq!(told.recv().await, Some(thread::current().id()));
+        let other = elsewhere(&|| with_inline_polling(|| ask.send(()).unwrap()));
+        assert_eq!(told.recv().await, Some(other));
+        with_inline_polling(|| drop(ask));
+        assert_eq!(task.await.unwrap(), 7);
+    }
+
+    #[tokio::test]
+    async fn future_is_dropped_with_its_task() {
+        let ((ask, mut asked), (tell, mut told)) = (mpsc::channel::<()>(1), mpsc::unbounded_channel());
+        let task = tokio::spawn(poll_inline(async move {
+            tell.send(()).unwrap();
+            asked.recv().await
+        }));
+        told.recv().await;
+        task.abort();
+        assert!(task.await.is_err() && ask.is_closed());
+    }
+}

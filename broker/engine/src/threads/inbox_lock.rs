@@ -1,0 +1,105 @@
+//! The lock that lets one thread at a time consume an inbox (docs/decisions/0032).
+//!
+//! No thread sleeps while it holds the lock. The releasing thread names the thread to wake, and then checks the inbox
+//! once more. No wake-up is lost: the consumer stores "vacant", fences and checks, while a producer publishes, fences
+//! and reads "vacant". Whichever fence comes second sees the other thread's store.
+
+use parking_lot::Mutex;
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::thread::Thread;
+
+/// The consumer lock of an inbox. The owner of the inbox's receiver holds it initially.
+#[derive(Debug, Default)]
+pub struct InboxLock {
+    is_vacant: AtomicBool,
+    /// True if a thread has been woken to take the lock, so later producers need not wake one.
+    is_offered: AtomicBool,
+    next: Mutex<Option<Thread>>,
+}
+
+impl InboxLock {
+    /// Wakes a thread if the lock is free. Call this after publishing.
+    pub fn wake(&self) {
+        fence(Ordering::SeqCst);
+        if self.is_vacant() && self.is_vacant.swap(false, Ordering::AcqRel) {
+            let next = self.next.lock().clone();
+            self.is_offered.store(true, Ordering::Release);
+            next.iter().for_each(Thread::unpark);
+        }
+    }
+
+    /// Wakes a thread like `wake`, but inside [`with_batched_wakes`] only at the end of the current poll.
+    pub(crate) fn wake_soon(self: &Arc<Self>) {
+        DEFERRED_WAKES.with_borrow_mut(|owed| match owed {
+            Some(seats) if seats.iter().any(|seat| Arc::ptr_eq(seat, self)) => {}
+            Some(seats) => seats.push(Arc::clone(self)),
+            None => self.wake(),
+        });
+    }
+
+    /// Tries to take the lock. On failure, another thread holds it or is being woken, and will see everything that this
+    /// thread has published.
+    #[must_use]
+    pub fn take(&self) -> bool {
+        fence(Ordering::SeqCst);
+        self.is_vacant.swap(false, Ordering::AcqRel) || self.is_offered.swap(false, Ordering::AcqRel)
+    }
+
+    /// Releases the lock. `next` must try [`InboxLock::take`] whenever it is unparked.
+    pub(crate) fn release(&self, next: Thread) {
+        *self.next.lock() = Some(next);
+        self.is_vacant.store(true, Ordering::Release);
+        fence(Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_vacant(&self) -> bool {
+        self.is_vacant.load(Ordering::Relaxed)
+    }
+}
+
+/// Wraps a socket's reader so that each shard is woken once for all small messages of one poll. A shard woken by the
+/// first message would run a turn and an fsync for that message alone.
+pub fn with_batched_wakes<F: Future>(reader: F) -> impl Future<Output = F::Output> {
+    let mut reader = Box::pin(reader);
+    std::future::poll_fn(move |context| {
+        let _at_the_end = DeferredWakes { outer: DEFERRED_WAKES.replace(Some(Vec::new())) };
+        reader.as_mut().poll(context)
+    })
+}
+
+thread_local!(static DEFERRED_WAKES: RefCell<Option<Vec<Arc<InboxLock>>>> = const { RefCell::new(None) });
+
+/// A guard that performs the deferred wake-ups, however the poll ends.
+struct DeferredWakes {
+    outer: Option<Vec<Arc<InboxLock>>>,
+}
+
+impl Drop for DeferredWakes {
+    fn drop(&mut self) {
+        DEFERRED_WAKES.replace(self.outer.take()).iter().flatten().for_each(|seat| seat.wake());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::{Context, Waker};
+
+    #[test]
+    fn reader_wakes_each_shard_only_at_the_end_of_its_poll() {
+        let seats = [(); 3].map(|()| Arc::new(InboxLock::default()));
+        seats.iter().for_each(|seat| seat.release(std::thread::current()));
+        let called = || seats.each_ref().map(|seat| !seat.is_vacant());
+        let mut reader = Box::pin(with_batched_wakes(async {
+            [0, 1, 0].iter().for_each(|shard| seats[*shard].wake_soon());
+            assert_eq!(called(), [false; 3]);
+            std::future::pending::<()>().await;
+        }));
+        assert!(reader.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert_eq!(called(), [true, true, false]);
+        seats[2].wake_soon();
+        assert_eq!(called(), [true; 3], "other callers wake at once");
+    }
+}

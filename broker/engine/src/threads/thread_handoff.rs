@@ -1,0 +1,254 @@
+//! Passes a shard between its two threads (docs/decisions/0032). When a turn starts a sync round of one file, the same
+//! thread runs the fsync and then takes the next turn, so neither step wakes another thread. An event that arrives
+//! meanwhile wakes the second thread, so no turn waits for the disk.
+
+use crate::limits;
+use crate::panic_guard::AbortOnPanic;
+use crate::threads::inbox_lock::InboxLock;
+use parking_lot::Mutex;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, Builder, Thread};
+use std::time::Duration;
+
+/// The work that the two threads share.
+pub(crate) trait Turns: Send {
+    /// A job that blocks on the disk, and publishes its result in the inbox without waking a thread.
+    type BlockingJob: FnOnce();
+
+    /// Runs one or more turns.
+    fn turns(&mut self) -> NextStep<Self::BlockingJob>;
+
+    /// Releases the inbox lock, like [`super::inbox::Receiver::release`].
+    fn release(&self, next: Thread) -> bool;
+}
+
+/// The thread's next step after its turns. The duration is the time until the next turn is due without any event.
+pub(crate) enum NextStep<E> {
+    Wait(Duration),
+    BlockingJob(E, Duration),
+    End,
+}
+
+/// Runs `turns` to their end on this thread, which must hold the inbox lock, and on a second thread of the same name.
+///
+/// # Errors
+/// Fails before the first turn if the second thread cannot be spawned.
+pub(crate) fn run<T: Turns>(turns: T, seat: &InboxLock) -> io::Result<T> {
+    let baton = HandoffState { turns, is_asleep_long: [false; 2], idle_sleeps: 0 };
+    let relay =
+        ThreadHandoff { state: Mutex::new(baton), inbox_lock: seat, has_ended: AtomicBool::new(false) };
+    let first = thread::current();
+    thread::scope(|scope| {
+        let second =
+            Builder::new().name(first.name().unwrap_or_default().to_owned()).spawn_scoped(scope, || {
+                let _guard = AbortOnPanic;
+                relay.run(1, &first, false);
+            })?;
+        // Unwinding would block until the second thread exits.
+        let _guard = AbortOnPanic;
+        relay.run(0, second.thread(), true);
+        io::Result::Ok(())
+    })?;
+    Ok(relay.state.into_inner().turns)
+}
+
+struct ThreadHandoff<'a, T> {
+    /// The shared state, locked by the thread that holds the inbox lock.
+    state: Mutex<HandoffState<T>>,
+    inbox_lock: &'a InboxLock,
+    has_ended: AtomicBool,
+}
+
+struct HandoffState<T> {
+    turns: T,
+    /// Whether each thread may sleep longer than [`limits::STANDBY_MAX`]. It would then miss deadlines while the other
+    /// thread's job hangs.
+    is_asleep_long: [bool; 2],
+    /// The number of sleeps since the last blocking job.
+    idle_sleeps: u32,
+}
+
+impl<T: Turns> ThreadHandoff<'_, T> {
+    fn run(&self, own: usize, other: &Thread, mut is_seated: bool) {
+        while !self.has_ended.load(Ordering::Acquire) {
+            if is_seated {
+                self.run_turns(own, other);
+            } else {
+                thread::park_timeout(limits::STANDBY_MAX);
+            }
+            is_seated = self.inbox_lock.take();
+        }
+    }
+
+    /// Runs turns, releases the inbox lock, and then sleeps or runs a blocking job.
+    fn run_turns(&self, own: usize, other: &Thread) {
+        let mut baton = self.state.lock();
+        match baton.turns.turns() {
+            NextStep::Wait(Duration::ZERO) => drop(baton.turns.release(thread::current())),
+            NextStep::Wait(wait) => {
+                baton.idle_sleeps = baton.idle_sleeps.saturating_add(1);
+                // Blocking jobs come in bursts. Keep sleeps short during one, because a wake-up per job would cancel
+                // the saving.
+                let is_calm = baton.idle_sleeps > limits::STANDBY_SLEEPS;
+                let wait = if is_calm { wait } else { wait.min(limits::STANDBY_MAX) };
+                baton.is_asleep_long[own] = wait > limits::STANDBY_MAX;
+                let has_work = baton.turns.release(thread::current());
+                drop(baton);
+                if !has_work {
+                    thread::park_timeout(wait);
+                }
+            }
+            NextStep::BlockingJob(errand, wait) => {
+                (baton.idle_sleeps, baton.is_asleep_long[own]) = (0, false);
+                let is_unwatched = std::mem::take(&mut baton.is_asleep_long[1 - own]);
+                let has_work = baton.turns.release(other.clone());
+                drop(baton);
+                if has_work || is_unwatched || wait.is_zero() {
+                    self.inbox_lock.wake();
+                }
+                errand();
+            }
+            NextStep::End => {
+                self.has_ended.store(true, Ordering::Release);
+                other.unpark();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::threads::inbox::{self, Class, InboxBounds, Receiver, Sender};
+    use std::sync::mpsc;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    type BlockingJob = Box<dyn FnOnce() + Send>;
+
+    /// A test script whose turns receive the new values and the number of finished jobs.
+    struct Scripted<F> {
+        inbox: Receiver<u64, ()>,
+        turn: F,
+    }
+
+    impl<F: FnMut(Vec<u64>, usize) -> NextStep<BlockingJob> + Send> Turns for Scripted<F> {
+        type BlockingJob = BlockingJob;
+
+        fn turns(&mut self) -> NextStep<BlockingJob> {
+            let (mut values, mut ended) = (Vec::new(), Vec::new());
+            self.inbox.take(3, &mut values, &mut ended);
+            (self.turn)(values, ended.len())
+        }
+
+        fn release(&self, next: Thread) -> bool {
+            self.inbox.release(next)
+        }
+    }
+
+    fn start<F: FnMut(Vec<u64>, usize) -> NextStep<BlockingJob> + Send + 'static>(
+        script: impl FnOnce(Sender<u64, ()>) -> F,
+    ) -> (Sender<u64, ()>, thread::JoinHandle<()>) {
+        let (sender, inbox) = inbox::inbox(InboxBounds::default());
+        let (seat, turn) = (inbox.consumer_lock(), script(sender.clone()));
+        let threads = Builder::new().spawn(move || drop(run(Scripted { inbox, turn }, &seat).unwrap()));
+        (sender, threads.unwrap())
+    }
+
+    /// Returns a job that blocks until it is released.
+    fn hanging(sender: &Sender<u64, ()>) -> (Option<BlockingJob>, mpsc::Sender<()>) {
+        let ((release, released), sender) = (mpsc::channel(), sender.clone());
+        let errand = move || {
+            released.recv().unwrap();
+            sender.notify_without_wake(());
+        };
+        (Some(Box::new(errand)), release)
+    }
+
+    #[test]
+    fn no_wake_up_is_lost_during_handoffs() {
+        const VALUES: u64 = 20_000;
+        let (took, taken) = mpsc::channel();
+        let (sender, threads) = start(|sender| {
+            let (mut next, mut is_out, mut is_owed) = (0, false, false);
+            move |values: Vec<u64>, ended: usize| {
+                is_out &= ended == 0;
+                for value in values {
+                    assert_eq!(value, next);
+                    (next, is_owed) = (next + 1, is_owed || value % 3 == 0);
+                    took.send(()).unwrap();
+                }
+                if !is_out && is_owed {
+                    (is_out, is_owed) = (true, false);
+                    let sender = sender.clone();
+                    return NextStep::BlockingJob(
+                        Box::new(move || sender.notify_without_wake(())) as BlockingJob,
+                        HOUR,
+                    );
+                }
+                if next == VALUES && !is_out { NextStep::End } else { NextStep::Wait(HOUR) }
+            }
+        });
+        for value in 0..VALUES {
+            sender.push(value, 0, Class::Peer).unwrap();
+            // Only the standby timeout makes up for a lost wake-up, which would take a quarter of an hour for all
+            // values.
+            taken.recv().unwrap();
+        }
+        threads.join().unwrap();
+    }
+
+    #[test]
+    fn turns_continue_while_a_blocking_job_hangs() {
+        let (sender, threads) = start(|sender| {
+            let (mut errand, release) = hanging(&sender);
+            move |values: Vec<u64>, ended: usize| {
+                if let Some(errand) = errand.take() {
+                    sender.push(7, 0, Class::Peer).unwrap();
+                    return NextStep::BlockingJob(errand, HOUR);
+                }
+                if values == [7] {
+                    release.send(()).unwrap();
+                }
+                if ended > 0 { NextStep::End } else { NextStep::Wait(HOUR) }
+            }
+        });
+        threads.join().unwrap();
+        assert!(sender.is_closed());
+    }
+
+    #[test]
+    fn deadlines_are_met_while_a_job_hangs_after_a_long_idle_period() {
+        let (_sender, threads) = start(|sender| {
+            let (mut errand, release) = hanging(&sender);
+            let (mut first, mut turns_of_first) = (None, 0);
+            move |_: Vec<u64>, ended: usize| {
+                let is_first = *first.get_or_insert(thread::current().id()) == thread::current().id();
+                match (&errand, is_first) {
+                    // Get the second thread to sleep for an hour, once the shard counts as idle.
+                    (Some(_), true) if turns_of_first != u32::MAX => {
+                        turns_of_first += 1;
+                        NextStep::Wait(Duration::from_millis(1))
+                    }
+                    (Some(_), false) if turns_of_first <= limits::STANDBY_SLEEPS => {
+                        NextStep::Wait(limits::STANDBY_MAX)
+                    }
+                    (Some(_), false) => {
+                        turns_of_first = u32::MAX;
+                        NextStep::Wait(HOUR)
+                    }
+                    (Some(_), true) => {
+                        NextStep::BlockingJob(errand.take().unwrap(), Duration::from_millis(1))
+                    }
+                    (None, _) if ended > 0 => NextStep::End,
+                    (None, _) => {
+                        let _ = release.send(());
+                        NextStep::Wait(HOUR)
+                    }
+                }
+            }
+        });
+        threads.join().unwrap();
+    }
+}

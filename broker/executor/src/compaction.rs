@@ -1,0 +1,286 @@
+//! Log compaction. Jobs run on another thread, one at a time, and the shard's thread starts them and installs their
+//! results. A queued compaction is only a rule, because the log may change before the job starts.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use raftline_proto::ids::GroupId;
+use raftline_shard::types::{self, Event, FailureCause, Trim};
+use raftline_storage::{
+    Compacted, Compaction, CompactionError, CompactionRule, Disk, InstallError, SegmentInstall,
+};
+
+use super::file_ops::Placed;
+use super::{Environment, Executor};
+use crate::limits;
+use crate::payload::Payload;
+
+/// The queued and running compactions of a shard.
+pub(crate) struct Compactions<D: Disk> {
+    waiting: VecDeque<(GroupId, types::CompactionRule)>,
+    running: Option<Running<D>>,
+    /// The next segment of the running compaction that must be renamed into place.
+    placement: Option<SegmentInstall<D>>,
+}
+
+/// The compaction in progress.
+struct Running<D: Disk> {
+    group: GroupId,
+    rule: types::CompactionRule,
+    cancel: Arc<AtomicBool>,
+    /// The output of the finished job, which the log installs one segment at a time.
+    output: Option<Compacted<D>>,
+    /// True while one of the new segments is being renamed into place.
+    placing: bool,
+    /// A trim that was postponed until that rename has finished.
+    trim: Option<Trim>,
+}
+
+impl<D: Disk> Default for Compactions<D> {
+    fn default() -> Self {
+        Self { waiting: VecDeque::new(), running: None, placement: None }
+    }
+}
+
+impl<D: Disk> Compactions<D> {
+    pub(crate) fn enqueue(&mut self, group: GroupId, rule: types::CompactionRule) {
+        self.waiting.push_back((group, rule));
+    }
+
+    /// Returns true while a compaction uses the group's files.
+    pub(crate) fn is_compacting(&self, group: GroupId) -> bool {
+        self.running.as_ref().is_some_and(|running| running.group == group)
+    }
+
+    /// Drops the queued compactions and cancels the running one, for shutdown.
+    pub(crate) fn cancel(&mut self) {
+        self.waiting.clear();
+        if let Some(running) = &self.running {
+            running.cancel.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns true if a compacted segment waits to be renamed into place.
+    pub(crate) fn has_placement(&self) -> bool {
+        self.placement.is_some()
+    }
+
+    /// Takes the compacted segment that waits to be renamed into place.
+    pub(crate) fn take_placement(&mut self) -> Option<(GroupId, SegmentInstall<D>)> {
+        let group = self.running.as_ref()?.group;
+        Some((group, self.placement.take()?))
+    }
+
+    /// Postpones the trim and returns true if a compacted segment of the group is being renamed into place.
+    pub(crate) fn postpones_trim(&mut self, group: GroupId, trim: Trim) -> bool {
+        let running = self.running.as_mut().filter(|running| running.group == group && running.placing);
+        running.is_some_and(|running| {
+            running.trim = Some(trim);
+            true
+        })
+    }
+}
+
+/// A rewrite of a log's sealed segments. It does a lot of I/O, so it runs on another thread.
+pub struct CompactionJob<D: Disk> {
+    group: GroupId,
+    compaction: Compaction<D>,
+}
+
+/// The result of a [`CompactionJob`], to pass to [`Executor::compaction_done`].
+pub struct CompactionDone<D: Disk> {
+    group: GroupId,
+    result: Result<Compacted<D>, CompactionError>,
+}
+
+impl<D: Disk> CompactionJob<D> {
+    /// Runs the compaction on the calling thread.
+    #[must_use]
+    pub fn run(self) -> CompactionDone<D> {
+        CompactionDone { group: self.group, result: self.compaction.run() }
+    }
+
+    /// Returns the group whose log is compacted.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+}
+
+impl<D: Disk> CompactionDone<D> {
+    /// Returns the group whose log was compacted.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Starts the next compaction, unless one is running.
+    pub(crate) fn begin_compaction(
+        &mut self,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        while self.compactions.running.is_none()
+            && let Some((group, rule)) = self.compactions.waiting.pop_front()
+        {
+            self.logs.write(group, &mut self.shortages);
+            // The group may have been deleted or closed meanwhile.
+            let Some(open) = self.logs.touch(group) else { continue };
+            let memory_bytes_max = limits::COMPACTION_MEMORY_BYTES;
+            let types::CompactionRule { through, tombstones_before } = rule;
+            let storage_rule = CompactionRule { through, tombstones_before, memory_bytes_max };
+            match open.log.compaction(storage_rule) {
+                Ok(None) => answers.push(Event::Compacted { group, rule }),
+                Ok(Some(compaction)) => {
+                    // Starting the compaction may have sealed a segment.
+                    self.logs.dirty.insert(group);
+                    let cancel = compaction.canceller();
+                    self.compactions.running =
+                        Some(Running { group, rule, cancel, output: None, placing: false, trim: None });
+                    outside.compact(CompactionJob { group, compaction });
+                }
+                Err(error) => {
+                    tracing::warn!(partition = self.logs.name_of(group), %error, "failed to start a log compaction; retrying later");
+                    self.logs.dirty.insert(group);
+                    answers.push(Event::CompactionFailed { group });
+                }
+            }
+        }
+    }
+
+    /// Handles the result of a compaction job.
+    pub fn compaction_done(
+        &mut self,
+        done: CompactionDone<D>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let CompactionDone { group, result } = done;
+        let running = self.compactions.running.as_mut().filter(|running| running.group == group);
+        let Some(running) = running else {
+            panic!("received the result of a compaction that was not running")
+        };
+        if self.rounds.has_failed() {
+            return;
+        }
+        match result {
+            Ok(made) => {
+                running.output = Some(made);
+                self.place_next(group, outside, answers);
+            }
+            Err(error) => {
+                self.compactions.running = None;
+                // The group may have been deleted or closed meanwhile.
+                if !self.logs.groups.contains_key(&group) {
+                    return;
+                }
+                answers.push(Event::CompactionFailed { group });
+                match error {
+                    CompactionError::Corrupt { ref file, .. } => {
+                        self.set_damaged(group).suspect = Some(file.clone());
+                        self.fail(group, FailureCause::Damage, error.to_string(), outside, answers)
+                    }
+                    CompactionError::Cancelled => {}
+                    _ => {
+                        tracing::warn!(partition = self.logs.name_of(group), %error, "failed to compact a log; retrying later");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts installing the next compacted segment, or finishes the compaction.
+    fn place_next(
+        &mut self,
+        group: GroupId,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        self.logs.write(group, &mut self.shortages);
+        let Some(mut running) = self.compactions.running.take() else { return };
+        let Some(mut made) = running.output.take() else { return };
+        let Some(open) = self.logs.touch(group) else {
+            // The group was deleted or closed meanwhile.
+            self.garbage.old_files.extend(made.into_files());
+            return;
+        };
+        match open.log.next_install(&mut made) {
+            Ok(Some(placement)) => {
+                running.output = Some(made);
+                running.placing = true;
+                self.compactions.running = Some(running);
+                self.compactions.placement = Some(placement);
+            }
+            Ok(None) => {
+                let facts = open.log.compaction_extent();
+                self.garbage.old_files.extend(made.into_files());
+                let Running { rule, .. } = running;
+                if (facts.clean_through, facts.tombstones_before) >= (rule.through, rule.tombstones_before) {
+                    tracing::debug!(partition = self.logs.name_of(group), ?facts, "log compacted");
+                    answers.push(Event::Compacted { group, rule });
+                } else {
+                    // The log was trimmed or reset while the job ran.
+                    answers.push(Event::CompactionFailed { group });
+                }
+            }
+            Err(error) => {
+                self.garbage.old_files.extend(made.into_files());
+                self.placement_failed(group, &error, outside, answers);
+            }
+        }
+    }
+
+    /// Handles the result of renaming a compacted segment into place.
+    pub(crate) fn placed(
+        &mut self,
+        placed: Placed<D>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let Placed { group, placement, result } = placed;
+        let trim = self.compactions.running.as_mut().and_then(|running| {
+            running.placing = false;
+            running.trim.take()
+        });
+        let taken = match self.logs.groups.get_mut(&group) {
+            Some(open) => open.log.finish_install(placement, result),
+            // The group was deleted or closed meanwhile, but a failed fsync is still fatal.
+            None => result,
+        };
+        if let Err(error) = taken {
+            let made = self.compactions.running.take().and_then(|running| running.output);
+            self.garbage.old_files.extend(made.into_iter().flat_map(Compacted::into_files));
+            self.placement_failed(group, &error, outside, answers);
+        }
+        if let Some(open) = self.logs.groups.get_mut(&group) {
+            self.garbage.gather(&mut open.log);
+        }
+        if let Some(trim) = trim {
+            self.trim(group, trim, answers);
+        }
+        if !self.rounds.has_failed() {
+            self.place_next(group, outside, answers);
+        }
+    }
+
+    fn placement_failed(
+        &mut self,
+        group: GroupId,
+        error: &InstallError,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        match error {
+            InstallError::SyncFailed { source, .. } => {
+                self.rounds.fail(source, outside);
+            }
+            InstallError::Io { .. } => {
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to install a compacted log; retrying later");
+                answers.push(Event::CompactionFailed { group });
+            }
+        }
+    }
+}

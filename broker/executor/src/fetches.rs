@@ -1,0 +1,236 @@
+//! Reads for consumers. Small reads of cached data run during the turn. All others run on a reader thread, so that they
+//! delay no producer.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use raftline_proto::batch::BatchHeader;
+use raftline_proto::ids::{GroupId, Offset};
+use raftline_raft::types::Role;
+use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, RequestId};
+use raftline_storage::{BatchesRead, BegunRead, DeferredRead, Disk, ReadError, ReadView};
+
+use super::background_reads::{ReadKey, ReadResult};
+use super::{Environment, Executor};
+use crate::limits;
+use crate::payload::{FetchedBatches, OutReply, Payload};
+
+/// A read that may block on the disk. Its result goes to [`Executor::read_done`].
+pub struct ReadJob<D: Disk>(pub JobKind<D>);
+
+pub enum JobKind<D: Disk> {
+    Fetch(RequestId, Box<ReadView<D>>),
+    Deferred(ReadKey, DeferredRead<ReadResult>),
+}
+
+/// The result of a [`ReadJob`].
+pub struct ReadDone(DoneKind);
+
+enum DoneKind {
+    Fetch(RequestId, Option<BatchesRead>),
+    Deferred(ReadKey, Option<ReadResult>),
+}
+
+impl<D: Disk> ReadJob<D> {
+    /// Runs the read on the calling thread.
+    #[must_use]
+    pub fn run(self) -> ReadDone {
+        ReadDone(match self.0 {
+            JobKind::Fetch(request, excerpt) => DoneKind::Fetch(request, excerpt.read()),
+            JobKind::Deferred(key, read) => DoneKind::Deferred(key, read.run()),
+        })
+    }
+}
+
+/// The fetches that were not answered in their own turn. The APIs bound their number.
+#[derive(Default)]
+pub(crate) struct PendingFetches {
+    reads: BTreeMap<RequestId, LogRead>,
+    /// Fetches that wait because [`limits::BACKGROUND_READS_MAX`] reads are running, oldest first. They keep no file open.
+    queued: VecDeque<RequestId>,
+    /// Fetches whose clients asked in this turn for an immediate response.
+    completed: BTreeSet<RequestId>,
+    /// Fetches that started before this replica was last elected.
+    outdated: BTreeSet<RequestId>,
+}
+
+impl PendingFetches {
+    pub(crate) fn len(&self) -> usize {
+        self.reads.len()
+    }
+
+    fn has_room(&self) -> bool {
+        self.reads.len() - self.queued.len() < limits::BACKGROUND_READS_MAX
+    }
+
+    /// Marks the group's running fetches as outdated when this replica is elected. A leader must not return a high
+    /// watermark from before its election (KIP-207), as it would here:
+    /// 1. A read starts with high watermark 574, and waits for the disk.
+    /// 2. Another leader commits up to 576.
+    /// 3. This replica is elected again, and the read returns.
+    pub(crate) fn note_role(&mut self, group: GroupId, role: Role) {
+        if role == Role::Leader {
+            let fetches = self.reads.values().map(|read| read.fetch);
+            self.outdated.extend(fetches.filter(|fetch| fetch.group == group).map(|fetch| fetch.request));
+        }
+    }
+
+    /// Forces a response for each fetch that `events` completes. The shard does not track a fetch while it is being
+    /// read, so a short read would otherwise be parked although its client has stopped waiting.
+    pub(crate) fn note_completed(&mut self, events: &[Event<Payload>]) {
+        self.completed.clear();
+        self.outdated.retain(|request| self.reads.contains_key(request));
+        for event in events {
+            if let Event::CompleteFetch { request, .. } = event {
+                self.completed.insert(*request);
+                self.reads.entry(*request).and_modify(|read| read.force = true);
+            }
+        }
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Answers a fetch, now or after a background read, or reports to the shard that there is too little data.
+    pub(crate) fn read(
+        &mut self,
+        read: &LogRead,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let FetchRequest { request, group, from, .. } = read.fetch;
+        let read =
+            LogRead { force: read.force || self.pending_fetches.completed.contains(&request), ..*read };
+        if outside.fetch_share(request).is_some_and(|share| !share.has_room()) {
+            return self.answer(
+                &LogRead { force: true, ..read },
+                Ok(BatchesRead::default()),
+                outside,
+                answers,
+            );
+        }
+        self.logs.write(group, &mut self.shortages);
+        let bytes_max = self.bytes_max(&read);
+        match self.logs.touch_for_read(group).map(|open| open.log.begin_read(from, read.up_to, bytes_max)) {
+            Ok(Ok(BegunRead::Done(found))) => self.answer(&read, Ok(found), outside, answers),
+            Ok(Ok(BegunRead::Deferred(excerpt))) => {
+                let has_room = self.pending_fetches.has_room();
+                self.pending_fetches.reads.insert(request, read);
+                if !has_room {
+                    self.pending_fetches.queued.push_back(request);
+                } else if let Some(job) = outside.read(ReadJob(JobKind::Fetch(request, excerpt))) {
+                    self.read_done(job.run(), outside, answers);
+                }
+            }
+            Ok(Err(error)) => self.answer(&read, Err(error), outside, answers),
+            Err(why) => outside.reply(request, refusal(why)),
+        }
+    }
+
+    /// Handles the result of a [`ReadJob`].
+    pub fn read_done(
+        &mut self,
+        done: ReadDone,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let (request, found) = match done.0 {
+            DoneKind::Fetch(request, found) => (request, found),
+            DoneKind::Deferred(key, result) => return self.deferred_done(key, result, outside, answers),
+        };
+        let Some(read) = self.pending_fetches.reads.remove(&request) else { return };
+        let bytes_max = self.bytes_max(&read);
+        // If the job returned nothing, the log reads again. The job has already cached the readable pages.
+        let found = self.logs.touch_for_read(read.fetch.group).map(|open| {
+            found.map_or_else(|| open.log.read_batches(read.fetch.from, read.up_to, bytes_max), Ok)
+        });
+        match found {
+            Ok(found) => self.answer(&read, found, outside, answers),
+            Err(why) => outside.reply(request, refusal(why)),
+        }
+        while self.pending_fetches.has_room()
+            && let Some(next) = self.pending_fetches.queued.pop_front()
+            && let Some(read) = self.pending_fetches.reads.remove(&next)
+        {
+            self.read(&read, outside, answers);
+        }
+    }
+
+    /// Returns the size in bytes of each open log.
+    pub fn log_sizes(&self) -> Vec<(GroupId, u64)> {
+        self.logs.groups.iter().map(|(group, open)| (*group, open.log.bytes())).collect()
+    }
+
+    /// Returns the bytes that all shards have read for clients and that the clients have not received yet.
+    pub fn bytes_held(&self) -> u64 {
+        self.disk.bytes_held()
+    }
+
+    /// Returns the byte limit of a read. While slow clients hold too much fetched data, every fetch gets a single
+    /// batch.
+    fn bytes_max(&self, read: &LogRead) -> u64 {
+        if self.is_much_held() { read.fetch.bytes_max.min(1) } else { read.fetch.bytes_max }
+    }
+
+    fn is_much_held(&self) -> bool {
+        self.disk.bytes_held() >= limits::READ_BYTES_HELD_MAX
+    }
+
+    fn answer(
+        &mut self,
+        read: &LogRead,
+        found: Result<BatchesRead, ReadError>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let &LogRead { fetch, up_to, force, start_offset } = read;
+        let FetchRequest { request, group, from, bytes_min, .. } = fetch;
+        if self.pending_fetches.outdated.remove(&request) {
+            return outside.reply(request, refusal(FetchError::NotYet));
+        }
+        let found = match found {
+            Ok(found) => found,
+            Err(error) => {
+                outside.reply(request, refusal(fetch_error(&error, from, up_to)));
+                self.read_failed(group, &error, outside, answers);
+                return;
+            }
+        };
+        let may_wait = !force && !self.is_much_held() && found.failed.is_none();
+        if may_wait && found.bytes < bytes_min && reaches(&found, up_to) {
+            answers.push(Event::ReadShort { read: *read, bytes: found.bytes });
+            return;
+        }
+        let BatchesRead { batches, bytes, failed } = found;
+        if let Some(share) = outside.fetch_share(request) {
+            share.spend(bytes);
+        }
+        let fetched = FetchedBatches { batches, start_offset, high_watermark: up_to };
+        outside.reply(request, OutReply::Fetched(fetched));
+        if let Some(error) = failed {
+            self.read_failed(group, &error, outside, answers);
+        }
+    }
+}
+
+fn refusal(why: FetchError) -> OutReply {
+    OutReply::Shard(Reply::Fetched(Err(why)))
+}
+
+/// Converts a read error into the consumer's error. Retention may have moved the log start after the shard checked the
+/// offset, before the shard was notified.
+fn fetch_error(error: &ReadError, asked: Offset, high_watermark: Offset) -> FetchError {
+    match *error {
+        ReadError::Trimmed { previous: _, offset } => {
+            FetchError::OffsetOutOfRange { asked, start_offset: offset, high_watermark }
+        }
+        ReadError::Io { .. } | ReadError::Unreadable { .. } | ReadError::Corrupt { .. } => {
+            FetchError::Storage(error.to_string())
+        }
+    }
+}
+
+/// Returns true if a read got everything below `up_to`. Otherwise it stopped because the next batch did not fit, and
+/// waiting for more data is useless.
+fn reaches(read: &BatchesRead, up_to: Offset) -> bool {
+    let Some(last) = read.batches.last() else { return true };
+    BatchHeader::decode(last).is_ok_and(|header| header.next_offset() >= up_to)
+}

@@ -1,0 +1,265 @@
+//! Background file operations, such as removing deleted groups and old segments and installing compacted segments. They
+//! wait for the file system's journal, so they run on another thread, one job at a time. Freeing extents takes much
+//! longer still, so deleted files are only renamed here and become [`Trash`].
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use raftline_proto::ids::GroupId;
+use raftline_shard::types::{Event, FailureCause};
+use raftline_storage::{
+    Disk, FooterJob, InstallError, JournalJob, JournalJobDone, SegmentInstall, StateFile,
+    is_out_of_descriptors,
+};
+
+use super::open_logs::OpenLogs;
+use super::repair::{RepairJob, RepairJobDone};
+use super::shipping::{StagingJob, StagingJobDone};
+use super::trash::Trash;
+use super::{Environment, Executor};
+use crate::limits;
+use crate::payload::Payload;
+
+/// A batch of file operations: writes, fsyncs and renames.
+pub struct FileWork<D: Disk> {
+    disk: D,
+    footer: Option<FooterJob<D>>,
+    journal: Option<JournalJob<D>>,
+    repair: Option<RepairJob<D>>,
+    staging: Vec<StagingJob<D>>,
+    /// A compacted segment to rename into place.
+    placement: Option<(GroupId, SegmentInstall<D>)>,
+    groups_dir: PathBuf,
+    /// The directory and trash name of each deleted group.
+    groups: Vec<(GroupId, PathBuf, PathBuf)>,
+    /// The path and trash name of each old segment.
+    files: Vec<(PathBuf, PathBuf)>,
+}
+
+/// The result of a [`FileWork`], to pass to [`Executor::files_done`].
+pub struct FileWorkDone<D: Disk> {
+    placed: Option<Placed<D>>,
+    repaired: Option<RepairJobDone<D>>,
+    stored: Vec<StagingJobDone>,
+    journal: Option<JournalJobDone<D>>,
+    groups: Vec<(GroupId, io::Result<()>)>,
+    trash: Vec<PathBuf>,
+    pub(crate) synced: io::Result<()>,
+}
+
+/// The result of renaming a compacted segment into place.
+pub(crate) struct Placed<D: Disk> {
+    pub(crate) group: GroupId,
+    pub(crate) placement: SegmentInstall<D>,
+    pub(crate) result: Result<(), InstallError>,
+}
+
+impl<D: Disk> FileWork<D> {
+    /// Runs the operations on the calling thread. A group's trash name is durable before any of its files is freed, so
+    /// a crash cannot bring back a half-deleted log.
+    #[must_use]
+    pub fn run(self) -> FileWorkDone<D> {
+        let Self { disk, footer, journal, repair, staging, placement, groups_dir, mut groups, files } = self;
+        let journal = journal.map(JournalJob::run);
+        if let Some(Err(error)) = footer.map(|footer| footer.run()) {
+            tracing::debug!(%error, "failed to write a segment footer; the next start will scan the segment");
+        }
+        let stored = staging.into_iter().filter_map(StagingJob::run).collect();
+        let placed = placement.map(|(group, placement)| {
+            let result = placement.run();
+            Placed { group, placement, result }
+        });
+        let mut trash = Vec::new();
+        let mut outcomes = Vec::new();
+        let held = if groups.is_empty() { Ok(None) } else { disk.hold_dir(&groups_dir).map(Some) };
+        let held = match held {
+            Err(error) if is_out_of_descriptors(&error) => {
+                let short = |(group, ..): (GroupId, _, _)| (group, Err(io::Error::from(error.kind())));
+                outcomes.extend(std::mem::take(&mut groups).into_iter().map(short));
+                None
+            }
+            // If the parent directory is missing, there is nothing to delete, and the renames will find that.
+            held => held.ok().flatten(),
+        };
+        for (group, from, to) in groups {
+            let outcome = match disk.rename(&from, &to) {
+                Ok(()) => {
+                    trash.push(to);
+                    Ok(())
+                }
+                // The log was never opened here, or an earlier process had already renamed it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                Err(error) => Err(error),
+            };
+            outcomes.push((group, outcome));
+        }
+        let synced = if trash.is_empty() { Ok(()) } else { disk.sync_dir(&groups_dir) };
+        drop(held);
+        for (from, to) in files {
+            match disk.rename(&from, &to) {
+                Ok(()) => trash.push(to),
+                // A full disk may have no space for a new directory entry.
+                Err(_) => Trash::Named(from).free(&disk),
+            }
+        }
+        FileWorkDone {
+            stored,
+            journal,
+            placed,
+            repaired: repair.map(RepairJob::run),
+            groups: outcomes,
+            trash,
+            synced,
+        }
+    }
+}
+
+/// The scheduling state of a shard's [`FileWork`].
+pub(crate) struct FileQueue {
+    /// True while a [`FileWork`] is running.
+    is_busy: bool,
+    /// Logs that may have a sealed segment without a footer.
+    footers_due: BTreeSet<GroupId>,
+    footer_from_bytes: u64,
+}
+
+impl FileQueue {
+    pub(crate) const fn new() -> Self {
+        Self { is_busy: false, footers_due: BTreeSet::new(), footer_from_bytes: limits::FOOTER_FROM_BYTES }
+    }
+
+    /// Schedules a check for missing footers. The metadata log needs none, because a start reads all of it.
+    pub(crate) fn check_footers(&mut self, group: GroupId) {
+        if group != GroupId::COORDINATOR {
+            self.footers_due.insert(group);
+        }
+    }
+
+    fn next_footer<D: Disk>(&mut self, logs: &mut OpenLogs<D>, state: &StateFile<D>) -> Option<FooterJob<D>> {
+        loop {
+            let group = *self.footers_due.first()?;
+            let (committed, bytes_min) = (state.get(group).commit_hint, self.footer_from_bytes);
+            let job =
+                logs.groups.get_mut(&group).and_then(|open| open.log.footer_wanted(committed, bytes_min));
+            if job.is_some() {
+                return job;
+            }
+            self.footers_due.pop_first();
+        }
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Sets the smallest segment size that gets a footer, for simulations with tiny segments.
+    #[must_use]
+    pub fn with_footers_from(mut self, bytes: u64) -> Self {
+        self.file_queue.footer_from_bytes = bytes;
+        self
+    }
+
+    /// Starts the next file operations, and hands the trash over to be freed. Call this only between sync rounds,
+    /// because a round in flight may have to fsync a directory by its name.
+    pub(crate) fn start_file_work(
+        &mut self,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        if let Some(work) = self.next_file_work() {
+            match outside.work_on_files(work) {
+                Some(work) => self.files_done(work.run(), outside, answers),
+                None => self.file_queue.is_busy = true,
+            }
+        }
+        for trash in self.garbage.take_trash() {
+            if let Some(trash) = outside.free(trash) {
+                trash.free(&self.disk);
+            }
+        }
+    }
+
+    /// Returns the next batch of file operations, or `None` if there is no work or a batch is running.
+    pub(crate) fn next_file_work(&mut self) -> Option<FileWork<D>> {
+        if self.file_queue.is_busy {
+            return None;
+        }
+        let footer = self.file_queue.next_footer(&mut self.logs, &self.state);
+        let repair = self.next_repair();
+        // A compaction opens files by name, so its group's directory is renamed only after it returns.
+        let now = self.deletions.take_renames(|group| self.compactions.is_compacting(group));
+        let journal = self.journal.next_job();
+        let has_files = footer.is_some()
+            || journal.is_some()
+            || repair.is_some()
+            || !(self.garbage.old_files.is_empty() && self.shipments.jobs.is_empty());
+        let is_idle = now.is_empty() && !has_files;
+        if is_idle && !self.compactions.has_placement() {
+            return None;
+        }
+        let placement = self.compactions.take_placement();
+        let groups = now.into_iter().map(|group| {
+            let dir = self.group_dir(group);
+            let trash = self.garbage.name_for(&dir);
+            (group, dir, trash)
+        });
+        let groups = groups.collect();
+        let work = FileWork {
+            disk: self.disk.clone(),
+            repair,
+            footer,
+            journal,
+            placement,
+            groups_dir: self.groups_dir.clone(),
+            groups,
+            files: self.garbage.take_old_files(),
+            staging: std::mem::take(&mut self.shipments.jobs),
+        };
+        let has_dirs = !work.groups.is_empty();
+        (has_dirs || has_files || work.placement.is_some()).then_some(work)
+    }
+
+    /// Handles the result of a [`FileWork`].
+    pub fn files_done(
+        &mut self,
+        done: FileWorkDone<D>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        self.file_queue.is_busy = false;
+        for stored in done.stored {
+            self.chunk_stored(stored, outside);
+        }
+        if self.rounds.has_failed() {
+            return;
+        }
+        if let Some(Err(error)) = done.journal.map(|done| self.journal.done(self.now, done)) {
+            return self.rounds.fail(&error, outside);
+        }
+        if let Some(placed) = done.placed {
+            self.file_queue.check_footers(placed.group);
+            self.placed(placed, outside, answers);
+        }
+        if let Some(repaired) = done.repaired {
+            self.repair_done(repaired, outside, answers);
+        }
+        for (group, outcome) in done.groups {
+            match outcome {
+                Ok(()) => {
+                    outside.group_deleted(group);
+                    self.deletions.renamed(group);
+                }
+                Err(error) if is_out_of_descriptors(&error) => self.deletions.rename_again(group),
+                Err(error) => {
+                    let reason = format!("{} could not be deleted: {error}", self.group_dir(group).display());
+                    self.fail(group, FailureCause::Other, reason, outside, answers);
+                }
+            }
+        }
+        // This is as fatal as any failed fsync. The kernel may report the error only once, so the next fsync of this
+        // directory would succeed without making a new group's name durable.
+        if let Err(error) = done.synced {
+            return self.rounds.fail(&error, outside);
+        }
+        self.garbage.renamed.extend(done.trash);
+    }
+}

@@ -1,0 +1,427 @@
+//! Opens logs and replays their entries to the shard, a bounded amount per turn.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::path::PathBuf;
+
+use raftline_proto::entry::{EntryHeader, EntryInfo};
+use raftline_proto::ids::{GroupId, Index, Position};
+use raftline_proto::payload::decode_membership;
+use raftline_proto::time::Monotonic;
+use raftline_raft::types::LogStart;
+use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup, RepairOutcome};
+use raftline_storage::{
+    Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_out_of_descriptors, quarantine_strays,
+    repair_with_snapshot,
+};
+
+use super::{Environment, Executor, log_options};
+use crate::limits;
+use crate::payload::Payload;
+
+/// The logs that are being opened, and the ones that wait for another attempt.
+#[derive(Default)]
+pub(crate) struct Openings {
+    /// Logs that count as torn when they are opened, because the journal was torn.
+    torn: BTreeSet<GroupId>,
+    /// Groups whose open job is running or awaits a retry, with their latest configuration.
+    being_opened: BTreeMap<GroupId, LogConfig>,
+    /// Groups whose logs are open but not fully replayed, with the next entry to replay.
+    replaying: VecDeque<(GroupId, Index)>,
+    /// Groups that are retried at `retry_at`, after a descriptor shortage or another I/O error.
+    retries: Vec<GroupId>,
+    retry_at: Option<Monotonic>,
+    /// The retried groups whose error was not a descriptor shortage. Their replicas are closed until a retry succeeds.
+    unopened: BTreeSet<GroupId>,
+}
+
+impl Openings {
+    pub(crate) fn new(torn: BTreeSet<GroupId>) -> Self {
+        Self { torn, ..Self::default() }
+    }
+
+    pub(crate) fn waiting(&self) -> usize {
+        self.being_opened.len() + self.replaying.len() + self.retries.len()
+    }
+
+    /// Returns the time of the next retry.
+    pub(crate) const fn deadline(&self) -> Option<Monotonic> {
+        self.retry_at
+    }
+
+    pub(crate) fn configure(&mut self, group: GroupId, config: LogConfig) {
+        if let Some(latest) = self.being_opened.get_mut(&group) {
+            *latest = config;
+        }
+    }
+
+    /// Forgets that the log of a deleted group was torn or failed to open.
+    pub(crate) fn forget_faults(&mut self, group: GroupId) {
+        self.torn.remove(&group);
+        self.unopened.remove(&group);
+    }
+
+    /// Stops opening the log. Returns true if an [`OpenJob`] for it is still in flight.
+    pub(crate) fn cancel(&mut self, group: GroupId) -> bool {
+        let waits = self.retries.contains(&group);
+        self.retries.retain(|short| *short != group);
+        self.stop_replay(group);
+        self.being_opened.remove(&group).is_some() && !waits
+    }
+
+    pub(crate) fn stop_replay(&mut self, group: GroupId) {
+        self.replaying.retain(|(replaying, _)| *replaying != group);
+    }
+
+    fn retry_later(&mut self, group: GroupId, config: LogConfig) {
+        self.being_opened.insert(group, config);
+        self.retries.push(group);
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Starts opening a log, on another thread if the environment has one.
+    pub(crate) fn open(
+        &mut self,
+        group: GroupId,
+        config: LogConfig,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        if self.deletions.postpones_open(group, config) {
+            return;
+        }
+        if self.refuses_voteless(group, outside, answers) {
+            return;
+        }
+        self.openings.being_opened.insert(group, config);
+        let job = OpenJob {
+            disk: self.disk.clone(),
+            dir: self.group_dir(group),
+            group,
+            options: log_options(config),
+            floor: self.state.get(group).floor,
+            committed: self.state.get(group).commit_hint,
+        };
+        if let Some(job) = outside.open_log(job) {
+            self.log_opened(job.run(), outside, answers);
+        }
+    }
+
+    /// Handles the result of an [`OpenJob`]. The log's entries are then replayed over one or more turns.
+    pub fn log_opened(
+        &mut self,
+        opened: OpenedLog<D>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let OpenedLog { group, dir, result } = opened;
+        if self.deletions.absorb_open(group) {
+            return;
+        }
+        let Some(config) = self.openings.being_opened.remove(&group) else { return };
+        if !matches!(result, Err(OpenError::Io { .. })) && self.openings.unopened.remove(&group) {
+            // The shard has closed the replica, and will open the log again for a new one. Remember a torn tail,
+            // because only this attempt saw it.
+            self.openings.torn.extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
+            outside.group_reopened(group);
+            return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
+        }
+        match result {
+            Ok(mut log) => {
+                log.configure(log_options(config));
+                log.remove_later();
+                let recovery = log.take_recovery();
+                self.shipments.staged.extend(recovery.has_staged.then_some(group));
+                let (partition, last) = (self.logs.name_of(group), log.last());
+                if recovery.bytes_cut > 0 {
+                    tracing::warn!(
+                        partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
+                        "log recovered: its torn tail was truncated. The usual cause is a write that was \
+                         interrupted"
+                    );
+                } else if recovery.bytes_settled > 0 {
+                    let bytes_settled = recovery.bytes_settled;
+                    tracing::info!(partition, %last, bytes_settled, "log recovered: repeated the fsync of data that was not durable");
+                }
+                tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
+                // All recovered entries are durable now, and may be acknowledged.
+                if log.durable_position() > self.state.get(group).floor {
+                    self.state.note_floor(group, log.durable_position());
+                    self.rounds.note_lazy();
+                    self.write_floors();
+                }
+                let first = log.start().0.index.next();
+                self.logs.insert(group, log);
+                self.openings.replaying.push_back((group, first));
+                self.file_queue.check_footers(group);
+                self.logs.touch(group);
+            }
+            // The log is intact, and descriptors may be released soon.
+            Err(OpenError::Io { source, .. }) if is_out_of_descriptors(&source) => {
+                tracing::debug!(partition = self.logs.name_of(group), error = %source, "opening a log is delayed: no file descriptor is available");
+                self.openings.retry_later(group, config);
+            }
+            Err(error) => {
+                let cause = cause_of(&error, self.state.get(group).floor);
+                let may_pass = matches!(error, OpenError::Io { .. }) && cause == FailureCause::Other;
+                let is_retry = self.openings.unopened.contains(&group);
+                if may_pass || is_retry {
+                    self.openings.unopened.insert(group);
+                    self.openings.retry_later(group, config);
+                }
+                if !is_retry {
+                    self.fail(group, cause, error.to_string(), outside, answers);
+                }
+            }
+        }
+    }
+
+    /// Retries the work that lacked a file descriptor or disk space: opening logs, and creating segments for truncated
+    /// logs.
+    pub(crate) fn retry_after_shortage(
+        &mut self,
+        now: Monotonic,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        match self.openings.retry_at {
+            None if self.openings.retries.is_empty() && self.logs.needing_segment.is_empty() => {}
+            None => {
+                self.openings.retry_at = Some(now + limits::SHORTAGE_INTERVAL);
+                if let Some(first) =
+                    self.openings.retries.iter().find(|group| !self.openings.unopened.contains(group))
+                {
+                    self.shortages.missing.descriptors = true;
+                    self.warn_of_shortage(*first, self.openings.retries.len(), now);
+                }
+            }
+            Some(until) if now < until => {}
+            Some(_) => {
+                self.openings.retry_at = None;
+                for group in std::mem::take(&mut self.openings.retries) {
+                    if let Some(config) = self.openings.being_opened.get(&group).copied() {
+                        self.open(group, config, outside, answers);
+                    }
+                }
+                self.logs.create_needed_segments();
+            }
+        }
+    }
+
+    fn warn_of_shortage(&self, first: GroupId, logs: usize, now: Monotonic) {
+        if self.shortages.may_warn(now) {
+            let first = self.logs.name_of(first);
+            tracing::warn!(%first, logs, "logs cannot be opened because no file descriptor is available: raise the limit (ulimit -n) and \
+             restart the broker");
+        }
+    }
+
+    /// Replays a bounded number of entries of the logs that are being opened. The bound keeps a log of many gigabytes
+    /// from being loaded into memory at once.
+    pub(crate) fn replay_some(
+        &mut self,
+        now: Monotonic,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let mut budget =
+            ReplayBudget { entries: limits::REPLAY_ENTRIES_MAX, bytes: limits::REPLAY_BYTES_MAX };
+        while !budget.is_spent()
+            && let Some((group, from)) = self.openings.replaying.pop_front()
+        {
+            // The group may have been deleted or closed while it was being opened.
+            let (state, is_torn) = (self.state.get(group), self.openings.torn.contains(&group));
+            let Some(open) = self.logs.touch(group) else { continue };
+            let last = open.log.last();
+            let outline = open.log.take_summary(from);
+            let outlined = outline.as_ref().and_then(|outline| outline.last()).map(|(last, _)| last.id.index);
+            let commit_hint = state.commit_hint.min(last.index).max(outlined.unwrap_or_default());
+            let chunk = match outline {
+                Some(outline) => {
+                    outline.iter().map(|(header, payload)| budget.decode(*header, payload)).collect()
+                }
+                None => replay_chunk(&open.log, from, &mut budget),
+            };
+            match chunk {
+                Ok(entries) => {
+                    let next = entries.last().map_or(from, |entry| entry.header.id.index.next());
+                    if !entries.is_empty() {
+                        answers.push(Event::Replay { group, commit_hint, entries });
+                    }
+                    if next <= last.index {
+                        self.openings.replaying.push_front((group, next));
+                        continue;
+                    }
+                    let (previous, offset) = open.log.start();
+                    let membership = open.log.start_membership().map(|payload| decode_membership(payload));
+                    let start_membership = match membership.transpose() {
+                        Ok(membership) => membership,
+                        Err(error) => {
+                            let reason =
+                                format!("failed to decode the membership at the start of the log: {error}");
+                            self.fail(group, FailureCause::Other, reason, outside, answers);
+                            continue;
+                        }
+                    };
+                    let recovered = OpenedGroup {
+                        hard_state: state.hard_state,
+                        commit_hint,
+                        start: LogStart { previous, offset },
+                        start_membership,
+                        last,
+                        torn: open.log.recovery().torn || is_torn,
+                        term_starts: open.log.term_starts(),
+                    };
+                    self.openings.torn.remove(&group);
+                    answers.push(Event::Opened { group, recovered });
+                }
+                // The log is intact, but its files were closed as idle or never opened.
+                Err(ReplayError::Short(error)) => {
+                    tracing::debug!(partition = self.logs.name_of(group), %error, "replaying a log is delayed: no file descriptor is available");
+                    self.warn_of_shortage(group, self.openings.replaying.len() + 1, now);
+                    self.openings.replaying.push_back((group, from));
+                    self.openings.retry_at.get_or_insert(now + limits::SHORTAGE_INTERVAL);
+                    return;
+                }
+                Err(ReplayError::Broken(cause, reason)) => self.fail(group, cause, reason, outside, answers),
+            }
+        }
+    }
+
+    /// Returns the groups of all shards that have a log directory. Each shard needs this list before it starts.
+    ///
+    /// # Errors
+    /// Fails if the parent directory cannot be listed.
+    pub fn groups_found(&self) -> io::Result<Vec<GroupId>> {
+        match self.disk.list(&self.groups_dir) {
+            Ok(names) => Ok(names.iter().filter_map(|name| name.parse().ok().map(GroupId)).collect()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) fn group_dir(&self, group: GroupId) -> PathBuf {
+        self.groups_dir.join(group.to_string())
+    }
+}
+
+/// Classifies an error from opening a log that was durable up to `floor`: lost data, or another failure.
+fn cause_of(error: &OpenError, floor: Position) -> FailureCause {
+    match error {
+        OpenError::Corrupt { .. } => FailureCause::Damage,
+        // A bad sector is data loss only if the log had data. Otherwise a failing disk would have an empty log rebuilt
+        // forever.
+        OpenError::Io { source, .. } if is_bad_sector(source) && floor > Position::ZERO => {
+            FailureCause::Damage
+        }
+        OpenError::Io { .. } | OpenError::NewerVersion { .. } | OpenError::WrongGroup { .. } => {
+            FailureCause::Other
+        }
+    }
+}
+
+fn may_be_stray_file(error: &OpenError) -> bool {
+    matches!(error, OpenError::WrongGroup { .. })
+        || matches!(error, OpenError::Io { source, .. } if source.kind() == std::io::ErrorKind::IsADirectory)
+}
+
+/// A job that opens a log. It reads the footers and the last segments, or creates the first file, so it should run on
+/// another thread.
+pub struct OpenJob<D: Disk> {
+    disk: D,
+    dir: PathBuf,
+    group: GroupId,
+    options: LogOptions,
+    floor: Position,
+    committed: Index,
+}
+
+impl<D: Disk> OpenJob<D> {
+    /// Opens the log on the calling thread.
+    #[must_use]
+    pub fn run(self) -> OpenedLog<D> {
+        let Self { disk, dir, group, options, floor, committed } = self;
+        let open = || Log::open(disk.clone(), &dir, group, options, floor);
+        let mut result = open();
+        if result.as_ref().is_err_and(may_be_stray_file)
+            && let Ok(files) = quarantine_strays(&disk, &dir, group)
+            && !files.is_empty()
+        {
+            tracing::warn!(%group, ?files, "moved aside files in the log's directory that do not belong to the log");
+            result = open();
+        }
+        for _ in 0..MENDED_MAX {
+            let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
+            let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
+            tracing::warn!(%group, %error, "dropped a corrupt part of the log ({mended}); the log holds the same information elsewhere");
+            result = open();
+        }
+        if let Ok(log) = &mut result {
+            log.prepare();
+        }
+        OpenedLog { group, dir, result }
+    }
+}
+
+/// The maximum number of corrupt parts that one log drops at startup. A log has two snapshots, and three parts around
+/// them.
+const MENDED_MAX: usize = 4;
+
+/// The result of an [`OpenJob`], to pass to [`Executor::log_opened`].
+pub struct OpenedLog<D: Disk> {
+    group: GroupId,
+    dir: PathBuf,
+    result: Result<Log<D>, OpenError>,
+}
+
+/// The entries and bytes that may still be replayed in this turn.
+struct ReplayBudget {
+    entries: usize,
+    bytes: u64,
+}
+
+impl ReplayBudget {
+    /// Decodes one entry and charges it to the budget.
+    fn decode(&mut self, header: EntryHeader, payload: &[u8]) -> Result<EntryInfo, ReplayError> {
+        self.entries = self.entries.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(payload.len() as u64);
+        EntryInfo::decode(header, payload).map_err(|error| {
+            let id = header.id;
+            let reason = format!("entry {id} has a valid checksum but cannot be decoded: {error}");
+            ReplayError::Broken(FailureCause::Other, reason)
+        })
+    }
+
+    const fn is_spent(&self) -> bool {
+        self.entries == 0 || self.bytes == 0
+    }
+}
+
+/// The reason why a replay stopped.
+enum ReplayError {
+    /// A file cannot be opened at the moment.
+    Short(ReadError),
+    /// The log cannot be used.
+    Broken(FailureCause, String),
+}
+
+/// Reads a log's entries from index `from` until the budget is spent.
+fn replay_chunk<D: Disk>(
+    log: &Log<D>,
+    from: Index,
+    budget: &mut ReplayBudget,
+) -> Result<Vec<EntryInfo>, ReplayError> {
+    let mut entries = Vec::new();
+    for next in log.replay(from) {
+        let (header, payload) = next.map_err(|error| match error {
+            ReadError::Io { .. } => ReplayError::Short(error),
+            error => ReplayError::Broken(FailureCause::Damage, error.to_string()),
+        })?;
+        entries.push(budget.decode(header, &payload)?);
+        if budget.is_spent() || log.next_summary() == Some(header.id.index.next()) {
+            break;
+        }
+    }
+    Ok(entries)
+}

@@ -1,0 +1,227 @@
+//! Holds back events while another thread preallocates disk space for their entries.
+//!
+//! Allocating space waits for the file system's journal, which can take seconds during large deletions. If the write
+//! did the allocation, one group would stall its whole shard. An event is therefore admitted only when its entries fit
+//! into preallocated space. To the shard, the delay looks like a slow link. Later events from the same group's leader
+//! or producers wait behind it, in order.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raftline_proto::ids::GroupId;
+use raftline_proto::time::Monotonic;
+use raftline_raft::types::Message;
+use raftline_shard::types::{Event, ProduceRequest};
+use raftline_storage::{Disk, SpaceDemand, SpaceStatus};
+
+use super::open_logs::OpenLogs;
+use super::{Environment, Executor};
+use crate::limits;
+use crate::payload::Payload;
+
+/// The events that wait for disk space, and the space claimed in this turn.
+#[derive(Default)]
+pub(crate) struct SpaceWait {
+    queues: BTreeMap<GroupId, Queue>,
+    /// The total size of the entries in all queues.
+    bytes: u64,
+    /// The preallocated space that this turn's admitted events will use, by group.
+    let_in: BTreeMap<GroupId, SpaceDemand>,
+}
+
+/// The waiting events of one group. Never empty.
+struct Queue {
+    events: VecDeque<WaitingEvent>,
+    room: Preallocation,
+}
+
+struct WaitingEvent {
+    event: Event<Payload>,
+    demand: SpaceDemand,
+    since: Monotonic,
+}
+
+/// The state of the preallocation that a queue waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Preallocation {
+    /// No preallocation is running. The next turn checks again.
+    NotStarted,
+    UnderWay,
+    /// The preallocation failed. The events are admitted, and their write reports the cause.
+    Failed,
+}
+
+impl SpaceWait {
+    /// Returns the number of groups with waiting events.
+    pub(crate) fn groups(&self) -> usize {
+        self.queues.len()
+    }
+
+    /// Returns when some waiting events must be examined even if no new event arrives.
+    pub(crate) fn deadline(&self) -> Option<Monotonic> {
+        let due = |queue: &Queue| match queue.room {
+            Preallocation::UnderWay if self.is_full() => Monotonic::ZERO,
+            Preallocation::UnderWay => queue.events.front().map_or(Monotonic::ZERO, WaitingEvent::until),
+            Preallocation::NotStarted | Preallocation::Failed => Monotonic::ZERO,
+        };
+        self.queues.values().map(due).min()
+    }
+
+    /// Returns true at the size limit. Waiting events have left the inbox, so its backpressure does not bound them.
+    fn is_full(&self) -> bool {
+        self.bytes >= limits::SPACE_WAIT_BYTES_MAX
+    }
+
+    /// Records the result of a preallocation that events may be waiting for.
+    pub(crate) fn allocation_done(&mut self, group: GroupId, is_made: bool) {
+        if let Some(queue) = self.queues.get_mut(&group) {
+            queue.room = if is_made { Preallocation::NotStarted } else { Preallocation::Failed };
+        }
+    }
+
+    /// Admits one group's waiting events in order, until its preallocated space is used up.
+    fn admit_some<D: Disk>(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        logs: &mut OpenLogs<D>,
+        outside: &mut impl Environment<D>,
+        admitted: &mut Vec<Event<Payload>>,
+    ) {
+        let Some(mut queue) = self.queues.remove(&group) else { return };
+        let goes_on = queue.room == Preallocation::Failed || self.is_full();
+        while let Some(held) = queue.events.pop_front() {
+            let let_in = match queue.room {
+                _ if goes_on || now >= held.until() => Ok(()),
+                Preallocation::UnderWay => Err(Preallocation::UnderWay),
+                Preallocation::NotStarted | Preallocation::Failed => {
+                    self.let_in(group, held.demand, logs, outside)
+                }
+            };
+            if let Err(room) = let_in {
+                queue.events.push_front(held);
+                queue.room = room;
+                self.queues.insert(group, queue);
+                return;
+            }
+            self.bytes -= held.demand.bytes();
+            admitted.push(held.event);
+        }
+    }
+
+    /// Admits entries that fit into preallocated space, or for which no space can be allocated now. Otherwise starts a
+    /// preallocation and returns its state.
+    fn let_in<D: Disk>(
+        &mut self,
+        group: GroupId,
+        demand: SpaceDemand,
+        logs: &mut OpenLogs<D>,
+        outside: &mut impl Environment<D>,
+    ) -> Result<(), Preallocation> {
+        if let Some(queue) = self.queues.get(&group) {
+            return Err(queue.room);
+        }
+        if demand.is_empty() {
+            return Ok(());
+        }
+        logs.touch(group);
+        let Some(open) = logs.groups.get_mut(&group).filter(|open| !open.full) else { return Ok(()) };
+        // Preallocate only for a group's first event of the turn. A preallocation borrows the next segment file, which
+        // admitted events may need.
+        if let Some(before) = self.let_in.get_mut(&group) {
+            let coming = before.and(demand);
+            if !open.log.has_space(coming) {
+                return Err(Preallocation::NotStarted);
+            }
+            *before = coming;
+            return Ok(());
+        }
+        match open.log.request_space(demand) {
+            SpaceStatus::Available | SpaceStatus::Unknown => {}
+            SpaceStatus::Allocating => return Err(Preallocation::UnderWay),
+            SpaceStatus::NeedsAllocation(allocation) => {
+                open.allocations += 1;
+                outside.allocate(group, allocation);
+                return Err(Preallocation::UnderWay);
+            }
+        }
+        self.let_in.insert(group, demand);
+        Ok(())
+    }
+}
+
+impl WaitingEvent {
+    /// Returns when the event is admitted regardless of space.
+    fn until(&self) -> Monotonic {
+        self.since + limits::SPACE_WAIT_MAX
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Returns the events for this turn: first the waiting events that now have space, then the new events that need
+    /// not wait. `appends` must return whether the shard would currently append a producer's batch.
+    pub fn admit(
+        &mut self,
+        now: Monotonic,
+        events: impl IntoIterator<Item = Event<Payload>>,
+        appends: impl Fn(&ProduceRequest) -> bool,
+        outside: &mut impl Environment<D>,
+    ) -> Vec<Event<Payload>> {
+        self.space_wait.let_in.clear();
+        let mut admitted = Vec::new();
+        let groups: Vec<GroupId> = self.space_wait.queues.keys().copied().collect();
+        for group in groups {
+            self.space_wait.admit_some(now, group, &mut self.logs, outside, &mut admitted);
+        }
+        for event in events {
+            let Some((group, demand)) = space_needed(&event, &appends) else {
+                admitted.push(event);
+                continue;
+            };
+            match self.space_wait.let_in(group, demand, &mut self.logs, outside) {
+                Ok(()) => admitted.push(event),
+                Err(room) => {
+                    let new = || Queue { events: VecDeque::new(), room };
+                    let queue = self.space_wait.queues.entry(group).or_insert_with(new);
+                    queue.events.push_back(WaitingEvent { event, demand, since: now });
+                    self.space_wait.bytes += demand.bytes();
+                }
+            }
+        }
+        self.pending_fetches.note_completed(&admitted);
+        admitted
+    }
+}
+
+/// Returns the group that an event may append to, and the space that it needs. The demand is empty for an event that
+/// appends nothing but must not overtake an append.
+fn space_needed(
+    event: &Event<Payload>,
+    appends: impl Fn(&ProduceRequest) -> bool,
+) -> Option<(GroupId, SpaceDemand)> {
+    match event {
+        Event::Produce { produce, .. } => {
+            let batch = SpaceDemand::batch(produce.batch.batch_bytes, produce.batch.max_timestamp);
+            Some((produce.group, if appends(produce) { batch } else { SpaceDemand::default() }))
+        }
+        Event::Peer { group, message, entries, .. } if is_from_leader(message) => Some((
+            *group,
+            entries.iter().map(SpaceDemand::entry).fold(SpaceDemand::default(), SpaceDemand::and),
+        )),
+        _ => None,
+    }
+}
+
+const fn is_from_leader(message: &Message) -> bool {
+    match message {
+        Message::Append { .. }
+        | Message::TimeoutNow { .. }
+        | Message::SteppedDown { .. }
+        | Message::Vouched { .. }
+        | Message::Reset { .. } => true,
+        Message::PreVote { .. }
+        | Message::PreVoteReply { .. }
+        | Message::Vote { .. }
+        | Message::VoteReply { .. }
+        | Message::AppendReply { .. } => false,
+    }
+}

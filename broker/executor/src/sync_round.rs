@@ -1,0 +1,259 @@
+//! Sync rounds, each of which makes all of a shard's writes since the previous round durable.
+
+use std::io;
+use std::sync::Arc;
+
+use raftline_proto::ids::GroupId;
+use raftline_proto::time::Monotonic;
+use raftline_raft::types::LogStart;
+use raftline_shard::types::Event;
+use raftline_storage::{
+    Disk, JournalWrite, LazyWrites, StateTicket, SyncPart, SyncSet, SyncTicket, is_out_of_descriptors,
+};
+
+use super::{Environment, Executor};
+use crate::limits;
+use crate::payload::Payload;
+
+/// The fsyncs of one round. The round returns through [`super::Executor::sync_done`].
+pub struct SyncRound<D: Disk> {
+    pub(crate) disk: D,
+    pub(crate) logs: Vec<(GroupId, SyncTicket<D>)>,
+    pub(crate) state: Option<StateTicket<D>>,
+    journal: Option<Arc<JournalWrite<D>>>,
+}
+
+impl<D: Disk> SyncRound<D> {
+    /// Returns the number of files to fsync: the journal, the state file, and one for each log that the journal does
+    /// not cover.
+    #[must_use]
+    pub fn files(&self) -> u64 {
+        self.logs.len() as u64 - self.journaled()
+            + u64::from(self.journal.is_some())
+            + u64::from(self.state.is_some())
+    }
+
+    /// Returns true if the round is a single fsync, so that a second thread cannot speed it up.
+    #[must_use]
+    pub fn is_one_sync(&self) -> bool {
+        self.files() == 1 && self.logs.iter().all(|(_, log)| log.files().len() <= 1 && log.dirs().is_empty())
+    }
+
+    /// Returns the number of logs that the journal covers.
+    #[must_use]
+    pub fn journaled(&self) -> u64 {
+        self.journal.as_ref().map_or(0, |write| write.logs() as u64)
+    }
+
+    /// Splits the round into at most `parts` parts that may run in parallel. The round succeeds only if every part
+    /// does.
+    #[must_use]
+    pub fn split(&self, parts: usize) -> Vec<SyncPart<D>> {
+        let mut set = SyncSet::new(self.disk.clone());
+        for (_, ticket) in &self.logs {
+            set.add(ticket);
+        }
+        if let Some(state) = &self.state {
+            set.add_state(state);
+        }
+        if let Some(write) = &self.journal {
+            set.add_journal(write);
+        }
+        set.split(parts)
+    }
+
+    /// Runs the whole round on the calling thread.
+    ///
+    /// # Errors
+    /// Returns the first I/O error. Do not run the round again, because a later success would prove nothing.
+    pub fn run(&self) -> io::Result<()> {
+        self.split(1).iter().try_for_each(SyncPart::run)
+    }
+
+    /// Returns the groups whose logs the round covers.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.logs.iter().map(|(group, _)| *group)
+    }
+}
+
+/// The progress of a shard's sync rounds.
+pub(crate) struct SyncRounds {
+    sync: SyncState,
+    lazy: LazyState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SyncState {
+    Idle,
+    InFlight,
+    /// An fsync failed, and no further effect is performed.
+    Failed,
+}
+
+/// Whether durable floors or commit hints have changed since their last flush.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LazyState {
+    Clean,
+    /// They first changed in this turn.
+    Changed,
+    ChangedSince(Monotonic),
+}
+
+impl SyncRounds {
+    pub(crate) const fn new() -> Self {
+        Self { sync: SyncState::Idle, lazy: LazyState::Clean }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.sync == SyncState::Idle
+    }
+
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.sync == SyncState::InFlight
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.sync == SyncState::Failed
+    }
+
+    pub(crate) fn start(&mut self) {
+        self.sync = SyncState::InFlight;
+    }
+
+    /// Reports a failed fsync. The executor performs no effect afterwards.
+    pub(crate) fn fail<D: Disk>(&mut self, error: &io::Error, outside: &mut impl Environment<D>) {
+        self.sync = SyncState::Failed;
+        outside.sync_failed(error);
+    }
+
+    pub(crate) fn note_lazy(&mut self) {
+        if self.lazy == LazyState::Clean {
+            self.lazy = LazyState::Changed;
+        }
+    }
+
+    pub(crate) fn lazy_due(&self, now: Monotonic) -> LazyWrites {
+        match self.lazy {
+            LazyState::ChangedSince(since) if now >= since + limits::LAZY_FLUSH_INTERVAL => LazyWrites::Flush,
+            _ => LazyWrites::Hold,
+        }
+    }
+
+    /// Starts the flush interval if floors or commit hints first changed in this turn.
+    pub(crate) fn end_turn(&mut self, now: Monotonic) {
+        if self.lazy == LazyState::Changed {
+            self.lazy = LazyState::ChangedSince(now);
+        }
+    }
+
+    /// Returns when the lazy flush is due. A round in flight needs no deadline, because its completion starts a turn.
+    pub(crate) fn deadline(&self) -> Option<Monotonic> {
+        match self.lazy {
+            LazyState::ChangedSince(since) if self.is_idle() => Some(since + limits::LAZY_FLUSH_INTERVAL),
+            LazyState::Clean | LazyState::Changed | LazyState::ChangedSince(_) => None,
+        }
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Collects all unsynced writes into a round. Returns `None` if there are none.
+    pub(crate) fn begin_round(
+        &mut self,
+        now: Monotonic,
+        lazy: LazyWrites,
+        outside: &mut impl Environment<D>,
+    ) -> Option<SyncRound<D>> {
+        let state = self.begin_state(now, lazy);
+        let mut logs = self.logs.begin_sync(outside);
+        if !self.state.is_due(LazyWrites::Hold) {
+            // Every pending state file record is in this round or an earlier one.
+            self.deletions.round_begun();
+        }
+        if state.is_none() && logs.is_empty() {
+            self.deletions.round_done();
+            return None;
+        }
+        let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
+        let journal = self.journal.absorb_tickets(now, tickets, || outside.may_journal()).map(Arc::new);
+        Some(SyncRound { disk: self.disk.clone(), logs, state, journal })
+    }
+
+    /// Handles the result of a sync round, and reports the writes that are now durable.
+    pub fn sync_done(
+        &mut self,
+        round: SyncRound<D>,
+        result: &io::Result<()>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        if self.rounds.has_failed() {
+            // Another fsync failed meanwhile, so this result cannot be trusted.
+            return;
+        }
+        assert!(self.rounds.is_in_flight(), "received the result of a sync round that was not in flight");
+        if let Err(error) = result {
+            self.rounds.fail(error, outside);
+            return;
+        }
+        self.rounds.sync = SyncState::Idle;
+        self.deletions.round_done();
+        for (group, ticket) in round.logs {
+            // The group may have been deleted or closed meanwhile.
+            if let Some(open) = self.logs.groups.get_mut(&group) {
+                let last = open.log.durable_through(ticket.through());
+                self.state.note_floor(group, open.log.durable_position());
+                if let Some(let_go) = open.log.take_trim_report() {
+                    let offsets = (let_go.before.1, let_go.start.1);
+                    outside.log_trimmed(group, offsets, let_go.bytes, open.trim_reason);
+                    let start = LogStart { previous: let_go.start.0, offset: let_go.start.1 };
+                    answers.push(Event::Trimmed { group, start });
+                }
+                self.rounds.note_lazy();
+                answers.push(Event::LogDurable { group, last });
+                self.garbage.gather(&mut open.log);
+            }
+        }
+        if let Some(ticket) = round.state {
+            for &(group, hard_state) in ticket.hard_states() {
+                if self.logs.groups.contains_key(&group) {
+                    answers.push(Event::HardStateDurable { group, hard_state });
+                }
+            }
+            self.garbage.nameless.extend(self.state.done(ticket));
+            self.release_readmitted(outside, answers);
+            if self.state.is_due(LazyWrites::Flush) {
+                // No later record yet marks these hard states as fsynced. Schedule one, or corruption of the last hard
+                // state would look like a torn tail.
+                self.rounds.note_lazy();
+            }
+        }
+        self.write_floors();
+    }
+
+    /// Writes the pending state file records, and returns the ticket for their fsync.
+    fn begin_state(&mut self, now: Monotonic, lazy: LazyWrites) -> Option<StateTicket<D>> {
+        match self.state.begin_sync(lazy) {
+            // All records stay pending, so their votes are withheld until disk space or a descriptor is available.
+            Err(error) => {
+                self.shortages.missing.descriptors |= is_out_of_descriptors(&error);
+                self.shortages.missing.disk_space |= error.kind() == io::ErrorKind::StorageFull;
+                if self.shortages.may_warn(now) {
+                    tracing::warn!(%error, "failed to write the state file: votes and term changes are delayed");
+                }
+                self.rounds.lazy = LazyState::ChangedSince(now);
+                if error.kind() == io::ErrorKind::StorageFull {
+                    // Deletions free disk space, so they must not wait for it. If the process dies now, the next one
+                    // may treat such a group as corrupt until it learns of the deletion.
+                    self.deletions.skip_round();
+                }
+                None
+            }
+            Ok(ticket) => {
+                if lazy == LazyWrites::Flush {
+                    self.rounds.lazy = LazyState::Clean;
+                }
+                ticket
+            }
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! The steps between accepting a socket and speaking its protocol: connection limits, TLS, and limits on clients that
+//! have not authenticated yet.
+
+use super::acceptor::Connection;
+use super::client_identity::ClientIdentity;
+use super::read_ahead::ReadAhead;
+use crate::limits::UNPROVEN_BYTES_MAX;
+use raftline_config::security::{ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode};
+use raftline_peer::{FIRST_BYTE, PeerProof};
+use raftline_security::certificate::Holder;
+use raftline_security::rustls::server::Acceptor;
+use raftline_security::tls::{Duplex, read_ahead, without_prefix};
+use raftline_security::tokio_rustls::LazyConfigAcceptor;
+use raftline_services::admission::connections::{ConnectionPermit, CountFrom};
+use raftline_services::broker::Broker;
+use raftline_services::request::{GRPC, HTTP, RequestContext};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Timeout, timeout};
+use tokio_util::sync::WaitForCancellationFutureOwned;
+use tonic::transport::server::Connected;
+
+/// A connection whose TLS handshake, if any, is complete.
+pub struct SecuredConnection {
+    pub identity: Arc<ClientIdentity>,
+    stream: Box<dyn Duplex>,
+    permit: Option<ConnectionPermit>,
+    /// Present if the connection speaks gRPC.
+    read_ahead: Option<Arc<ReadAhead>>,
+}
+
+/// The state of a gRPC connection that each of its requests can reach.
+#[derive(Clone)]
+pub struct ConnectionInfo {
+    pub identity: Arc<ClientIdentity>,
+    pub read_ahead: Option<Arc<ReadAhead>>,
+}
+
+/// The limits on an unauthenticated connection: a deadline, and a number of bytes that may be read.
+pub(crate) struct Probation {
+    trusted: Pin<Box<Timeout<WaitForCancellationFutureOwned>>>,
+    pub(crate) bytes_left: usize,
+    _permit: ConnectionPermit,
+}
+
+impl Probation {
+    /// Returns `Ready` when more may be read, and an error at the deadline. Ends the probation once the client has
+    /// authenticated.
+    pub(crate) fn poll(probation: &mut Option<Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(Self { trusted, bytes_left, .. }) = probation else { return Poll::Ready(Ok(())) };
+        match trusted.as_mut().poll(context) {
+            Poll::Pending if *bytes_left > 0 => {}
+            trusted => {
+                ready!(trusted)
+                    .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client's login timed out"))?;
+                *probation = None;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Applies the connection limits and performs the TLS handshake. Returns `None` if the connection must be closed; any
+/// reason that matters to the operator has been logged.
+pub async fn secure(
+    broker: &Broker,
+    listener: Arc<str>,
+    policy: ListenerSecurity,
+    mut connection: Connection,
+) -> Option<SecuredConnection> {
+    ConnectionSetup::begin(broker, listener, policy, &mut connection).await?.finish(connection).await
+}
+
+/// [`secure`] in two steps, for a listener that inspects the first bytes in between.
+pub struct ConnectionSetup<'a> {
+    broker: &'a Broker,
+    identity: ClientIdentity,
+    permit: Option<ConnectionPermit>,
+}
+
+impl<'a> ConnectionSetup<'a> {
+    /// Applies the limits that can be checked without reading from the connection.
+    pub async fn begin(
+        broker: &'a Broker,
+        listener: Arc<str>,
+        policy: ListenerSecurity,
+        connection: &mut Connection,
+    ) -> Option<Self> {
+        let visitor = ClientIdentity::new(RequestContext::anonymous(listener, connection.peer()), policy);
+        let mut reception = Self { broker, identity: visitor, permit: None };
+        let is_counted_late = reception.has_peers() && broker.security.config.connections != <_>::default();
+        if starts_unauthenticated(policy) || is_counted_late {
+            reception.put_on_probation(connection).ok()?;
+        }
+        // On the listener that peers also use, the first bytes determine whether the limits for clients apply.
+        if !reception.has_peers() {
+            reception.count().await.ok()?;
+        }
+        Some(reception)
+    }
+
+    pub async fn finish(mut self, connection: Connection) -> Option<SecuredConnection> {
+        let broker = self.broker;
+        let opened = broker.stop.run_until_cancelled(Box::pin(self.open(connection))).await?;
+        if let Err(error) = &opened
+            && error.kind() == io::ErrorKind::InvalidData
+        {
+            broker.admission.reject_unauthenticated(&self.identity.client, &format!("TLS: {error}"));
+        }
+        let stream = opened.ok()?;
+        self.identity.decide_trust(&broker.security.config);
+        let is_grpc = self.has_peers() && self.identity.peer_protocol.is_none();
+        let read_ahead = is_grpc.then(|| ReadAhead::new(Arc::clone(&broker.budgets.read_ahead)));
+        Some(SecuredConnection { identity: Arc::new(self.identity), stream, permit: self.permit, read_ahead })
+    }
+
+    fn has_peers(&self) -> bool {
+        &*self.identity.client.listener == GRPC
+    }
+
+    async fn open(&mut self, mut connection: Connection) -> io::Result<Box<dyn Duplex>> {
+        let (policy, has_peers) = (self.identity.policy, self.has_peers());
+        let may_be_tls =
+            policy.tls != TlsMode::Off || (has_peers && self.broker.security.certificates.is_some());
+        if may_be_tls && connection.begins_with(TLS_HANDSHAKE).await? {
+            self.put_on_probation(&mut connection)?;
+            return timeout(self.broker.security.config.login_timeout, self.tls_handshake(connection))
+                .await?;
+        }
+        if has_peers && connection.begins_with(FIRST_BYTE).await? {
+            self.identity.peer_protocol = Some(PeerProtocol::Frames);
+        } else {
+            self.count().await?;
+        }
+        Ok(Box::new(connection))
+    }
+
+    fn put_on_probation(&self, connection: &mut Connection) -> io::Result<()> {
+        if connection.probation.is_none() {
+            let permit = self
+                .broker
+                .admission
+                .admit_unauthenticated(&self.identity.client)
+                .ok_or(io::ErrorKind::QuotaExceeded)?;
+            let trusted = timeout(
+                self.broker.security.config.login_timeout,
+                self.identity.trusted.clone().cancelled_owned(),
+            );
+            connection.probation = Some(Probation {
+                trusted: Box::pin(trusted),
+                bytes_left: UNPROVEN_BYTES_MAX,
+                _permit: permit,
+            });
+        }
+        Ok(())
+    }
+
+    async fn count(&mut self) -> io::Result<()> {
+        if self.permit.is_none() {
+            let counting = if starts_unauthenticated(self.identity.policy) {
+                CountFrom::Deferred
+            } else {
+                CountFrom::Now
+            };
+            self.permit = Some(
+                self.broker
+                    .admission
+                    .admit_connection(&self.identity.client, counting)
+                    .await
+                    .ok_or(io::ErrorKind::QuotaExceeded)?,
+            );
+        }
+        Ok(())
+    }
+
+    async fn tls_handshake(&mut self, connection: Connection) -> io::Result<Box<dyn Duplex>> {
+        let unserved = |what| io::Error::new(io::ErrorKind::InvalidData, what);
+        let certificates = self
+            .broker
+            .security
+            .certificates
+            .as_ref()
+            .ok_or_else(|| unserved("this broker has no tls-cert"))?;
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
+        let (policy, listener) = (self.identity.policy, Arc::clone(&self.identity.client.listener));
+        let named = begun.client_hello().alpn().and_then(|mut names| names.find_map(PeerProtocol::named));
+        self.identity.peer_protocol = named.filter(|_| self.has_peers());
+        let config = match self.identity.peer_protocol {
+            Some(protocol) => certificates
+                .for_peer(protocol)
+                .ok_or_else(|| unserved("a broker requested TLS, but peer-tls is plaintext here"))?,
+            None if policy.tls == TlsMode::Off => {
+                return Err(unserved(
+                    "a client requested TLS, but the grpc address has no scheme such as tls://",
+                ));
+            }
+            None => {
+                self.count().await?;
+                certificates.for_client(
+                    client_certificate_policy(policy, &listener),
+                    (&*listener == GRPC).then_some(b"h2"),
+                )
+            }
+        };
+        let stream = begun.into_stream(config).await.map_err(without_prefix)?;
+        self.identity.has_tls = true;
+        if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
+            self.adopt_certificate(
+                &Holder::of(shown).ok_or_else(|| unserved("the certificate's names cannot be read"))?,
+            );
+        }
+        Ok(Box::new(stream))
+    }
+
+    /// Takes the identity from a verified certificate. A node identity is accepted only in a peer handshake, which uses
+    /// the peers' own certificate authorities.
+    fn adopt_certificate(&mut self, holder: &Holder) {
+        if self.identity.peer_protocol.is_some() {
+            self.identity.peer =
+                holder.node(&self.broker.identity.cluster_name()).map_or(PeerProof::Missing, PeerProof::Node);
+            return;
+        }
+        let rules = self.broker.security.config.principal_rules.as_ref();
+        self.identity
+            .certify(rules.map_or_else(|| Some(holder.subject.clone()), |rules| rules.user(&holder.subject)));
+    }
+}
+
+/// Returns whether a listener's connections are unauthenticated until they complete a TLS handshake or a login.
+pub(crate) fn starts_unauthenticated(policy: ListenerSecurity) -> bool {
+    policy.authenticates() || policy.needs_tls()
+}
+
+fn client_certificate_policy(policy: ListenerSecurity, listener: &str) -> ClientCertificate {
+    match policy.tls {
+        TlsMode::Mutual if !policy.is_optional => ClientCertificate::Required,
+        TlsMode::Mutual => ClientCertificate::Asked,
+        // A broker has only one gRPC and one HTTP listener, so these accept a certificate instead of a login.
+        _ if policy.sasl && [GRPC, HTTP].contains(&listener) => ClientCertificate::Asked,
+        _ => ClientCertificate::NotAsked,
+    }
+}
+
+impl Connected for SecuredConnection {
+    type ConnectInfo = ConnectionInfo;
+
+    fn connect_info(&self) -> ConnectionInfo {
+        ConnectionInfo { identity: Arc::clone(&self.identity), read_ahead: self.read_ahead.clone() }
+    }
+}
+
+impl AsyncRead for SecuredConnection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { identity: visitor, stream, permit, read_ahead } = &mut *self;
+        if let Some(permit) = permit
+            && permit.is_deferred()
+            && visitor.trusted.is_cancelled()
+        {
+            permit.count_deferred()?;
+        }
+        if let Some(read_ahead) = read_ahead {
+            ready!(read_ahead.poll_capacity(context));
+        }
+        let before = into.filled().len();
+        let read = ready!(Pin::new(stream).poll_read(context, into));
+        if let Some(read_ahead) = read_ahead {
+            read_ahead.received(into.filled().len() - before);
+        }
+        match read {
+            // Few clients send TLS `close_notify`. Every protocol here is length-prefixed and detects truncation
+            // itself.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+            read => Poll::Ready(read),
+        }
+    }
+}
+
+impl AsyncWrite for SecuredConnection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+/// The first byte of a TLS handshake. As the start of a Kafka request size, it would mean 352 MiB or more.
+const TLS_HANDSHAKE: u8 = 0x16;

@@ -1,0 +1,261 @@
+//! Readmits a broker that has lost its votes because its state file is corrupt (docs/decisions/0024).
+//!
+//! Every broker that received a vote or an acknowledgement from it has stored that term durably. The broker therefore
+//! asks the others for their terms, and each of its replicas restarts above the highest. A replica counts and votes
+//! again once it has caught up with a leader that has committed an entry without it. If too few of a replica's peers
+//! answer, it stays closed until they do, without delaying other replicas.
+
+use super::ServeError;
+use super::join::Registrant;
+use raftline_config::Config;
+use raftline_engine::EngineError;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::view::NodeView;
+use raftline_executor::open_journal;
+use raftline_executor::readmission::{
+    Readmission, Readmitted, ReplicaTerms, Survey, Unknown, WaitingLog, floors_of,
+};
+use raftline_identity::{CopyPolicy, Identity};
+use raftline_peer::Peers;
+use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_shard::controller::snapshots;
+use raftline_shard::image::MetadataImage;
+use raftline_shard::limits::RECOVERY_LEVEL;
+use raftline_shard::types::ControllerCommand;
+use raftline_storage::{Disk, FloorsFile, RealDisk, StateError, StateFile, logs_dir};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// The information that each shard still needs from other brokers.
+pub(super) type Pending = BTreeMap<u32, Unknown>;
+
+/// Replaces corrupt state files. The first shard's file holds the metadata group's vote. If the other brokers form no
+/// majority without it, nothing is changed and the engine refuses to start.
+pub(super) async fn replace_states(
+    config: &Config,
+    identity: &Identity,
+    peers: &Peers,
+    disk: &RealDisk,
+) -> Result<(), ServeError> {
+    let (generations, data_dir) = (identity.shards(), &config.data_dir);
+    let shards = u32::try_from(generations.len()).unwrap_or(u32::MAX);
+    let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
+    for (shard, generation) in (0..).zip(generations) {
+        if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
+            tracing::warn!(file = %file.display(), "votes are damaged: check the disk. Requesting terms from the other brokers");
+            // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
+            open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
+            let readmitted = if shard > 0 {
+                Readmitted::nothing()
+            } else if let Ok((image, survey)) = timeout(MAJORITY_WAIT, ask_all(identity, peers, None)).await {
+                let readmission = Readmission { node: config.node, shards, image: &image, survey: &survey };
+                let readmitted = readmission.of_shard(shard, &Unknown::Groups, disk, data_dir);
+                log_progress(shard, Unknown::after(&readmitted).as_ref());
+                readmitted
+            } else {
+                tracing::error!(
+                    "not readmitted: the other brokers do not form a majority. Start them; if they are \
+                     permanently lost, see `raftline cluster restore`"
+                );
+                break;
+            };
+            readmitted
+                .replace_state(disk, data_dir, shard, (generation, identity.starts()))
+                .map_err(EngineError::from)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads from the state files which shards await readmission. Errors are left for the engine to report.
+pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
+    let unknown = |shard| Some((shard, Unknown::on_disk(disk, &config.data_dir, shard).ok()??));
+    (0..config.shards).filter_map(unknown).collect()
+}
+
+/// Opens each replica that waits for terms as soon as enough brokers have answered, while the broker serves its other
+/// replicas. Returns when none is waiting.
+pub(super) async fn readmit_the_rest(
+    mut pending: Pending,
+    arrival: Registrant<'_>,
+    to: &Shards,
+    disk: &RealDisk,
+) {
+    let Registrant { config, identity, peers, addresses, view } = arrival;
+    let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
+    while !pending.is_empty() {
+        // Ask this broker too, since it may be the controller.
+        let mut asking = pin!(ask_all(identity, peers, Some(&addresses.grpc)));
+        let (image, survey) = tokio::select! {
+            answers = &mut asking => answers,
+            () = show_waiting_logs(&pending, shards, view, disk, &config.data_dir) => asking.await,
+        };
+        let (node, asked) = (config.node, pending.clone());
+        let (logs, data_dir) = (disk.clone(), config.data_dir.clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            let readmission = Readmission { node, shards, image: &image, survey: &survey };
+            let of_shard =
+                |(shard, unknown)| (shard, readmission.of_shard(shard, &unknown, &logs, &data_dir));
+            asked.into_iter().map(of_shard).collect::<Vec<_>>()
+        });
+        for (shard, readmitted) in reading.await.unwrap_or_default() {
+            let unknown = Unknown::after(&readmitted);
+            if pending.remove(&shard) != unknown {
+                log_progress(shard, unknown.as_ref());
+                view.waiting_logs.write().retain(|group, _| {
+                    group.0 % u64::from(shards) != u64::from(shard)
+                        || matches!(&unknown, Some(Unknown::Terms(groups)) if groups.contains(group))
+                });
+                to.readmit(shard, readmitted);
+            }
+            pending.extend(unknown.map(|unknown| (shard, unknown)));
+        }
+        show_waiting_logs(&pending, shards, view, disk, &config.data_dir).await;
+        tokio::time::sleep(SURVEY_INTERVAL).await;
+    }
+}
+
+/// Publishes the contents of the waiting logs. Reading them is slow, so a shard that may learn its groups soon is
+/// delayed.
+async fn show_waiting_logs(
+    pending: &Pending,
+    shards: u32,
+    view: &NodeView,
+    disk: &RealDisk,
+    data_dir: &Path,
+) {
+    for (&shard, unknown) in pending {
+        let groups = match unknown {
+            Unknown::Terms(groups) => groups.iter().copied().collect(),
+            Unknown::Groups => {
+                tokio::time::sleep(SURVEY_INTERVAL).await;
+                groups_on(disk, data_dir)
+            }
+        };
+        let floors = floors_of(disk, data_dir, shard);
+        for group in groups.into_iter().filter(|group| group.0 % u64::from(shards) == u64::from(shard)) {
+            if view.waiting_logs.read().contains_key(&group) {
+                continue;
+            }
+            let (disk, data_dir, floor) = (disk.clone(), data_dir.to_owned(), floors.get(&group).copied());
+            if let Ok(log) =
+                tokio::task::spawn_blocking(move || WaitingLog::read(&disk, &data_dir, group, floor)).await
+            {
+                view.waiting_logs.write().insert(group, log);
+            }
+        }
+    }
+}
+
+/// Returns the groups that have a log in the data directory.
+fn groups_on(disk: &RealDisk, data_dir: &Path) -> Vec<GroupId> {
+    let names = disk.list(&logs_dir(data_dir)).unwrap_or_default();
+    names.iter().filter_map(|name| name.parse().ok()).map(GroupId).collect()
+}
+
+fn log_progress(shard: u32, unknown: Option<&Unknown>) {
+    match unknown {
+        Some(Unknown::Terms(groups)) => tracing::warn!(
+            shard,
+            replicas = groups.len(),
+            "readmitted, except for replicas with too few responding peers: `raftline cluster health` \
+             lists them"
+        ),
+        Some(Unknown::Groups) => {}
+        None => tracing::info!(shard, "readmitted: each replica votes again when it has caught up"),
+    }
+}
+
+/// Returns a shard's state or floors file if it is corrupt or missing. Returns `None` for a directory without logs,
+/// which may be the wrong directory. Also returns `None` if the floors file is a copy, because the logs may be equally
+/// old; the engine rejects that case.
+fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
+    let data_dir = &config.data_dir;
+    let dir = data_dir.join(format!("shard-{shard}"));
+    let name = match (StateFile::generation_of(disk, &dir, shard), StateFile::floors_file(disk, &dir)) {
+        (_, Ok(FloorsFile::Copied)) if config.copies == CopyPolicy::Refused => return None,
+        (
+            Err(
+                StateError::Damaged { file, .. }
+                | StateError::Shortened { file, .. }
+                | StateError::WrongShard { file, .. },
+            ),
+            _,
+        ) => return Some(file),
+        (Ok(None), _) => "state",
+        (Ok(Some(_)), Ok(FloorsFile::Damaged | FloorsFile::Missing)) => "floors",
+        _ => return None,
+    };
+    (!groups_on(disk, data_dir).is_empty()).then(|| dir.join(name))
+}
+
+/// Waits until a majority confirms the metadata, and then collects all brokers' terms. If `own` has this broker's
+/// address, it is asked too.
+async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (MetadataImage, Survey) {
+    let others = peers.states().into_iter().map(|(node, (address, _))| (node, address));
+    let mut brokers: BTreeMap<NodeId, String> =
+        others.chain(own.map(|own| (identity.node(), own.clone()))).collect();
+    loop {
+        for (node, address) in brokers.clone() {
+            let Ok(Some((image, is_confirmed))) =
+                timeout(ANSWER_WAIT, metadata(identity, peers, &address)).await
+            else {
+                continue;
+            };
+            // The controller may have joined since this broker last ran.
+            for other in image.brokers.values().filter(|broker| broker.node != identity.node()) {
+                brokers.entry(other.node).or_insert_with(|| other.grpc_address.clone());
+            }
+            if is_confirmed && let Some(survey) = survey(peers, &brokers, &image, node).await {
+                return (image, survey);
+            }
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Returns the metadata of the broker at `address`, if it belongs to this cluster, and whether a majority confirms that
+/// broker as the controller.
+async fn metadata(identity: &Identity, peers: &Peers, address: &str) -> Option<(MetadataImage, bool)> {
+    let broker = peers.connect(address).await.ok()?;
+    let is_confirmed = broker.clone().send_command(ControllerCommand::ConfirmMetadata).await.ok()?.is_ok();
+    let (applied, parts) = broker.read_metadata().await.ok()?;
+    let image = MetadataImage { applied, ..snapshots::restored(&MetadataImage::default(), &parts).ok()? };
+    (image.cluster.as_ref().map(|(id, _)| *id) == identity.cluster_id()).then_some((image, is_confirmed))
+}
+
+/// Collects the terms of the brokers that answer in time. Returns `None` if the controller is not among them.
+async fn survey(
+    peers: &Peers,
+    brokers: &BTreeMap<NodeId, String>,
+    image: &MetadataImage,
+    leader: NodeId,
+) -> Option<Survey> {
+    let mut asked = JoinSet::new();
+    for (&node, address) in brokers.iter().filter(|(node, _)| image.brokers.contains_key(node)) {
+        let terms = read_terms(address.clone(), peers.clone(), image.applied);
+        asked.spawn(async move { Some((node, timeout(ANSWER_WAIT, terms).await.ok()??)) });
+    }
+    let (mut survey, mut has_leader) = (Survey::default(), false);
+    for (node, terms) in asked.join_all().await.into_iter().flatten() {
+        has_leader |= node == leader;
+        survey.add(node, terms);
+    }
+    has_leader.then_some(survey)
+}
+
+async fn read_terms(address: String, peers: Peers, applied: Index) -> Option<ReplicaTerms> {
+    peers.connect(&address).await.ok()?.read_terms(applied).await.ok()
+}
+
+/// The timeout for one broker, which may be hung.
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// How long startup waits for a majority. The other brokers may also be starting, or holding an election.
+const MAJORITY_WAIT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+/// The pause between surveys, each of which reads the metadata and queries every replica.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);

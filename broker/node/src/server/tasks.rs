@@ -1,0 +1,218 @@
+//! Starts and supervises the API servers and the background tasks that run until the broker stops.
+
+use super::listeners::Listeners;
+use super::{ServeError, StartupContext, io};
+use crate::limits;
+use raftline_api_grpc::forwarding::ForwardingService;
+use raftline_api_grpc::peer_frames::GrpcConnections;
+use raftline_api_grpc::{BrokerService, HealthService, LoginService, middleware::GatedService};
+use raftline_api_http as http;
+use raftline_api_kafka as kafka;
+use raftline_common::clock::Clock;
+use raftline_config::Config;
+use raftline_engine::Engine;
+use raftline_engine::view::leader_broadcast;
+use raftline_identity::ballast;
+use raftline_listener::acceptor::Incoming;
+use raftline_listener::protocol_mismatch::ListenerHints;
+use raftline_peer::Peers;
+use raftline_proto::api::authentication_server::AuthenticationServer;
+use raftline_proto::api::broker_server::BrokerServer;
+use raftline_proto::limits::MESSAGE_BYTES_MAX;
+use raftline_proto::peer::forwarding_server::ForwardingServer;
+use raftline_proto::peer::peer_server::PeerServer;
+use raftline_services::broker::Broker;
+use std::sync::Arc;
+use tokio::task::{JoinError, JoinHandle, JoinSet};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Server;
+use tonic_health::pb::health_server::HealthServer;
+
+/// The tasks of a running broker.
+pub(super) struct ServerTasks {
+    grpc: JoinHandle<Result<(), tonic::transport::Error>>,
+    kafka: JoinHandle<()>,
+    http: JoinHandle<()>,
+    /// Makes the HTTP server stop accepting requests. The broker's own stop also cancels it.
+    http_closes: CancellationToken,
+    /// The background tasks. They may finish, but must not panic.
+    pub(super) tasks: JoinSet<()>,
+}
+
+impl ServerTasks {
+    /// Waits until a server ends or a background task panics, and returns the error.
+    pub(super) async fn failed(&mut self) -> ServeError {
+        let unasked = || std::io::Error::other("the listener ended");
+        tokio::select! {
+            served = &mut self.grpc => match served {
+                Ok(Err(error)) => error.into(),
+                Ok(Ok(())) => io("serve", unasked()),
+                Err(error) => io("serve", std::io::Error::other(error)),
+            },
+            served = &mut self.kafka => {
+                io("serve Kafka clients", served.map_or_else(std::io::Error::other, |()| unasked()))
+            }
+            served = &mut self.http => {
+                io("serve HTTP clients", served.map_or_else(std::io::Error::other, |()| unasked()))
+            }
+            error = failure(&mut self.tasks) => io("run the broker", std::io::Error::other(error)),
+        }
+    }
+
+    /// Closes the HTTP listener, and waits until its requests in progress are answered.
+    pub(super) async fn finish_http(&mut self) {
+        self.http_closes.cancel();
+        if !self.http.is_finished() {
+            // A panic no longer matters during shutdown.
+            let _ = (&mut self.http).await;
+        }
+    }
+
+    /// Gives the connections, which have been signalled to stop, a limited time to finish. Then aborts all tasks.
+    pub(super) async fn close(mut self) {
+        if !self.grpc.is_finished() && timeout(limits::CLOSE_TIMEOUT, &mut self.grpc).await.is_err() {
+            self.grpc.abort();
+        }
+        for door in [&mut self.kafka, &mut self.http] {
+            if !door.is_finished() && timeout(limits::CLOSE_TIMEOUT, &mut *door).await.is_err() {
+                door.abort();
+            }
+        }
+        self.tasks.shutdown().await;
+    }
+}
+
+/// Waits until a task panics. Tasks that finish normally are ignored.
+async fn failure(tasks: &mut JoinSet<()>) -> JoinError {
+    loop {
+        match tasks.join_next().await {
+            Some(Err(error)) => return error,
+            Some(Ok(())) => {}
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Starts the API servers and the background tasks, and then connects to the peers.
+pub(super) fn start(
+    config: &Config,
+    StartupContext { identity, clock, .. }: StartupContext<'_>,
+    peers: &Peers,
+    engine: &Engine,
+    broker: &Arc<Broker>,
+    listeners: Listeners,
+) -> ServerTasks {
+    let (view, node, stop) = (engine.view(), identity.node(), &broker.stop);
+    let told = listeners.advertised_addresses();
+    let signposts = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
+    let incoming = Incoming::new(listeners.grpc, Arc::clone(&broker.slots.grpc), config.security.grpc)
+        .for_grpc_only(Arc::clone(&signposts));
+    let grpc_server = tokio::spawn(grpc(incoming, broker, peers, engine, clock, stop));
+    let kafka_server = tokio::spawn(kafka::serve(
+        (listeners.kafka, Arc::clone(&broker.slots.kafka)),
+        Arc::clone(broker),
+        Arc::clone(&broker.groups),
+        Arc::clone(&signposts),
+        stop.clone(),
+    ));
+    let http_closes = stop.child_token();
+    let http_server = match listeners.http {
+        Some((socket, _)) => {
+            let incoming = Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
+            tokio::spawn(http::serve(incoming, Arc::clone(broker), signposts, http_closes.clone()))
+        }
+        None => tokio::spawn(http_closes.clone().cancelled_owned()),
+    };
+    let mut tasks = JoinSet::new();
+    broker.spawn_tasks(&mut tasks);
+    tasks.spawn(leader_broadcast::broadcast(Arc::clone(view), node, peers.outbox()));
+    // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
+    if let Err(error) = ballast::reserve(&config.data_dir) {
+        tracing::warn!(%error, "no disk space is reserved for the next start: free some, or the broker cannot restart on a full \
+         disk");
+    }
+    // Dial last, because a peer that sees this node connects back immediately.
+    peers.dial(engine.heartbeat(), view, clock, stop, &mut tasks);
+    ServerTasks { grpc: grpc_server, kafka: kafka_server, http: http_server, http_closes, tasks }
+}
+
+fn grpc(
+    incoming: Incoming,
+    broker: &Arc<Broker>,
+    peers: &Peers,
+    engine: &Engine,
+    clock: Clock,
+    stop: &CancellationToken,
+) -> impl Future<Output = Result<(), tonic::transport::Error>> + use<> {
+    let service = BrokerServer::new(BrokerService(Arc::clone(broker)))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let of_strangers = limits::LOGIN_MESSAGE_BYTES_MAX as usize;
+    let health = HealthServer::new(HealthService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
+    let logins =
+        AuthenticationServer::new(LoginService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .build_v1()
+        .expect("the descriptors are a compiler's")
+        .max_decoding_message_size(of_strangers);
+    let forwarding = ForwardingServer::new(ForwardingService(Arc::clone(broker)))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let peers = peers.service(
+        engine.shards().clone(),
+        engine.heartbeat().clone(),
+        Arc::clone(engine.view()),
+        clock,
+        stop.clone(),
+    );
+    let incoming = GrpcConnections::new(incoming, Arc::clone(broker), peers.clone());
+    let peers = PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    Server::builder()
+        .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)
+        .max_frame_size(limits::HTTP2_FRAME_BYTES)
+        .max_concurrent_streams(limits::STREAMS_PER_CONNECTION_MAX)
+        .http2_keepalive_interval(Some(limits::SERVER_PING_INTERVAL))
+        .http2_keepalive_timeout(Some(limits::SERVER_PING_TIMEOUT))
+        .add_service(GatedService::for_clients(service, Arc::clone(broker)))
+        .add_service(GatedService::for_clients(health, Arc::clone(broker)))
+        .add_service(GatedService::for_clients(logins, Arc::clone(broker)))
+        .add_service(GatedService::for_clients(reflection, Arc::clone(broker)))
+        .add_service(GatedService::for_brokers(peers, Arc::clone(broker)))
+        .add_service(GatedService::for_brokers(forwarding, Arc::clone(broker)))
+        .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_listener_that_ends_unexpectedly_is_an_error() {
+        let mut serving = ServerTasks {
+            grpc: tokio::spawn(std::future::pending()),
+            kafka: tokio::spawn(async {}),
+            http: tokio::spawn(std::future::pending()),
+            http_closes: CancellationToken::new(),
+            tasks: JoinSet::new(),
+        };
+        let error = serving.failed().await;
+        assert!(error.to_string().contains("serve Kafka clients"), "{error}");
+        serving.grpc.abort();
+        serving.http.abort();
+    }
+
+    #[tokio::test]
+    async fn a_task_that_panics_is_an_error_but_one_that_finishes_is_not() {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async {});
+        tasks.spawn(async { panic!("a deliberate panic") });
+        tasks.spawn(std::future::pending());
+        let error = failure(&mut tasks).await;
+        assert!(error.to_string().contains("a deliberate panic"), "{error}");
+        assert_eq!(tasks.len(), 1);
+    }
+}

@@ -1,0 +1,97 @@
+//! The queue in which a control connection's messages wait while a shard's inbox is full.
+//!
+//! Heartbeats use the same connection, so it must still be read. Otherwise a shard that is merely behind would make
+//! this node consider all peers down, and the resulting elections would put it further behind.
+
+use super::outbox::ConnectionClass;
+use crate::limits;
+use raftline_engine::threads::handle::{Busy, Shards};
+use raftline_executor::payload::Payload;
+use raftline_shard::types::Event;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+/// The path from one incoming connection to the shards.
+pub(crate) struct InboundQueue<'a> {
+    shards: &'a Shards,
+    class: ConnectionClass,
+    /// The queue's capacity. A message holds a permit until it is in its inbox.
+    permits: Arc<Semaphore>,
+    waiting: mpsc::UnboundedSender<(Event<Payload>, OwnedSemaphorePermit)>,
+}
+
+impl<'a> InboundQueue<'a> {
+    /// Returns the queue and a future that delivers its messages. The future ends when the queue is dropped and empty,
+    /// or when the process stops.
+    pub(crate) fn new(shards: &'a Shards, class: ConnectionClass) -> (Self, impl Future<Output = ()>) {
+        let (waiting, mut queued) = mpsc::unbounded_channel();
+        let handing_over = async move {
+            while let Some((event, _place)) = queued.recv().await {
+                if shards.submit_when_room(event).await.is_err() {
+                    return;
+                }
+            }
+        };
+        let places = Arc::new(Semaphore::new(limits::PEER_CONTROL_WAITING_MAX));
+        (Self { shards, class, permits: places, waiting }, handing_over)
+    }
+
+    /// Delivers an event. Control messages keep their order, and wait only if this queue is also full. Entries wait for
+    /// the inbox, which applies backpressure to their sender.
+    ///
+    /// # Errors
+    /// [`Busy`] if the process is stopping.
+    pub(crate) async fn submit(&self, mut event: Event<Payload>) -> Result<(), Busy> {
+        let has_entries =
+            matches!(event, Event::Peer { payload: Some(_), .. } | Event::Side { payload: Some(_), .. });
+        if has_entries || self.class == ConnectionClass::Bulk {
+            return self.shards.submit_when_room(event).await;
+        }
+        if self.permits.available_permits() == limits::PEER_CONTROL_WAITING_MAX {
+            let Some(refused) = self.shards.offer(event) else { return Ok(()) };
+            event = refused;
+        }
+        let place = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| Busy)?;
+        self.waiting.send((event, place)).map_err(|_| Busy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_engine::threads::inbox::{InboxBounds, inbox};
+    use raftline_proto::ids::GroupId;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    fn is_ready(future: impl Future) -> bool {
+        pin!(future).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn queue_is_bounded_keeps_order_and_drains_after_its_connection_ends() {
+        let (sender, mut shard) = inbox(InboxBounds::default());
+        let shards = Shards::new(vec![sender]);
+        let (queue, handing_over) = InboundQueue::new(&shards, ConnectionClass::Control);
+        let numbered = |number: usize| Event::CompactionFailed { group: GroupId(number as u64) };
+        let room = raftline_engine::limits::INBOX_QUEUED_MAX + limits::PEER_CONTROL_WAITING_MAX;
+        assert!((0..room - 1).all(|number| is_ready(queue.submit(numbered(number)))));
+        assert!(!is_ready(InboundQueue::new(&shards, ConnectionClass::Bulk).0.submit(numbered(0))));
+
+        let mut taken = Vec::new();
+        shard.take(1, &mut taken, &mut Vec::new());
+        assert!(is_ready(queue.submit(numbered(room - 1))));
+        assert!(!is_ready(queue.submit(numbered(room))));
+
+        drop(queue);
+        let (mut handing_over, mut is_over) = (pin!(handing_over), false);
+        while !is_over {
+            is_over = is_ready(&mut handing_over);
+            shard.take(usize::MAX, &mut taken, &mut Vec::new());
+        }
+        assert_eq!(taken.len(), room);
+        for (number, it) in (0..).zip(taken) {
+            assert!(matches!(it.event, Event::CompactionFailed { group } if group.0 == number), "{number}");
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Decides where a batch's records are read, and how much one request may decompress.
+//!
+//! Small compressed batches are read on the socket thread, all others on a pool. The caller awaits each scan before it submits its
+//! next batch, so batches reach their partitions in the order in which they arrived.
+
+use super::{BatchRefusal, BatchValidator};
+use crate::fair_budget::FairBudget;
+use crate::limits::{
+    DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_PER_BYTE, INLINE_BATCH_BYTES_MAX, INLINE_DECOMPRESSED_BYTES,
+    INLINE_SETUP_BYTES, VALIDATION_THREADS,
+};
+use crate::request::{ANONYMOUS, RequestContext};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use raftline_engine::background::thread_pool::{Queued, ThreadPool};
+use raftline_proto::batch::{self, BatchError, Record, RecordError, Scanned};
+use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// Inspects the records of one batch in order. A scan may start over with a clone of the initial state.
+pub(super) trait RecordVisitor: Clone + Send + 'static {
+    /// Inspects the record with index `at`. An error ends the scan.
+    fn visit(&mut self, at: u32, record: &Record<'_>) -> Result<(), RecordError>;
+}
+
+/// The decompression work of one produce request so far.
+pub struct ScanBudget<'a> {
+    client: &'a RequestContext,
+    allowed_bytes: usize,
+    used_bytes: usize,
+    inline_bytes_left: usize,
+}
+
+impl<'a> ScanBudget<'a> {
+    pub const fn new(client: &'a RequestContext) -> Self {
+        Self {
+            client,
+            allowed_bytes: DECOMPRESSED_BYTES_BASE,
+            used_bytes: 0,
+            inline_bytes_left: INLINE_DECOMPRESSED_BYTES,
+        }
+    }
+
+    /// Admits one more compressed batch unless earlier ones have used up the budget.
+    ///
+    /// An admitted batch is validated completely. The first batch of a request is therefore never refused, and retries make progress.
+    pub(super) const fn admit(&mut self, batch: &[u8]) -> Result<(), BatchRefusal> {
+        if self.used_bytes >= self.allowed_bytes {
+            return Err(BatchRefusal::OverBudget);
+        }
+        self.allowed_bytes += batch.len() * DECOMPRESSED_BYTES_PER_BYTE;
+        Ok(())
+    }
+
+    /// Scans a small batch on the calling thread. Returns `None` if the batch belongs on the pool.
+    fn scan_inline<V: RecordVisitor>(&mut self, batch: &[u8], visitor: &V) -> Option<(V, Scanned)> {
+        if batch.len() > INLINE_BATCH_BYTES_MAX || self.inline_bytes_left < INLINE_SETUP_BYTES {
+            return None;
+        }
+        // The ratio keeps a socket thread's work proportional to the bytes that it has received.
+        let bytes_max = self.inline_bytes_left.min(batch.len() * DECOMPRESSED_BYTES_PER_BYTE);
+        let (visitor, scanned) = run(batch, bytes_max, visitor.clone());
+        let cost = scanned.decompressed_bytes.max(INLINE_SETUP_BYTES);
+        self.inline_bytes_left = self.inline_bytes_left.saturating_sub(cost);
+        (!matches!(scanned.result, Err(BatchError::UnpackedTooLarge { .. }))).then_some((visitor, scanned))
+    }
+}
+
+impl BatchValidator {
+    /// Passes every record of a batch with a valid header to `visitor`, and returns the visitor with the outcome.
+    ///
+    /// # Errors
+    /// [`BatchRefusal::OverBudget`] if the pool has no thread.
+    pub(super) async fn scan<V: RecordVisitor>(
+        &self,
+        budget: &mut ScanBudget<'_>,
+        batch: &Bytes,
+        visitor: V,
+    ) -> Result<(V, Result<(), BatchError>), BatchRefusal> {
+        let (visitor, scanned) = if !batch::is_compressed(batch) {
+            run(batch, BATCH_DECOMPRESSED_BYTES_MAX, visitor)
+        } else if let Some(done) = budget.scan_inline(batch, &visitor) {
+            done
+        } else {
+            let (batch, clock) = (batch.clone(), self.clock);
+            let job = move || {
+                let began = clock.monotonic();
+                (run(&batch, BATCH_DECOMPRESSED_BYTES_MAX, visitor), clock.monotonic().since(began))
+            };
+            let finished = self.pool.run(&queue_name(budget.client), job).await;
+            let (done, took) = finished.ok_or(BatchRefusal::OverBudget)?;
+            self.admission.charge_time(budget.client, took);
+            done
+        };
+        budget.used_bytes += scanned.decompressed_bytes;
+        Ok((visitor, scanned.result))
+    }
+}
+
+/// Names the queue in which a client waits for the pool. Anonymous clients share a principal, so each connection gets its own.
+fn queue_name(client: &RequestContext) -> Arc<str> {
+    match client.address {
+        Some(address) if &*client.principal == ANONYMOUS => address.to_string().into(),
+        _ => Arc::clone(&client.principal),
+    }
+}
+
+fn run<V: RecordVisitor>(batch: &[u8], bytes_max: usize, mut visitor: V) -> (V, Scanned) {
+    let scanned = batch::scan(batch, bytes_max, &mut |at, record| visitor.visit(at, record));
+    (visitor, scanned)
+}
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// The threads that decompress batches. They start on first use.
+pub(super) struct ValidationPool {
+    threads: Mutex<Option<ThreadPool<Job>>>,
+    /// One permit per thread. A principal queues for at most that many, so principals take turns.
+    slots: FairBudget,
+}
+
+impl Default for ValidationPool {
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads = (cores / 2).clamp(*VALIDATION_THREADS.start(), *VALIDATION_THREADS.end());
+        Self { threads: Mutex::default(), slots: FairBudget::new(threads, threads) }
+    }
+}
+
+impl ValidationPool {
+    /// Runs `work` on a pool thread. Returns `None` if no thread can be started.
+    async fn run<T: Send + 'static>(
+        &self,
+        principal: &Arc<str>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let slot = self.slots.reserve(Some(principal), 1).await;
+        let (sender, result) = oneshot::channel();
+        // The job owns the slot, so a client that disconnects cannot queue more work than there are threads.
+        self.submit(Box::new(move || {
+            let done = work();
+            drop(slot);
+            drop(sender.send(done));
+        }))
+        .inspect_err(|error| tracing::debug!(%error, "failed to start a validation thread"))
+        .ok()?;
+        result.await.ok()
+    }
+
+    fn submit(&self, job: Job) -> std::io::Result<()> {
+        let mut threads = self.threads.lock();
+        let pool = match threads.take() {
+            Some(pool) => pool,
+            None => ThreadPool::start("validate", self.slots.capacity(), |job: Job| job())?,
+        };
+        threads.insert(pool).submit([job]);
+        Ok(())
+    }
+}
+
+impl Drop for ValidationPool {
+    fn drop(&mut self) {
+        if let Some(threads) = self.threads.get_mut().take() {
+            threads.stop(Queued::Drop);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request::GRPC;
+    use raftline_proto::batch::{Builder, Codec};
+    use raftline_proto::time::Timestamp;
+
+    #[derive(Clone)]
+    struct AcceptAll;
+
+    impl RecordVisitor for AcceptAll {
+        fn visit(&mut self, _: u32, _: &Record<'_>) -> Result<(), RecordError> {
+            Ok(())
+        }
+    }
+
+    fn zeros(bytes: usize) -> Bytes {
+        let mut builder = Builder::new(Codec::Zstd);
+        builder.push(Timestamp(0), None, Some(&vec![0; bytes]), &[]).unwrap();
+        builder.build()
+    }
+
+    #[test]
+    fn only_a_few_small_batches_are_scanned_inline() {
+        let client = RequestContext::anonymous(GRPC.into(), None);
+        assert!(ScanBudget::new(&client).scan_inline(&zeros(32 << 10), &AcceptAll).is_none());
+        let (mut budget, small) = (ScanBudget::new(&client), zeros(500));
+        let inline = (0..100).filter_map(|_| budget.scan_inline(&small, &AcceptAll)).count();
+        assert_eq!(inline, INLINE_DECOMPRESSED_BYTES / INLINE_SETUP_BYTES);
+    }
+
+    #[tokio::test]
+    async fn jobs_run_on_a_bounded_number_of_named_threads() {
+        let (pool, mut jobs) = (Arc::new(ValidationPool::default()), tokio::task::JoinSet::new());
+        for user in 0..50 {
+            let pool = Arc::clone(&pool);
+            let thread_name = || std::thread::current().name().map(str::to_owned);
+            jobs.spawn(async move { pool.run(&format!("User:{user}").into(), thread_name).await.flatten() });
+        }
+        let names: std::collections::BTreeSet<_> =
+            jobs.join_all().await.into_iter().map(Option::unwrap).collect();
+        assert!(names.len() <= pool.slots.capacity(), "{names:?}");
+        assert!(names.iter().all(|name| name.starts_with("validate-")), "{names:?}");
+    }
+}

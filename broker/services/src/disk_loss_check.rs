@@ -1,0 +1,93 @@
+//! Checks whether a broker with a lost disk can be removed. The controller only counts replicas; only the partition
+//! leaders know whether the other replicas hold every acknowledged record (docs/decisions/0020).
+
+use super::cluster::Cluster;
+use super::forward::Forwarder;
+use super::local_node::LocalNode;
+use super::replicas::ReplicaQueries;
+use raftline_common::clock::Clock;
+use raftline_engine::threads::controller::Refused;
+use raftline_engine::view::NodeView;
+use raftline_executor::readmission::Survey;
+use raftline_identity::Identity;
+use raftline_proto::ids::{Incarnation, Index, NodeId};
+use raftline_proto::time::Monotonic;
+use raftline_shard::controller::rebuilds::why_irreplaceable;
+use raftline_shard::types::{ControllerCommand, ControllerError, Removal};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long to wait for running elections.
+const LEADERS_WAIT: Duration = Duration::from_secs(3);
+
+/// The service that checks whether a broker can be removed without losing acknowledged records.
+pub struct DiskLossCheck {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    clock: Clock,
+    forwarder: Arc<Forwarder>,
+    cluster: Arc<Cluster>,
+    replicas: Arc<ReplicaQueries>,
+}
+
+impl DiskLossCheck {
+    pub(crate) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        cluster: &Arc<Cluster>,
+        replicas: &Arc<ReplicaQueries>,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            forwarder: Arc::clone(forwarder),
+            cluster: Arc::clone(cluster),
+            replicas: Arc::clone(replicas),
+        }
+    }
+
+    /// Checks that another broker leads each partition of the lost disk, because a leader holds every committed record.
+    ///
+    /// # Errors
+    /// Fails if a partition has no other leader, or this broker cannot confirm the list of partitions.
+    pub async fn check_loss(
+        &self,
+        disk: (NodeId, Incarnation),
+        deadline: Option<Monotonic>,
+    ) -> Result<(), Refused> {
+        // Check locally first: that error is more useful than "there is no controller".
+        self.until_others_lead(disk).await?;
+        // A broker that has just started may not yet know a partition whose last copy is on the disk.
+        self.cluster.confirmed_image(deadline).await?.ok_or(ControllerError::Busy)?;
+        self.until_others_lead(disk).await
+    }
+
+    async fn until_others_lead(&self, (node, incarnation): (NodeId, Incarnation)) -> Result<(), Refused> {
+        let until = self.clock.after(LEADERS_WAIT);
+        while let Some(why) = self.why_irreplaceable(node, incarnation).await {
+            // If the controller would reject the removal anyway, its error is more useful.
+            let removal = Removal::LostWithRecords;
+            self.cluster.validate(&ControllerCommand::RemoveBroker { node, incarnation, removal })?;
+            if self.clock.monotonic() >= until {
+                return Err(ControllerError::InvalidRemoval { node, why }.into());
+            }
+            self.forwarder.wait_for_change().await;
+        }
+        Ok(())
+    }
+
+    /// Returns why the disk is still needed, if it is. Asks the brokers directly: one that was paused may believe that
+    /// it leads a partition which the lost broker has led since.
+    async fn why_irreplaceable(&self, node: NodeId, incarnation: Incarnation) -> Option<String> {
+        let image = self.view.image();
+        image.brokers.get(&node).filter(|broker| broker.incarnation == incarnation)?;
+        let mut survey = Survey::default();
+        let others =
+            self.replicas.terms_on(self.view.alive().into_iter().filter(|other| *other != node)).await;
+        let others = others.into_iter().filter_map(|(other, told)| Some((other, told.ok()?)));
+        let own = self.replicas.terms_here(Index::ZERO).await.map(|told| (self.identity.node(), told));
+        others.chain(own).for_each(|(from, told)| survey.add(from, told));
+        why_irreplaceable(&image, node, |partition| survey.is_led_without(partition.group, node))
+    }
+}

@@ -1,0 +1,157 @@
+//! The console's overview of all brokers. It is computed on demand and shared by all viewers.
+
+use super::Inspection;
+use super::answer_cache::RecentAnswers;
+use crate::broker_liveness::PARTITIONS_AT_ONCE;
+use crate::host;
+use crate::inquiry::{Inquiry, json_text};
+use crate::limits::VERDICT_AGE_MAX;
+use raftline_engine::view::TROUBLE_KEPT;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::Monotonic;
+use raftline_shard::image::TopicImage;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Default)]
+pub(crate) struct OverviewCache {
+    last: RecentAnswers<(), String>,
+    verdict: parking_lot::Mutex<StopVerdict>,
+}
+
+/// The cached reasons against stopping this broker, with the view's change count and the time at which they were
+/// computed.
+#[derive(Default)]
+struct StopVerdict {
+    found: Option<(Vec<String>, u64, Monotonic)>,
+    is_being_renewed: bool,
+}
+
+#[derive(Default)]
+pub struct PartitionCounts {
+    pub leaderless: usize,
+    pub under_replicated: usize,
+    led: BTreeMap<NodeId, usize>,
+}
+
+impl Inspection {
+    /// Returns the overview as JSON, less than a second old.
+    pub async fn overview(self: &Arc<Self>) -> String {
+        let survey = Box::pin(async { json_text(&self.build_overview().await) });
+        Arc::unwrap_or_clone(self.survey.last.get(self.clock.monotonic(), (), survey).await)
+    }
+
+    /// Counts leaderless and under-replicated partitions. Yields to other tasks at intervals; `seen` carries the count
+    /// across the calls for one page.
+    pub async fn count_partitions(&self, topics: &[&Arc<TopicImage>], seen: &mut usize) -> PartitionCounts {
+        let (outlook, mut counts) = (self.liveness.snapshot(), PartitionCounts::default());
+        for topic in topics {
+            for record in &topic.partitions {
+                let (leader, in_sync) = self.liveness.leader_and_in_sync(&outlook, record);
+                counts.under_replicated +=
+                    usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
+                *leader.map_or(&mut counts.leaderless, |leader| counts.led.entry(leader).or_default()) += 1;
+                *seen += 1;
+                if seen.is_multiple_of(PARTITIONS_AT_ONCE) {
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+        counts
+    }
+
+    async fn build_overview(self: &Arc<Self>) -> Value {
+        let image = self.view.image();
+        let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
+        let reports = self.inquire_all::<Value>(nodes, &Inquiry::Broker).await;
+        let counts = self.count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0).await;
+        let (outlook, mut brokers, mut warnings) = (self.liveness.snapshot(), Vec::new(), Vec::new());
+        let mut problems = if reports.is_empty() { self.health.not_ready() } else { Vec::new() };
+        for (node, report) in reports {
+            match &report {
+                _ if !outlook.is_up(node) => problems.insert(0, format!("broker {node} is down")),
+                Err(why) => {
+                    warnings.push(format!("broker {node} is up, but did not report its status: {why}"))
+                }
+                Ok(report) => {
+                    for (list, field) in [(&mut problems, "problems"), (&mut warnings, "warnings")] {
+                        let lines = report[field].as_array().into_iter().flatten().filter_map(Value::as_str);
+                        list.extend(lines.map(|line| format!("broker {node}: {line}")));
+                    }
+                }
+            }
+            brokers.push(json!({
+                "node": node.0, "address": image.brokers[&node].grpc_address, "up": outlook.is_up(node), "report": report.ok(),
+                "leads": counts.led.get(&node).unwrap_or(&0), "replicas": image.topics.replicas_on(node),
+            }));
+        }
+        let partitions = image.topics.partition_count();
+        for (count, what) in
+            [(counts.leaderless, "have no leader"), (counts.under_replicated, "lack a replica in sync")]
+        {
+            problems.extend((count > 0).then(|| format!("{count} of {partitions} partitions {what}")));
+        }
+        let sentence = match problems.len() {
+            0 => "Healthy: every broker is up, and every partition has a leader and all its replicas."
+                .to_owned(),
+            count => format!("Not healthy: {}.", problems[..count.min(2)].join("; ")),
+        };
+        let coordinator =
+            self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader).map(NodeId::get);
+        json!({
+            "healthy": problems.is_empty(), "sentence": sentence, "problems": problems, "warnings": warnings, "brokers": brokers,
+            "coordinator": coordinator, "topics": image.topics.len(), "partitions": partitions,
+        })
+    }
+
+    pub(super) fn own_report(self: &Arc<Self>) -> Value {
+        let (now, disk) = (self.clock.monotonic(), host::disk(self.identity.directory()));
+        let troubles = [
+            (
+                disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
+                "its disk is at its reserve, or near it",
+            ),
+            (self.view.condition(self.identity.node()).slow, "its disk is slow"),
+            (!self.view.closed().is_empty(), "it has closed replicas"),
+            (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
+            (self.view.alarms().count > 0, "it has raised an alarm"),
+            (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it ran out of file descriptors"),
+            (self.health.has_refused_connections(), "it refused connections because it had no free slot"),
+        ];
+        let mut problems = self.health.not_ready();
+        problems.extend(troubles.into_iter().filter(|(is_so, _)| *is_so).map(|(_, what)| what.to_owned()));
+        let mut warnings = self.health.warnings();
+        warnings.extend(
+            self.view
+                .slow_sync(now, TROUBLE_KEPT)
+                .map(|_| "an fsync in the last minute took over a second".to_owned()),
+        );
+        let [_, received_bytes, _, sent_bytes] = self.partitions.traffic.total();
+        json!({
+            "version": env!("CARGO_PKG_VERSION"), "uptime_ms": now.0 / 1000, "disk_free_bytes": disk.free_bytes,
+            "received_bytes": received_bytes, "sent_bytes": sent_bytes,
+            "problems": problems, "warnings": warnings, "not_safe_to_stop": self.stop_verdict(now),
+        })
+    }
+
+    /// Returns the cached reasons against stopping this broker, and refreshes them in the background. Returns `None`
+    /// instead of a result from before the cluster last changed.
+    fn stop_verdict(self: &Arc<Self>, now: Monotonic) -> Option<Vec<String>> {
+        let (mut verdict, changes) = (self.survey.verdict.lock(), self.view.change_count());
+        let found =
+            verdict.found.clone().filter(|(_, by, at)| *by == changes && now.since(*at) < VERDICT_AGE_MAX);
+        // A reason can disappear without a change of the view, so a negative result is refreshed sooner.
+        let is_fresh = found.as_ref().is_some_and(|(reasons, _, at)| {
+            now.since(*at) < VERDICT_AGE_MAX.mul_f64(if reasons.is_empty() { 0.9 } else { 0.2 })
+        });
+        if !is_fresh && !std::mem::replace(&mut verdict.is_being_renewed, true) {
+            let inspection = Arc::clone(self);
+            tokio::spawn(async move {
+                let found = Some((inspection.health.not_safe_to_stop().await, changes, now));
+                *inspection.survey.verdict.lock() = StopVerdict { found, is_being_renewed: false };
+            });
+        }
+        found.map(|(reasons, ..)| reasons)
+    }
+}

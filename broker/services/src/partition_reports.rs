@@ -1,0 +1,49 @@
+//! Delivers the reports of this broker's partitions to the controller.
+
+use super::cluster::Cluster;
+use crate::limits;
+use raftline_shard::types::{ControllerCommand, RebuildStep, ReplicaFate};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Sends each report, and retries until the controller accepts or permanently rejects it.
+pub(crate) async fn deliver_all(cluster: Arc<Cluster>) {
+    let mut under_way = JoinSet::new();
+    loop {
+        for report in cluster.view.reports.take().await {
+            if under_way.len() >= AT_ONCE {
+                under_way.join_next().await;
+            }
+            under_way.spawn(deliver(Arc::clone(&cluster), report));
+        }
+    }
+}
+
+async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
+    if let ControllerCommand::ReportReplica(RebuildStep { id, index, fate: ReplicaFate::Gone, .. }) = report
+        && let Some(topic) = cluster.view.image().topics.get(id)
+    {
+        tracing::info!(
+            partition = format!("{}/{index}", topic.name),
+            "rebuilding the replica from the other replicas"
+        );
+    }
+    loop {
+        match cluster.attempt(report.clone(), limits::FORWARD_LEADER_WAIT).await {
+            Ok(_) => return,
+            Err(refused) if refused.is_retriable() => {
+                tracing::debug!(why = refused.text, ?report, "not reported yet");
+                tokio::time::sleep(RETRY_WAIT).await;
+            }
+            Err(refused) => {
+                tracing::warn!(why = refused.text, ?report, "the controller did not accept a report");
+                return;
+            }
+        }
+    }
+}
+
+const AT_ONCE: usize = 16;
+
+const RETRY_WAIT: Duration = Duration::from_millis(300);

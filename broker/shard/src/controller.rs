@@ -1,0 +1,183 @@
+//! The controller and the metadata group: group 0, whose entries are metadata records and whose state is the metadata
+//! image.
+//!
+//! Every replica applies committed records to its image. The leader, called the controller, also keeps a *planned*
+//! image that includes all proposed records. It plans commands against that image, so two commands in flight cannot
+//! contradict each other.
+
+pub mod access;
+pub mod apply;
+pub mod broker_configs;
+pub mod brokers;
+mod commands;
+pub mod configs;
+pub mod feature_levels;
+pub mod internal_topics;
+pub mod leader_balance;
+pub mod placement;
+pub mod plan;
+mod reassignment;
+pub mod rebuilds;
+pub mod recovery;
+mod schemas;
+pub mod situation;
+pub mod snapshots;
+pub mod topic_names;
+
+use crate::group::context::Context;
+use crate::group::parked_requests::Parking;
+use crate::group::tail::{Tail, TailBody, TailEntry};
+use crate::image::MetadataImage;
+use crate::types::{ControllerError, ControllerReply, Effect, Reply, RequestId, ShardAlarm};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use raftline_proto::ids::{EntryId, Index, NodeId, Term};
+use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::time::Monotonic;
+use raftline_raft::types::Round;
+use snapshots::{Snapshots, apply_entry};
+
+/// The metadata group's state, apart from its log and its Raft state.
+#[derive(Debug, Default)]
+pub(crate) struct Controller {
+    /// The result of applying all committed records.
+    pub image: Arc<MetadataImage>,
+    /// The image including uncommitted records. Invariant: `Some` exactly while this replica leads.
+    planned: Option<MetadataImage>,
+    snapshots: Snapshots,
+    /// When to replace each voter that is down, or `None` if its replacement is overdue. Used only by the leader.
+    down_voters: BTreeMap<NodeId, Option<Monotonic>>,
+    /// When to check next for blocked rebuilds, and the brokers that were down at the last check. Set only on the
+    /// leader, and only if some were down.
+    rebuild_check: Option<(Monotonic, BTreeSet<NodeId>)>,
+    /// When the leader next checks the balance of preferred leaders. `None` until the image changes.
+    balance_due: Option<Monotonic>,
+    /// The last metadata index for which a balance check was scheduled.
+    balanced: Index,
+    /// Commands that wait for their entry to commit.
+    pub parked: Parking<ControllerReply>,
+    /// Replies that change no metadata. They wait for a round that confirms this replica's leadership ([`at_round`]).
+    pub unconfirmed: Parking<Result<ControllerReply, ControllerError>>,
+}
+
+impl Controller {
+    /// Returns a fresh state for a log that starts over. The image is kept until the new log overtakes it.
+    pub fn for_empty_log(&self) -> Self {
+        Self { image: Arc::clone(&self.image), ..Self::default() }
+    }
+
+    /// Applies a committed entry. Every replica skips the same invalid records.
+    pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
+        apply_entry(Arc::make_mut(&mut self.image), &mut self.snapshots, entry, |reason| {
+            context.alarm(ShardAlarm::RecordIgnored { entry: entry.id, reason });
+        });
+        if matches!(entry.body, TailBody::Snapshot(_)) {
+            self.trim_log(context);
+        }
+    }
+
+    /// Builds the planned image when this replica becomes the leader.
+    pub fn begin_leading(&mut self, tail: &Tail) {
+        let planned = self.with_pending(tail);
+        // An elected replica always has a complete image: it holds every committed entry, and a trimmed log starts with
+        // a complete snapshot.
+        self.planned = (planned.applied == tail.last_index()).then_some(planned);
+    }
+
+    /// Returns the image that results if the whole log commits.
+    fn with_pending(&self, tail: &Tail) -> MetadataImage {
+        let (mut planned, mut snapshots) = ((*self.image).clone(), self.snapshots.clone());
+        for entry in tail.pending() {
+            // An invalid record raises its alarm only when it commits.
+            apply_entry(&mut planned, &mut snapshots, entry, |_| {});
+        }
+        planned
+    }
+
+    /// Returns the planned image, or `None` unless this replica leads.
+    fn planned(&self) -> Option<&MetadataImage> {
+        self.planned.as_ref()
+    }
+
+    /// Applies `records`, which were proposed as one entry, to the planned image.
+    fn proposed(&mut self, entry: EntryId, records: &[MetadataRecord]) {
+        if let Some(planned) = &mut self.planned {
+            (planned.applied, planned.term) = (entry.index, entry.term);
+            for record in records {
+                let applied = apply::apply(planned, record);
+                debug_assert_eq!(applied, Ok(()), "a planned record must apply");
+            }
+        }
+    }
+
+    /// Clears the leader's state and fails all waiting commands. The outcome of proposed commands is unknown.
+    pub fn stop_leading<P>(&mut self, effects: &mut Vec<Effect<P>>) {
+        self.planned = None;
+        self.down_voters.clear();
+        self.rebuild_check = None;
+        (self.balance_due, self.balanced) = (None, Index::ZERO);
+        self.refuse_from(Index::ZERO, &ControllerError::OutcomeUnknown, effects);
+        for parked in self.unconfirmed.take_from(Index::ZERO) {
+            effects.push(answer(parked.request, Err(ControllerError::NotLeader { leader: None })));
+        }
+    }
+
+    /// Sends the replies that waited for a majority to confirm this leader in round `through` or earlier.
+    pub fn confirmed<P>(&mut self, through: Round, effects: &mut Vec<Effect<P>>) {
+        while let Some(parked) = self.unconfirmed.take_through(at_round(through).index) {
+            effects.push(answer(parked.request, parked.value));
+        }
+    }
+
+    /// Returns the earliest deadline of the waiting commands and the controller's periodic checks.
+    pub fn first_deadline(&self) -> Option<Monotonic> {
+        self.parked
+            .first_deadline()
+            .into_iter()
+            .chain(self.unconfirmed.first_deadline())
+            .chain(self.down_voters.values().flatten().copied())
+            .chain(self.balance_due)
+            .chain(self.rebuild_check.as_ref().map(|(due, _)| *due))
+            .min()
+    }
+
+    /// Fails the commands whose entry is at `from` or later.
+    pub fn refuse_from<P>(&mut self, from: Index, why: &ControllerError, effects: &mut Vec<Effect<P>>) {
+        for parked in self.parked.take_from(from) {
+            effects.push(answer(parked.request, Err(why.clone())));
+        }
+    }
+
+    /// Replies to the commands that waited for `entry`.
+    pub fn acknowledge<P>(&mut self, entry: &TailEntry, effects: &mut Vec<Effect<P>>) {
+        while let Some(parked) = self.parked.take_through(entry.id.index) {
+            let outcome = match parked.entry == entry.id {
+                true => Ok(parked.value),
+                false => Err(ControllerError::OutcomeUnknown),
+            };
+            effects.push(answer(parked.request, outcome));
+        }
+    }
+
+    /// Fails the commands whose deadline has passed.
+    pub fn time_out<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
+        while let Some(parked) = self.parked.take_overdue(now) {
+            effects.push(answer(parked.request, Err(ControllerError::OutcomeUnknown)));
+        }
+        // No majority confirmed this replica's leadership in time.
+        while let Some(parked) = self.unconfirmed.take_overdue(now) {
+            effects.push(answer(parked.request, Err(ControllerError::NotLeader { leader: None })));
+        }
+    }
+}
+
+/// Encodes a confirmation round as an entry id, so that requests can be parked by round. Both increase monotonically.
+pub(crate) fn at_round(round: Round) -> EntryId {
+    EntryId::new(Term::ZERO, Index(round.0))
+}
+
+/// Returns the effect that replies to a command.
+pub(crate) fn answer<P>(request: RequestId, outcome: Result<ControllerReply, ControllerError>) -> Effect<P> {
+    Effect::Reply { request, reply: Reply::Controller(outcome) }
+}

@@ -1,0 +1,81 @@
+//! Validates and plans changes to users, ACLs and quotas.
+
+use super::feature_levels::upgrade_hint;
+use super::situation::{Plan, at_most};
+use crate::image::MetadataImage;
+use crate::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, ACCESS_RECORDS_MAX};
+use crate::types::{ControllerError, ControllerReply};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaKind, ScramCredential};
+use raftline_proto::limits::SCRAM_ITERATIONS;
+use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::payload::encode_metadata;
+
+/// Plans all `changes` as one entry, or rejects them all.
+pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
+    if image.feature_level < ACCESS_LEVEL {
+        let why = format!(
+            "users, ACLs and quotas cannot be stored yet: {}",
+            upgrade_hint(ACCESS_LEVEL, image.feature_level)
+        );
+        return Err(ControllerError::InvalidFeatureLevel { why });
+    }
+    at_most("users, ACLs and quotas changed at once", changes.len(), ACCESS_CHANGES_MAX)?;
+    let mut after = image.access.clone();
+    for change in changes {
+        check(change).map_err(|why| ControllerError::InvalidAccess { why })?;
+        after.apply(change);
+    }
+    at_most("users, ACLs and quotas of the cluster", after.count(), ACCESS_RECORDS_MAX)?;
+    let records: Vec<_> = changes.iter().cloned().map(MetadataRecord::Access).collect();
+    Ok((records, ControllerReply::Done))
+}
+
+/// Validates one change, independently of the cluster's state.
+///
+/// # Errors
+/// Returns the reason why the change is invalid.
+pub fn check(change: &AccessRecord) -> Result<(), String> {
+    match change {
+        AccessRecord::Credential { user, credential: Some(credential), .. } => {
+            check_credential(user, credential)?
+        }
+        AccessRecord::Quota { entity, kind, .. } => check_quota(entity, *kind)?,
+        AccessRecord::AclCreated(_) | AccessRecord::AclDeleted(_) | AccessRecord::Credential { .. } => {}
+    }
+    encode_metadata(&[MetadataRecord::Access(change.clone())]).map(drop).map_err(|error| error.to_string())
+}
+
+fn check_credential(
+    user: &str,
+    ScramCredential { iterations, salt, .. }: &ScramCredential,
+) -> Result<(), String> {
+    if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(char::is_control) {
+        return Err("a user's name cannot be empty, * or ANONYMOUS, or contain control characters".into());
+    }
+    if !SCRAM_ITERATIONS.contains(iterations) {
+        return Err(format!(
+            "{iterations} iterations: the number must be from {} to {}",
+            SCRAM_ITERATIONS.start(),
+            SCRAM_ITERATIONS.end()
+        ));
+    }
+    if !(1..=255).contains(&salt.len()) {
+        return Err(format!("a salt of {} bytes: the length must be from 1 to 255", salt.len()));
+    }
+    Ok(())
+}
+
+fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
+    let is_client = entity.user.is_some() || entity.client_id.is_some();
+    if is_client == entity.ip.is_some() {
+        return Err("a quota applies to a user, a client id, both, or an ip alone".into());
+    }
+    match (kind, is_client) {
+        (QuotaKind::Connections, true) => Err(format!("{kind} is for an ip, not for a user or a client id")),
+        (QuotaKind::Connections, false) | (_, true) => Ok(()),
+        (_, false) => Err(format!("{kind} is for a user or a client id, not for an ip")),
+    }
+}

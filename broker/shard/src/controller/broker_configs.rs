@@ -1,0 +1,124 @@
+//! The broker configs that can change at runtime, under Kafka's names. All others come from flags and the configuration
+//! file.
+
+use super::configs::{ConfigDefault, ConfigKey, ConfigKind, ValidValues, invalid};
+use super::feature_levels::upgrade_hint;
+use super::situation::{Plan, at_most};
+use crate::image::MetadataImage;
+use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
+use crate::types::{ConfigFault, ControllerError, ControllerReply};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use core::cmp::Reverse;
+use raftline_proto::ids::NodeId;
+use raftline_proto::limits::TEXT_BYTES_MAX;
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+
+/// The config that cordons a broker (KIP-1066). A broker has one data directory, so any non-empty value cordons all of
+/// it.
+pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
+    name: "cordoned.log.dirs",
+    kind: ConfigKind::List,
+    default: ConfigDefault::Value(""),
+    values: ValidValues::Free("*, the broker's data directory, or empty"),
+    documentation: "Set to the broker's data directory or * to cordon the broker: it keeps its replicas but receives no \
+     new ones.",
+};
+
+/// The config that ranks brokers as preferred leaders. Kafka has no equivalent.
+pub const LEADER_PRIORITY: ConfigKey = ConfigKey {
+    name: "leader.priority",
+    kind: ConfigKind::Int,
+    default: ConfigDefault::Value("100"),
+    values: ValidValues::Integer { min: 0, max: 1000 },
+    documentation: "The replica on the broker with the highest priority is the preferred leader. With 0, the broker leads \
+     only when no other can.",
+};
+
+/// All runtime broker configs, sorted by name.
+pub const BROKER_CONFIG_KEYS: [ConfigKey; 5] = [
+    CORDONED_LOG_DIRS,
+    throttle("follower.replication.throttled.rate"),
+    LEADER_PRIORITY,
+    throttle("leader.replication.throttled.rate"),
+    throttle("replica.alter.log.dirs.io.max.bytes.per.second"),
+];
+
+const fn throttle(name: &'static str) -> ConfigKey {
+    ConfigKey {
+        name,
+        kind: ConfigKind::Long,
+        default: ConfigDefault::Value("9223372036854775807"),
+        values: ValidValues::Integer { min: 0, max: i64::MAX },
+        documentation: "Accepted but has no effect: lagging replicas catch up with the capacity that producers leave \
+         unused.",
+    }
+}
+
+/// Returns whether the broker is excluded from new replicas. Replicas that it lost are still rebuilt there.
+#[must_use]
+pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
+    let directories = image.broker_configs.get(&node).and_then(|configs| configs.get(CORDONED_LOG_DIRS.name));
+    directories.is_some_and(|directories| !directories.trim().is_empty())
+}
+
+/// Returns the broker's value of [`LEADER_PRIORITY`].
+#[must_use]
+pub fn leader_priority(image: &MetadataImage, node: NodeId) -> u32 {
+    let set = image.broker_configs.get(&node).and_then(|configs| configs.get(LEADER_PRIORITY.name));
+    set.and_then(|priority| priority.trim().parse().ok()).unwrap_or(100)
+}
+
+/// Returns the partition's preferred leader: the first non-witness replica among those with the highest priority.
+#[must_use]
+pub fn preferred_leader(image: &MetadataImage, partition: &PartitionRecord) -> Option<NodeId> {
+    partition
+        .wanted()
+        .filter(|node| !partition.witnesses().contains(node))
+        .min_by_key(|node| Reverse(leader_priority(image, *node)))
+}
+
+/// Returns the record that cordons a broker, or `None` if it is already cordoned.
+pub(super) fn cordon(image: &MetadataImage, node: NodeId) -> Option<MetadataRecord> {
+    let mut configs = image.broker_configs.get(&node).cloned().unwrap_or_default();
+    configs.insert(CORDONED_LOG_DIRS.name.into(), "*".into());
+    (!is_cordoned(image, node)).then_some(MetadataRecord::BrokerConfigured { node, configs })
+}
+
+/// Plans a change of broker configs. Resetting an unset config always succeeds, because Kafka's tools do so after each
+/// reassignment.
+pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<String, Option<String>>) -> Plan {
+    if !image.brokers.contains_key(&node) {
+        return Err(ControllerError::UnknownBroker { node });
+    }
+    let before = image.broker_configs.get(&node).cloned().unwrap_or_default();
+    let mut configs = before.clone();
+    for (name, value) in changes {
+        let Some(value) = value else {
+            configs.remove(name);
+            continue;
+        };
+        at_most("bytes of a config's value", value.len(), TEXT_BYTES_MAX)?;
+        check(name, value, image.feature_level)
+            .map_err(|why| invalid(name, value, ConfigFault::Value(why)))?;
+        configs.insert(name.clone(), value.clone());
+    }
+    let record = (configs != before).then_some(MetadataRecord::BrokerConfigured { node, configs });
+    Ok((record.into_iter().collect(), ControllerReply::Done))
+}
+
+fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
+    let needed = if name == LEADER_PRIORITY.name { RECOVERY_LEVEL } else { MOVES_LEVEL };
+    if feature_level < needed {
+        return Err(upgrade_hint(needed, feature_level));
+    }
+    let Some(key) = BROKER_CONFIG_KEYS.iter().find(|key| key.name == name) else {
+        let names = BROKER_CONFIG_KEYS.map(|key| key.name).join(", ");
+        return Err(format!(
+            "only {names} can be changed at runtime; set other broker configs with flags or the configuration \
+         file"
+        ));
+    };
+    key.check(value)
+}

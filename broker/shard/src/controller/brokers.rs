@@ -1,0 +1,257 @@
+//! Plans the registration, removal and readmission of brokers (docs/decisions/0020), and chooses the metadata group's
+//! voters.
+
+use super::broker_configs::{cordon, is_cordoned};
+use super::feature_levels::upgrade_hint;
+use super::rebuilds;
+pub use super::situation::Quorum;
+use super::situation::{Plan, Situation, at_most};
+use crate::config::Joined;
+use crate::image::MetadataVoters;
+use crate::limits::{METADATA_VOTERS, MOVES_LEVEL};
+use crate::types::{ControllerError, ControllerReply, Removal};
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use raftline_proto::ids::{Incarnation, NodeId};
+use raftline_proto::limits;
+use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
+
+pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
+    let image = situation.image;
+    // Older brokers cannot read a rack. The broker registers again once the upgrade is finalized.
+    let rack = broker.rack.clone().filter(|_| image.feature_level >= MOVES_LEVEL);
+    let broker = &BrokerRecord { rack, ..broker.clone() };
+    let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
+    for text in core::iter::once(&broker.grpc_address).chain(listeners).chain(&broker.rack) {
+        at_most("bytes of a broker's address", text.len(), limits::TEXT_BYTES_MAX)?;
+    }
+    at_most("Kafka listeners of a broker", broker.kafka.len(), limits::KAFKA_LISTENERS_MAX)?;
+    let BrokerRecord { node, incarnation, .. } = *broker;
+    if image.removed.contains(&(node, incarnation)) {
+        return Err(ControllerError::DiskRemoved { node, incarnation });
+    }
+    let mut records = vec![MetadataRecord::Broker(broker.clone())];
+    match image.brokers.get(&node) {
+        Some(known) if known.incarnation != incarnation => {
+            return Err(ControllerError::IncarnationMismatch {
+                node,
+                known: known.incarnation,
+                found: incarnation,
+            });
+        }
+        Some(known) if known == broker => records.clear(),
+        Some(_) => {}
+        None => {
+            at_most("brokers of the cluster", image.brokers.len() + 1, limits::BROKERS_MAX)?;
+            check_left_metadata_group(situation, node)?;
+        }
+    }
+    Ok((records, ControllerReply::Done))
+}
+
+/// Admits a broker with an empty disk. If it was a member before, the reply gives the metadata position to start from.
+pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
+    check_left_metadata_group(situation, node)?;
+    let Situation { image, quorum, .. } = situation;
+    let joined = image.was_removed(node).then_some(Joined { term: quorum.term, applied: image.applied });
+    Ok((Vec::new(), ControllerReply::Admitted(joined)))
+}
+
+/// Fails as busy while a removed broker may still be a member of the metadata group. Otherwise its old disk's
+/// acknowledgements would count for its new disk.
+fn check_left_metadata_group(
+    Situation { image, quorum, .. }: Situation<'_>,
+    node: NodeId,
+) -> Result<(), ControllerError> {
+    match image.was_removed(node) && quorum.settled.is_none_or(|members| members.contains(node)) {
+        true => Err(ControllerError::Busy),
+        false => Ok(()),
+    }
+}
+
+/// Plans a broker's removal. If its disk is lost, the groups continue without its replicas. Otherwise it must have no
+/// replicas, and the command fails as busy until it is no longer a voter ([`retire_voter`]).
+pub(super) fn remove(
+    situation: Situation<'_>,
+    (node, incarnation): (NodeId, Incarnation),
+    removal: Removal,
+) -> Plan {
+    let is_lost = removal != Removal::Drained;
+    let Situation { image, alive, quorum, .. } = situation;
+    let refuse = |why: String| Err(ControllerError::InvalidRemoval { node, why });
+    if image.feature_level < MOVES_LEVEL {
+        return refuse(upgrade_hint(MOVES_LEVEL, image.feature_level));
+    }
+    if image.removed.contains(&(node, incarnation)) {
+        return Ok((Vec::new(), ControllerReply::Done));
+    }
+    match image.brokers.get(&node) {
+        Some(broker) if broker.incarnation == incarnation => {}
+        Some(broker) => {
+            return refuse(format!(
+                "its disk is {}, and not {incarnation}: check the disk id",
+                broker.incarnation
+            ));
+        }
+        None => {
+            return refuse("there is no such broker: `raftline cluster nodes` lists the brokers".to_string());
+        }
+    }
+    let held = image.topics.replicas_on(node);
+    if is_lost && alive.contains(&node) {
+        return refuse(format!(
+            "it answers, or did a moment ago, so its disk is not considered lost. To remove it, run \
+             `raftline cluster remove {node}`; to discard its data anyway, stop it first"
+        ));
+    }
+    if !is_lost && held > 0 {
+        return refuse(format!("it has {held} replicas: run `raftline cluster drain {node}` first"));
+    }
+    let change = voters(situation, VoterChange::Remove(node));
+    let voting = target_voters(situation);
+    let is_voter = voting.contains(&node);
+    if is_voter && voting.len() == 1 && change.is_none() {
+        return refuse(
+            "it has the only copy of the cluster's metadata: add another broker first".to_string(),
+        );
+    }
+    if is_lost {
+        if is_voter && voting.len() == 2 {
+            return refuse(
+                "the metadata group has only two voters and no majority without this broker: put its data \
+                 directory back"
+                    .to_string(),
+            );
+        }
+        if let Some(why) = rebuilds::why_needed(image, node, removal) {
+            return refuse(why);
+        }
+    } else {
+        let after = match &change {
+            Some(MetadataRecord::CoordinatorVoters { voters, .. }) => voters,
+            _ => voting,
+        };
+        let down: Vec<String> =
+            after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
+        if down.len() * 2 >= after.len() {
+            return refuse(format!(
+                "too few metadata voters would be up without it: first start, remove or replace node {}",
+                down.join(", ")
+            ));
+        }
+        if is_voter || quorum.settled.is_none_or(|members| members.is_voter(node)) {
+            return Err(ControllerError::Busy);
+        }
+    }
+    let removed = MetadataRecord::BrokerRemoved { node, incarnation };
+    Ok((change.into_iter().chain([removed]).collect(), ControllerReply::Done))
+}
+
+/// Returns the records that must precede a voter's removal: they replace it, and cordon it so that it is not chosen
+/// again. A removed broker is shut out at once, but the group may need its vote to commit the membership change.
+pub(super) fn retire_voter(situation: Situation<'_>, disk: (NodeId, Incarnation)) -> Vec<MetadataRecord> {
+    if remove(situation, disk, Removal::Drained) != Err(ControllerError::Busy) {
+        return Vec::new();
+    }
+    let (node, _) = disk;
+    cordon(situation.image, node).into_iter().chain(voters(situation, VoterChange::Remove(node))).collect()
+}
+
+/// Plans a change of the number of metadata voters.
+pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
+    let image = situation.image;
+    let max = image.brokers.len().min(limits::VOTERS_MAX);
+    let is_possible = usize::try_from(wanted).is_ok_and(|wanted| wanted % 2 == 1 && wanted <= max);
+    if image.feature_level < MOVES_LEVEL || !is_possible {
+        let why = match image.feature_level < MOVES_LEVEL {
+            true => upgrade_hint(MOVES_LEVEL, image.feature_level),
+            false => format!(
+                "an odd number is needed, no larger than the number of brokers ({}), and at most {max}",
+                image.brokers.len()
+            ),
+        };
+        return Err(ControllerError::InvalidVoters { asked: wanted, why });
+    }
+    Ok((voters(situation, VoterChange::Resize(wanted)).into_iter().collect(), ControllerReply::Done))
+}
+
+/// Returns a new voter set if there are too few voters, or if a chosen voter went down before it was promoted.
+pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
+    let Situation { image, quorum, .. } = situation;
+    let now = image.metadata_voters.as_ref().map_or(quorum.founders.len(), |now| now.voters.len());
+    let wanted = image.metadata_voters.as_ref().map_or(0, |now| now.wanted);
+    let wanted_now = image.metadata_voters.iter().flat_map(|now| &now.voters);
+    let has_too_few = now < voters_possible(quorum, wanted, image.brokers.len());
+    let is_due = has_too_few || wanted_now.copied().any(|node| is_down_before_promotion(situation, node));
+    if is_due { voters(situation, VoterChange::None) } else { None }
+}
+
+/// Returns the metadata group's target voters.
+pub(super) fn target_voters(situation: Situation<'_>) -> &[NodeId] {
+    situation.image.metadata_voters.as_ref().map_or(situation.quorum.founders, |now| &now.voters)
+}
+
+/// Returns a voter set in which another broker replaces `node`, if one is available and the last membership change is
+/// complete.
+pub(super) fn replace_voter(situation: Situation<'_>, node: NodeId) -> Option<MetadataRecord> {
+    let now = situation.quorum.settled.filter(|members| members.voters == target_voters(situation))?;
+    let are_as_many = |record: &MetadataRecord| matches!(record, MetadataRecord::CoordinatorVoters { voters, .. } if voters.len() >= now.voters.len());
+    voters(situation, VoterChange::Remove(node)).filter(are_as_many)
+}
+
+/// Returns whether a chosen voter went down before it was promoted. The membership change would wait for it.
+fn is_down_before_promotion(Situation { alive, quorum, .. }: Situation<'_>, node: NodeId) -> bool {
+    !alive.contains(&node) && quorum.settled.is_some_and(|members| !members.is_voter(node))
+}
+
+/// Returns the largest odd number of voters within both `wanted` and `brokers`. An even number is slower and tolerates
+/// no more failures.
+fn voters_possible(quorum: Quorum<'_>, wanted: u32, brokers: usize) -> usize {
+    let most = match usize::try_from(wanted) {
+        Ok(0) | Err(_) => quorum.founders.len().max(METADATA_VOTERS),
+        Ok(wanted) => wanted,
+    };
+    most.min(brokers).div_ceil(2).saturating_mul(2).saturating_sub(1)
+}
+
+/// The reason for recomputing the voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum VoterChange {
+    None,
+    Remove(NodeId),
+    Resize(u32),
+}
+
+/// Returns the voter set after `change`, or `None` if it is unchanged. Current voters stay unless they are leaving.
+/// Vacancies are filled with brokers that are up and not cordoned.
+fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecord> {
+    let Situation { image, alive, quorum, .. } = situation;
+    if image.feature_level < MOVES_LEVEL || (image.metadata_voters.is_none() && quorum.founders.is_empty()) {
+        return None;
+    }
+    let founders = || MetadataVoters { voters: quorum.founders.to_vec(), wanted: 0 };
+    let before = image.metadata_voters.clone().unwrap_or_else(founders);
+    let wanted = if let VoterChange::Resize(wanted) = change { wanted } else { before.wanted };
+    let stays = |node: &NodeId| change != VoterChange::Remove(*node);
+    let brokers: Vec<NodeId> = image.brokers.keys().copied().filter(stays).collect();
+    let count = voters_possible(quorum, wanted, brokers.len().max(1));
+    let votes_on = |node: &NodeId| stays(node) && !is_down_before_promotion(situation, *node);
+    let mut voters: Vec<NodeId> = before.voters.iter().copied().filter(votes_on).collect();
+    let may_come =
+        |node: &NodeId| !voters.contains(node) && alive.contains(node) && !is_cordoned(image, *node);
+    let others = brokers.iter().copied().filter(may_come);
+    let mut others: Vec<NodeId> = others.take(count.saturating_sub(voters.len())).collect();
+    if (voters.len() + others.len()).is_multiple_of(2) {
+        others.pop();
+    }
+    voters.extend(others);
+    if matches!(change, VoterChange::Resize(_)) {
+        voters.sort_by_key(|node| (!alive.contains(node), *node));
+        voters.truncate(count);
+    }
+    voters.sort_unstable();
+    let after = MetadataVoters { voters, wanted };
+    (after != before && !after.voters.is_empty())
+        .then_some(MetadataRecord::CoordinatorVoters { voters: after.voters, wanted })
+}

@@ -1,0 +1,304 @@
+//! Handles commands to the controller, and runs its periodic tasks. A command is planned against the planned image,
+//! proposed, and answered once it commits.
+
+use super::brokers::{more_voters, replace_voter, retire_voter, target_voters};
+use super::placement::Fitness;
+use super::plan::plan;
+use super::situation::{Plan, Quorum, Situation};
+use super::{Controller, answer, at_round, feature_levels, leader_balance, rebuilds, recovery};
+use crate::group::context::Context;
+use crate::group::tail::{Tail, TailBody, TailEntry};
+use crate::image::MetadataImage;
+use crate::limits::{
+    ADDING_REPLICA_WAIT_TIMEOUTS, ADDING_REPLICAS_LEVEL, PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX,
+    PREFERRED_CHECKS_PER_WAIT,
+};
+use crate::types::{ControllerCommand, ControllerError, ControllerReply, Removal, RequestId};
+use alloc::collections::BTreeSet;
+use alloc::vec;
+use alloc::vec::Vec;
+use raftline_proto::entry::EntryBody;
+use raftline_proto::ids::{ClusterId, EntryId, Incarnation, Membership, NodeId};
+use raftline_proto::limits::METADATA_RECORDS_MAX;
+use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::payload::encode_metadata;
+use raftline_proto::time::Monotonic;
+use raftline_raft::types::ProposeError;
+
+impl Controller {
+    /// Plans and proposes a command, and replies or parks the request.
+    pub fn handle_command<P>(
+        &mut self,
+        request: RequestId,
+        command: &ControllerCommand,
+        deadline: Monotonic,
+        context: &mut Context<'_, '_, P>,
+    ) {
+        if let ControllerCommand::RecoverMetadata { lost } = command
+            && !context.leads()
+        {
+            let refusal = self.recover_metadata(lost, context).err().unwrap_or(ControllerError::Busy);
+            return context.effect(answer(request, Err(refusal)));
+        }
+        self.propose_first_records(context);
+        self.prepare_removal(command, context);
+        match self.plan(command, context) {
+            // Only these two errors are returned at once. Others need confirmed leadership, because a deposed leader's
+            // image is stale.
+            Err(error @ (ControllerError::NotLeader { .. } | ControllerError::Busy)) => {
+                context.effect(answer(request, Err(error)));
+            }
+            Err(error) => self.answer_once_confirmed(request, Err(error), deadline, context),
+            Ok((_, reply)) if *command == ControllerCommand::SnapshotMetadata => {
+                match self.snapshot(context) {
+                    Some(entry) => self.parked.park(request, entry, deadline, reply),
+                    None => context.effect(answer(request, Err(ControllerError::Busy))),
+                }
+            }
+            Ok((records, reply)) => {
+                let entry = match records.is_empty() {
+                    true => last_metadata(context.tail()),
+                    false => match self.propose_records(records, context) {
+                        Ok(entry) => Some(entry),
+                        Err(error) => {
+                            context.effect(answer(request, Err(error)));
+                            return;
+                        }
+                    },
+                };
+                match entry {
+                    Some(entry) => self.parked.park(request, entry, deadline, reply),
+                    None => self.answer_once_confirmed(request, Ok(reply), deadline, context),
+                }
+            }
+        }
+    }
+
+    /// Sends a reply that changes no metadata, once a majority has confirmed this leader.
+    fn answer_once_confirmed<P>(
+        &mut self,
+        request: RequestId,
+        outcome: Result<ControllerReply, ControllerError>,
+        deadline: Monotonic,
+        context: &mut Context<'_, '_, P>,
+    ) {
+        match context.confirm() {
+            Some(round) => self.unconfirmed.park(request, at_round(round), deadline, outcome),
+            None => {
+                let leader = context.leader();
+                context.effect(answer(request, Err(ControllerError::NotLeader { leader })));
+            }
+        }
+    }
+
+    fn plan<P>(&self, command: &ControllerCommand, context: &Context<'_, '_, P>) -> Plan {
+        let Some(image) = self.planned() else {
+            return Err(ControllerError::NotLeader { leader: context.leader() });
+        };
+        let waiting = self.parked.len() + self.unconfirmed.len();
+        let is_full = waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX;
+        if is_full || self.unrecorded_recovery(context).is_some() {
+            return Err(ControllerError::Busy);
+        }
+        let (records, reply) = plan(situation(image, context), command)?;
+        // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
+        encode_metadata(&records).map_err(|_| ControllerError::LimitExceeded {
+            what: "size of one metadata change",
+            asked: records.len() as u64,
+            max: METADATA_RECORDS_MAX as u64,
+        })?;
+        Ok((records, reply))
+    }
+
+    /// Makes this replica the metadata group's only voter, if the group has lost its majority.
+    fn recover_metadata<P>(
+        &self,
+        lost: &[(NodeId, Incarnation)],
+        context: &mut Context<'_, '_, P>,
+    ) -> Result<(), ControllerError> {
+        let (own, alive) = (context.node(), context.peers().alive());
+        let status = context.status().ok_or(ControllerError::Busy)?;
+        let is_alone = status.is_majority(|node| node == own);
+        // A power loss can keep the recovery's entry but lose the hard state that lets this replica vote again.
+        if is_alone && !status.is_joining() {
+            return Ok(());
+        }
+        if status.leader().is_some() || (!is_alone && status.is_majority(|node| alive.contains(&node))) {
+            return Err(recovery::has_majority());
+        }
+        // Use the uncommitted records too: no majority is left to confirm that the feature level in the log is
+        // committed.
+        let image = self.with_pending(context.tail());
+        recovery::check_lost(situation(&self.image, context), &image, lost)?;
+        let term = recovery::next_epoch(&image, status.term())?;
+        let members = recovery::recovered_membership(situation(&image, context), own, status.members());
+        context.recover(term, members);
+        Ok(())
+    }
+
+    fn prepare_removal<P>(&mut self, command: &ControllerCommand, context: &mut Context<'_, '_, P>) {
+        let ControllerCommand::RemoveBroker { node, incarnation, removal: Removal::Drained } = *command
+        else {
+            return;
+        };
+        let Some(image) = self.planned() else { return };
+        let records = retire_voter(situation(image, context), (node, incarnation));
+        if !records.is_empty() {
+            // The command fails as busy either way, and its sender retries.
+            let _proposed = self.propose_records(records, context);
+        }
+    }
+
+    /// Changes the metadata voters if there are too few or one has been down too long, provided that other brokers are
+    /// available.
+    pub fn maintain_voters<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let Some(image) = &self.planned else { return };
+        let (situation, now) = (situation(image, context), context.now().monotonic);
+        if let Some(after) = context.config().timings.voter_replaced_after {
+            let down = target_voters(situation).iter().filter(|node| !situation.alive.contains(node));
+            let due = |node| {
+                self.down_voters.get(node).copied().unwrap_or(Some(now + after)).filter(|due| *due > now)
+            };
+            self.down_voters = down.map(|node| (*node, due(node))).collect();
+        }
+        let overdue = self.down_voters.iter().find(|(_, due)| due.is_none());
+        if let Some(record) = more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0)) {
+            // If the proposal fails as busy, it is retried at the end of the next turn.
+            let _proposed = self.propose_records(vec![record], context);
+        }
+    }
+
+    /// Periodically unblocks rebuilds that wait for a broker which was down at two consecutive checks.
+    pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let Some(image) = self.planned.as_ref().filter(|image| image.feature_level >= ADDING_REPLICAS_LEVEL)
+        else {
+            return;
+        };
+        let (now, alive) = (context.now().monotonic, context.peers().alive());
+        let mut long_down = match self.rebuild_check.take_if(|(due, _)| *due <= now) {
+            Some((_, down)) => down,
+            None if self.rebuild_check.is_some() => return,
+            None => BTreeSet::new(),
+        };
+        let down: BTreeSet<NodeId> =
+            image.brokers.keys().copied().filter(|node| !alive.contains(node)).collect();
+        long_down.retain(|node| down.contains(node));
+        let records = if long_down.is_empty() {
+            Vec::new()
+        } else {
+            rebuilds::remove_blocking_replicas(image, &long_down)
+        };
+        let next_look = now + context.config().timings.election_max * ADDING_REPLICA_WAIT_TIMEOUTS;
+        self.rebuild_check = if !records.is_empty() && self.propose_records(records, context).is_ok() {
+            // One entry holds a limited number of changes, so check again at once.
+            Some((now, long_down))
+        } else {
+            (!down.is_empty()).then_some((next_look, down))
+        };
+    }
+
+    /// Balances preferred leaders in small batches, starting a while after the metadata changes.
+    pub fn balance_leaders<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let (Some(image), Some(after)) = (&self.planned, context.config().timings.preferred_after) else {
+            return;
+        };
+        let now = context.now().monotonic;
+        if core::mem::replace(&mut self.balanced, image.applied) != image.applied {
+            self.balance_due.get_or_insert(now + after);
+        }
+        if self.balance_due.take_if(|due| *due <= now).is_none() {
+            return;
+        }
+        let situation = situation(image, context);
+        let records = leader_balance::rebalance(image, |node| situation.fitness(node) == Fitness::Healthy);
+        if !records.is_empty() {
+            self.balance_due = Some(now + after / PREFERRED_CHECKS_PER_WAIT);
+            // If the proposal fails as busy, it is retried at the next check.
+            let _proposed = self.propose_records(records, context);
+        } else if !leader_balance::rebalance(image, |node| situation.fitness(node) != Fitness::Cordoned)
+            .is_empty()
+        {
+            // An unhealthy broker should gain partitions once it recovers.
+            self.balance_due = Some(now + after);
+        }
+    }
+
+    /// Proposes the records that must come first: the removal of lost disks after an unsafe recovery, and a new
+    /// cluster's id.
+    pub fn propose_first_records<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        if let Some((image, members)) = self.unrecorded_recovery(context) {
+            let records = recovery::completion_records(image, members);
+            // If the proposal fails as busy, it is retried at the end of the next turn.
+            let _proposed = self.append(records, context);
+        }
+        if self.planned().is_some_and(|image| image.cluster.is_none()) {
+            let config = context.config();
+            let (id, name) = (ClusterId(config.cluster_id_seed), config.cluster_name.clone());
+            let feature_level =
+                feature_levels::initial_level(context.peers().alive(), context.peers().conditions());
+            let record = MetadataRecord::Cluster { id, name, feature_level };
+            // If the proposal fails as busy, the next command retries it.
+            let _proposed = self.propose_records(vec![record], context);
+        }
+    }
+
+    fn unrecorded_recovery<'a, P>(
+        &'a self,
+        context: &'a Context<'_, '_, P>,
+    ) -> Option<(&'a MetadataImage, &'a Membership)> {
+        let (image, members) = (self.planned()?, context.status()?.members());
+        recovery::is_under_way(image, members).then_some((image, members))
+    }
+
+    /// Proposes `records` as one entry, unless an unsafe recovery is not recorded yet. The old majority could mistake
+    /// an entry between the recovery and its record for one of its own.
+    fn propose_records<P>(
+        &mut self,
+        records: Vec<MetadataRecord>,
+        context: &mut Context<'_, '_, P>,
+    ) -> Result<EntryId, ControllerError> {
+        match self.unrecorded_recovery(context) {
+            Some(_) => Err(ControllerError::Busy),
+            None => self.append(records, context),
+        }
+    }
+
+    fn append<P>(
+        &mut self,
+        records: Vec<MetadataRecord>,
+        context: &mut Context<'_, '_, P>,
+    ) -> Result<EntryId, ControllerError> {
+        let proposed = context.propose(EntryBody::Metadata(records.clone()), None);
+        let entry = proposed.map_err(|error| match error {
+            ProposeError::NotLeader { leader } => ControllerError::NotLeader { leader },
+            ProposeError::Transferring { to: _ } | ProposeError::Busy | ProposeError::ChangeUnderWay => {
+                ControllerError::Busy
+            }
+        })?;
+        self.proposed(entry, &records);
+        Ok(entry)
+    }
+}
+
+/// Collects the inputs for planning.
+fn situation<'a, P>(image: &'a MetadataImage, context: &'a Context<'_, '_, P>) -> Situation<'a> {
+    let config = context.config();
+    Situation {
+        image,
+        alive: context.peers().alive(),
+        conditions: context.peers().conditions(),
+        defaults: config.topic_defaults(image.brokers_expected(&config.peers)),
+        quorum: Quorum {
+            term: context.term(),
+            founders: &config.peers,
+            settled: context.status().and_then(|status| status.settled_members()),
+        },
+    }
+}
+
+/// Returns the last uncommitted metadata entry. A command that changes nothing waits for this entry, so that its reply
+/// never confirms a change that may still be lost.
+fn last_metadata(tail: &Tail) -> Option<EntryId> {
+    let metadata = |entry: &&TailEntry| matches!(entry.body, TailBody::Metadata(_));
+    tail.pending().rev().find(metadata).map(|entry| entry.id)
+}

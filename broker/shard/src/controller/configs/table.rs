@@ -1,0 +1,372 @@
+//! The definitions of all topic configs.
+
+use super::ConfigDefault::{ReplicasAwaited, Value};
+use super::ConfigKind::{Boolean, Double, Int, List, Long, Text};
+use super::ValidValues::{AnyOf, Fraction, Free, Integer, Only, Words};
+use super::{ConfigDefault, ConfigKey, ConfigKind, ValidValues};
+use raftline_proto::limits::{BATCH_BYTES_MAX, TOPIC_CONFIGS_MAX, VOTERS_MAX};
+
+const fn key(
+    name: &'static str,
+    kind: ConfigKind,
+    default: ConfigDefault,
+    values: ValidValues,
+    documentation: &'static str,
+) -> ConfigKey {
+    ConfigKey { name, kind, default, values, documentation }
+}
+
+/// Defines a config that accepts only one value.
+const fn only(
+    name: &'static str,
+    kind: ConfigKind,
+    value: &'static str,
+    why: &'static str,
+    documentation: &'static str,
+) -> ConfigKey {
+    key(name, kind, Value(value), Only { value, why }, documentation)
+}
+
+pub(in crate::controller) const MAX_MESSAGE_BYTES: ConfigKey = key(
+    "max.message.bytes",
+    Int,
+    Value("1048588"),
+    Integer { min: 1, max: BATCH_BYTES_MAX as i64 },
+    "The maximum size of a record batch, in bytes as sent (compressed).",
+);
+
+pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
+    "message.timestamp.type",
+    Text,
+    Value("CreateTime"),
+    Words(&["CreateTime", "LogAppendTime"]),
+    "Whether record timestamps are set by the producer or by the broker when it appends the batch.",
+);
+
+pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
+    "message.timestamp.after.max.ms",
+    Long,
+    Value("9223372036854775807"),
+    Integer { min: 0, max: i64::MAX },
+    "How many milliseconds a record's timestamp may be ahead of the broker's clock before its batch is \
+     rejected. Ignored with message.timestamp.type=LogAppendTime.",
+);
+
+pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
+    "message.timestamp.before.max.ms",
+    Long,
+    Value("9223372036854775807"),
+    Integer { min: 0, max: i64::MAX },
+    "How many milliseconds a record's timestamp may be behind the broker's clock before its batch is \
+     rejected. Ignored with message.timestamp.type=LogAppendTime.",
+);
+
+pub(in crate::controller) const CLEANUP_POLICY: ConfigKey = key(
+    "cleanup.policy",
+    List,
+    Value("delete"),
+    AnyOf(&["compact", "delete"]),
+    "What happens to old records: whole segments are deleted, by retention.ms and retention.bytes (delete), or each key's last record is kept (compact), or both.",
+);
+
+pub(super) const DELETE_RETENTION_MS: ConfigKey = key(
+    "delete.retention.ms",
+    Long,
+    Value("86400000"),
+    Integer { min: 0, max: i64::MAX },
+    "How many milliseconds tombstones (records with a key and no value) are kept after their first \
+     compaction. Applies only to compacted topics.",
+);
+
+pub(super) const MIN_CLEANABLE_DIRTY_RATIO: ConfigKey = key(
+    "min.cleanable.dirty.ratio",
+    Double,
+    Value("0.5"),
+    Fraction,
+    "Compaction starts when this fraction of a partition's bytes is uncompacted. Applies only to compacted \
+     topics.",
+);
+
+pub(super) const MAX_COMPACTION_LAG_MS: ConfigKey = key(
+    "max.compaction.lag.ms",
+    Long,
+    Value("9223372036854775807"),
+    Integer { min: 1, max: i64::MAX },
+    "Compaction starts when an uncompacted record's timestamp is this many milliseconds old, regardless of \
+     the uncompacted fraction. Applies only to compacted topics.",
+);
+
+pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
+    "min.compaction.lag.ms",
+    Long,
+    Value("0"),
+    Integer { min: 0, max: i64::MAX },
+    "The minimum number of milliseconds between a record's commit and its compaction. Applies only to \
+     compacted topics.",
+);
+
+pub(super) const CONFLUENT_KEY_SCHEMA_VALIDATION: ConfigKey = key(
+    "confluent.key.schema.validation",
+    Boolean,
+    Value("false"),
+    Words(&["false", "true"]),
+    "Whether to reject a batch if a record's key does not start with the id of a schema registered for it. \
+     Records without keys are accepted.",
+);
+
+pub(super) const CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: ConfigKey = key(
+    "confluent.key.subject.name.strategy",
+    Text,
+    Value(TOPIC_NAME_STRATEGY),
+    Words(&SUBJECT_NAME_STRATEGIES),
+    "Which subject the schemas of keys are registered under: the topic's name and `-key`, the name of the record's type, or both names with a dash between them.",
+);
+
+pub(super) const CONFLUENT_VALUE_SCHEMA_VALIDATION: ConfigKey = key(
+    "confluent.value.schema.validation",
+    Boolean,
+    Value("false"),
+    Words(&["false", "true"]),
+    "Whether to reject a batch if a record's value does not start with the id of a schema registered for \
+     it. Records without values are accepted.",
+);
+
+pub(super) const CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: ConfigKey = key(
+    "confluent.value.subject.name.strategy",
+    Text,
+    Value(TOPIC_NAME_STRATEGY),
+    Words(&SUBJECT_NAME_STRATEGIES),
+    "Which subject the schemas of values are registered under: the topic's name and `-value`, the name of the record's type, or both names with a dash between them.",
+);
+
+const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+
+/// The class names that Confluent's serialisers use in `value.subject.name.strategy`.
+pub(super) const SUBJECT_NAME_STRATEGIES: [&str; 3] = [
+    TOPIC_NAME_STRATEGY,
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+];
+
+pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
+    "min.insync.replicas",
+    Int,
+    ReplicasAwaited,
+    Integer { min: 1, max: VOTERS_MAX as i64 },
+    "The minimum number of replicas that have a record when acks=all is acknowledged. Raftline always \
+     waits for a majority, or for one replica if raftline.durability is leader or none. Larger values are \
+     rejected.",
+);
+
+pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
+    "raftline.durability",
+    Text,
+    Value("quorum"),
+    Words(&["quorum", "memory", "leader", "none"]),
+    "When a Kafka producer's acks=all is answered: once a majority has the records on stable storage (quorum) or in memory (memory), once the leader has them on stable storage (leader), or as soon as they have an offset (none).",
+);
+
+/// This config needs no feature level: older brokers ignore unknown stored configs, and never validate compressed
+/// batches.
+pub(super) const RAFTLINE_VALIDATE_COMPRESSED: ConfigKey = key(
+    "raftline.validate.compressed",
+    Boolean,
+    Value("true"),
+    Words(&["false", "true"]),
+    "Whether compressed batches are decompressed and validated before they are appended. Set it to false only for trusted producers: one malformed batch can block the partition's consumers. Batches are still decompressed to check keys, timestamps or schemas if another config requires that.",
+);
+
+pub(super) const RETENTION_BYTES: ConfigKey = key(
+    "retention.bytes",
+    Long,
+    Value("-1"),
+    Integer { min: -1, max: i64::MAX },
+    "The oldest segments of a partition are deleted as long as more than this many bytes would remain; -1 \
+     means no limit.",
+);
+
+pub(super) const RETENTION_MS: ConfigKey = key(
+    "retention.ms",
+    Long,
+    Value("604800000"),
+    Integer { min: -1, max: i64::MAX },
+    "Whole segments whose newest record is older than this many milliseconds are deleted; -1 keeps them for ever.",
+);
+
+pub(super) const SEGMENT_BYTES: ConfigKey = key(
+    "segment.bytes",
+    Int,
+    Value("67108864"),
+    Integer { min: 4096, max: 1 << 30 },
+    "A segment of a partition's log is sealed once it has this many bytes. Retention deletes whole segments.",
+);
+
+pub(super) const SEGMENT_MS: ConfigKey = key(
+    "segment.ms",
+    Long,
+    Value("604800000"),
+    Integer { min: 1, max: i64::MAX },
+    "A segment is sealed before a batch that is more than this many milliseconds younger than the segment's first one, by the records' own times.",
+);
+
+/// All topic configs, sorted by name.
+pub const CONFIG_KEYS: [ConfigKey; 39] = [
+    CLEANUP_POLICY,
+    key(
+        "compression.gzip.level",
+        Int,
+        Value("-1"),
+        Integer { min: -1, max: 9 },
+        "Accepted but has no effect: batches are stored with the producer's compression.",
+    ),
+    key(
+        "compression.lz4.level",
+        Int,
+        Value("9"),
+        Integer { min: 1, max: 17 },
+        "Accepted but has no effect: batches are stored with the producer's compression.",
+    ),
+    key(
+        "compression.type",
+        Text,
+        Value("producer"),
+        Words(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
+        "Accepted but has no effect: batches are stored with the producer's compression.",
+    ),
+    key(
+        "compression.zstd.level",
+        Int,
+        Value("3"),
+        Integer { min: -131072, max: 22 },
+        "Accepted but has no effect: batches are stored with the producer's compression.",
+    ),
+    CONFLUENT_KEY_SCHEMA_VALIDATION,
+    CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
+    CONFLUENT_VALUE_SCHEMA_VALIDATION,
+    CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
+    DELETE_RETENTION_MS,
+    key(
+        "file.delete.delay.ms",
+        Long,
+        Value("60000"),
+        Integer { min: 0, max: i64::MAX },
+        "Accepted but has no effect: a deleted segment's file is removed immediately.",
+    ),
+    key(
+        "flush.messages",
+        Long,
+        Value("1"),
+        Integer { min: 1, max: i64::MAX },
+        "The maximum number of records between fsyncs. Raftline starts an fsync after every write, which \
+         satisfies any value.",
+    ),
+    key(
+        "flush.ms",
+        Long,
+        Value("0"),
+        Integer { min: 0, max: i64::MAX },
+        "The maximum number of milliseconds between fsyncs. Raftline starts an fsync after every write, \
+         which satisfies any value.",
+    ),
+    key(
+        "follower.replication.throttled.replicas",
+        List,
+        Value(""),
+        Free("PARTITION:BROKER pairs, or *"),
+        "Accepted but has no effect: replication is not throttled.",
+    ),
+    key(
+        "index.interval.bytes",
+        Int,
+        Value("4096"),
+        Integer { min: 0, max: i32::MAX as i64 },
+        "Accepted but has no effect: the index has one entry per 16 KiB.",
+    ),
+    key(
+        "leader.replication.throttled.replicas",
+        List,
+        Value(""),
+        Free("PARTITION:BROKER pairs, or *"),
+        "Accepted but has no effect: replication is not throttled.",
+    ),
+    only(
+        "local.retention.bytes",
+        Long,
+        "-2",
+        "there is no remote storage, so all data is local",
+        "The local retention size. -2 means the value of retention.bytes.",
+    ),
+    only(
+        "local.retention.ms",
+        Long,
+        "-2",
+        "there is no remote storage, so all data is local",
+        "The local retention time. -2 means the value of retention.ms.",
+    ),
+    MAX_COMPACTION_LAG_MS,
+    MAX_MESSAGE_BYTES,
+    MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+    MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
+    MESSAGE_TIMESTAMP_TYPE,
+    MIN_CLEANABLE_DIRTY_RATIO,
+    MIN_COMPACTION_LAG_MS,
+    MIN_INSYNC_REPLICAS,
+    key(
+        "preallocate",
+        Boolean,
+        Value("false"),
+        Words(&["false", "true"]),
+        "Accepted but has no effect: disk space for segments is always preallocated in steps.",
+    ),
+    RAFTLINE_DURABILITY,
+    RAFTLINE_VALIDATE_COMPRESSED,
+    only(
+        "remote.log.copy.disable",
+        Boolean,
+        "false",
+        "there is no remote storage",
+        "Whether old segments are no longer copied to remote storage: there is none.",
+    ),
+    only(
+        "remote.log.delete.on.disable",
+        Boolean,
+        "false",
+        "there is no remote storage",
+        "Whether remote storage is emptied once it is switched off: there is none.",
+    ),
+    only(
+        "remote.storage.enable",
+        Boolean,
+        "false",
+        "there is no remote storage",
+        "Whether old segments go to remote storage: never.",
+    ),
+    RETENTION_BYTES,
+    RETENTION_MS,
+    SEGMENT_BYTES,
+    key(
+        "segment.index.bytes",
+        Int,
+        Value("10485760"),
+        Integer { min: 4, max: i32::MAX as i64 },
+        "Accepted but has no effect: the index is in memory and has no file.",
+    ),
+    key(
+        "segment.jitter.ms",
+        Long,
+        Value("0"),
+        Integer { min: 0, max: i64::MAX },
+        "Accepted but has no effect: segments are sealed without jitter.",
+    ),
+    SEGMENT_MS,
+    only(
+        "unclean.leader.election.enable",
+        Boolean,
+        "false",
+        "only a replica with every committed record can lead",
+        "Whether a replica that lacks committed records may lead: never.",
+    ),
+];
+
+// A client that writes back every described config must stay within the limit.
+const _: () = assert!(CONFIG_KEYS.len() <= TOPIC_CONFIGS_MAX);

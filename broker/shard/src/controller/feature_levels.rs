@@ -1,0 +1,169 @@
+//! The cluster's feature level, which determines the formats that brokers may write. It can be raised once all brokers
+//! support the new level. It is never lowered, because data written since would be unreadable.
+
+use super::situation::{Plan, Situation};
+use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL};
+use crate::types::Condition;
+use crate::types::{ControllerError, ControllerReply};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use raftline_proto::ids::NodeId;
+use raftline_proto::metadata::MetadataRecord;
+
+/// Returns a new cluster's feature level: the highest that all live brokers support.
+#[must_use]
+pub fn initial_level(alive: &BTreeSet<NodeId>, conditions: &BTreeMap<NodeId, Condition>) -> u32 {
+    let known = alive.iter().filter_map(|node| conditions.get(node)).map(level_of);
+    known.min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX)
+}
+
+/// Returns an empty plan, or an error if the feature level is too low for metadata snapshots.
+pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
+    match situation.image.feature_level {
+        SNAPSHOT_LEVEL.. => Ok((Vec::new(), ControllerReply::Done)),
+        level => Err(ControllerError::InvalidFeatureLevel { why: upgrade_hint(SNAPSHOT_LEVEL, level) }),
+    }
+}
+
+/// Raises the level to `asked`. Zero means the highest level that all brokers support.
+pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
+    let Situation { image, alive, conditions, .. } = situation;
+    let is_heard = |node: &NodeId| alive.contains(node) && conditions.contains_key(node);
+    let silent: Vec<String> =
+        image.brokers.keys().filter(|node| !is_heard(node)).map(|node| format!("{node}")).collect();
+    let now = image.feature_level;
+    if asked == now && asked != 0 {
+        return Ok((Vec::new(), ControllerReply::FeatureLevel(now)));
+    }
+    if !silent.is_empty() {
+        let why = format!(
+            "the supported feature level of broker {} is unknown because it does not answer: start it, \
+             then try again",
+            silent.join(", ")
+        );
+        return Err(cannot_change(&why));
+    }
+    let known = |node: &NodeId| conditions.get(node).map_or(1, level_of);
+    let newest = image.brokers.keys().map(known).min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX);
+    let level = if asked == 0 { newest.max(now) } else { asked };
+    if level < now {
+        let why =
+            format!("the cluster is at {now} and cannot be downgraded: level {level} cannot read its data");
+        return Err(cannot_change(&why));
+    }
+    if level > newest {
+        let behind = image.brokers.keys().filter(|node| known(node) < level);
+        let behind: Vec<String> = behind.map(|node| format!("{node}")).collect();
+        let who =
+            if behind.is_empty() { "the controller".into() } else { format!("broker {}", behind.join(", ")) };
+        let why = format!(
+            "the highest level supported by {who} is {newest}: run a newer raftlined there, then try again"
+        );
+        return Err(cannot_change(&why));
+    }
+    let records = if level == now { Vec::new() } else { vec![MetadataRecord::FeatureLevel { level }] };
+    Ok((records, ControllerReply::FeatureLevel(level)))
+}
+
+fn cannot_change(why: &str) -> ControllerError {
+    let why = format!("the cluster's feature level cannot be changed: {why}");
+    ControllerError::InvalidFeatureLevel { why }
+}
+
+/// Returns the message that tells an operator to raise the feature level from `now` to `needed`.
+#[must_use]
+pub fn upgrade_hint(needed: u32, now: u32) -> String {
+    format!(
+        "feature level {needed} is needed, and the cluster is at {now}: once all brokers are upgraded, run `raftline cluster upgrade \
+         finalize`"
+    )
+}
+
+/// Returns the highest level that a broker supports. Versions that report no level support level 1.
+fn level_of(condition: &Condition) -> u32 {
+    condition.feature_level_max.max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::TopicDefaults;
+    use crate::controller::apply::apply;
+    use crate::controller::situation::Quorum;
+    use crate::image::MetadataImage;
+    use raftline_proto::ids::{ClusterId, Incarnation};
+    use raftline_proto::metadata::BrokerRecord;
+
+    /// Raises a cluster at level `now` to `level`. `known` has each broker's highest level, or `None` if it is down.
+    fn asked(now: u32, known: &[Option<u32>], level: u32) -> Result<(bool, u32), String> {
+        let mut image = MetadataImage::default();
+        let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level: now };
+        apply(&mut image, &cluster).expect("applies");
+        let (mut alive, mut conditions) = (BTreeSet::new(), BTreeMap::new());
+        for (node, known) in (1..).map(NodeId).zip(known) {
+            let broker = BrokerRecord {
+                node,
+                incarnation: Incarnation(1),
+                grpc_address: String::new(),
+                rack: None,
+                kafka: BTreeMap::new(),
+            };
+            apply(&mut image, &MetadataRecord::Broker(broker)).expect("applies");
+            if let Some(feature_level_max) = *known {
+                alive.insert(node);
+                conditions.insert(node, Condition { feature_level_max, ..Condition::default() });
+            }
+        }
+        let defaults = TopicDefaults::default();
+        let quorum = Quorum::default();
+        let situation = Situation { image: &image, alive: &alive, conditions: &conditions, defaults, quorum };
+        match raise(situation, level) {
+            Ok((records, ControllerReply::FeatureLevel(level))) => {
+                for record in &records {
+                    apply(&mut image, record).expect("applies");
+                }
+                assert_eq!(image.feature_level, level);
+                Ok((!records.is_empty(), level))
+            }
+            Err(refused) => Err(format!("{refused}")),
+            Ok(other) => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_level_is_raised_only_if_all_brokers_support_it() {
+        for level in [0, 2] {
+            assert_eq!(asked(1, &[Some(2), Some(2), Some(3)], level), Ok((true, 2)));
+            assert_eq!(asked(2, &[Some(2), Some(2), Some(3)], level), Ok((false, 2)));
+        }
+        assert_eq!(
+            asked(1, &[Some(2), Some(0), Some(2)], 0),
+            Ok((false, 1)),
+            "an older broker reports no level"
+        );
+        let refused = asked(1, &[Some(2), Some(0), Some(1)], 2).unwrap_err();
+        assert!(refused.contains("supported by broker 2, 3 is 1"), "{refused}");
+        let refused = asked(1, &[Some(2), None], 0).unwrap_err();
+        assert!(refused.contains("the supported feature level of broker 2 is unknown"), "{refused}");
+        let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
+        let newest = format!("supported by the controller is {FEATURE_LEVEL_MAX}");
+        assert!(refused.contains(&newest), "{refused}");
+        assert!(asked(2, &[Some(2)], 1).unwrap_err().contains("the cluster is at 2"));
+    }
+
+    #[test]
+    fn a_new_cluster_starts_at_the_highest_level_that_all_live_brokers_support() {
+        let level = |known: &[(u32, u32)]| {
+            let of = |(node, feature_level_max): &(u32, u32)| {
+                (NodeId(*node), Condition { feature_level_max: *feature_level_max, ..Condition::default() })
+            };
+            initial_level(&BTreeSet::from([NodeId(1), NodeId(2)]), &known.iter().map(of).collect())
+        };
+        assert_eq!(level(&[]), FEATURE_LEVEL_MAX);
+        assert_eq!(level(&[(1, 2), (2, 9), (3, 0)]), 2, "a broker that is down is ignored");
+        assert_eq!(level(&[(1, 2), (2, 0)]), 1);
+    }
+}

@@ -1,0 +1,116 @@
+//! Balances preferred leaders across brokers, per topic and overall (docs/decisions/0018). The controller reorders a
+//! partition's replicas, and the current leader then transfers leadership (`shard/preferred.rs`).
+//!
+//! Balancing uses only the metadata, not the current leaders. Each change lowers the sum of the squared counts, so no
+//! change is reverted unless topics, brokers or operator settings change.
+
+use super::broker_configs::{leader_priority, preferred_leader};
+use super::reassignment::with_target_replicas;
+use crate::image::{MetadataImage, TopicImage};
+use crate::limits::{BALANCING_LEVEL, PREFERRED_AT_ONCE};
+use crate::types::Pinning;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+
+/// Returns up to [`PREFERRED_AT_ONCE`] records that improve the balance of preferred leaders. Only brokers that satisfy
+/// `can_lead` gain partitions.
+#[must_use]
+pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    if image.feature_level < BALANCING_LEVEL {
+        return records;
+    }
+    let mut of_all = LeaderCounts::count(image, image.topics.iter().flat_map(|topic| &topic.partitions));
+    for topic in image.topics.iter() {
+        let mut of_topic = LeaderCounts::count(image, &topic.partitions);
+        for (index, partition) in balanceable(topic) {
+            let Some(from) = preferred_leader(image, partition) else { continue };
+            let load = |node: NodeId| of_all.on(node) + of_topic.on(node);
+            let others = alternatives(image, partition, from).filter(|node| can_lead(*node));
+            // A move lowers the source's load by 2 and raises the target's by 2, so a smaller difference gains nothing.
+            let Some(to) = others.min_by_key(|node| load(*node)).filter(|to| load(from) > load(*to) + 2)
+            else {
+                continue;
+            };
+            of_all.shift(from, to);
+            of_topic.shift(from, to);
+            let mut order: Vec<NodeId> = partition.wanted().collect();
+            order.sort_by_key(|node| *node != to);
+            records.push(MetadataRecord::PartitionPlaced {
+                id: topic.id,
+                index,
+                partition: with_target_replicas(partition, &order),
+            });
+            if records.len() == PREFERRED_AT_ONCE {
+                return records;
+            }
+        }
+    }
+    records
+}
+
+/// Returns the record that pins or unpins these partitions, or `None` if nothing changes or the feature level is too
+/// low.
+pub(super) fn pin(
+    image: &MetadataImage,
+    id: TopicId,
+    partitions: impl Iterator<Item = PartitionIndex>,
+    pinning: Pinning,
+) -> Option<MetadataRecord> {
+    let is_pinned = match pinning {
+        Pinning::Pinned => true,
+        Pinning::Unpinned => false,
+        Pinning::Unchanged => return None,
+    };
+    let topic = image.topics.get(id);
+    let is_news =
+        |index: &PartitionIndex| topic.is_some_and(|topic| topic.pinned.contains(index)) != is_pinned;
+    let partitions: Vec<PartitionIndex> = partitions.filter(is_news).collect();
+    (image.feature_level >= BALANCING_LEVEL && !partitions.is_empty())
+        .then_some(MetadataRecord::LeadersPinned { id, partitions, is_pinned })
+}
+
+/// Returns the partitions that may be balanced: those that are not pinned, moving, or waiting for a replica.
+fn balanceable(topic: &TopicImage) -> impl Iterator<Item = (PartitionIndex, &PartitionRecord)> {
+    (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(index, partition)| {
+        !topic.pinned.contains(index) && !partition.is_moving() && partition.awaited().next().is_none()
+    })
+}
+
+/// Returns the replicas that would be the preferred leader if they were listed first.
+fn alternatives<'a>(
+    image: &'a MetadataImage,
+    partition: &'a PartitionRecord,
+    preferred: NodeId,
+) -> impl Iterator<Item = NodeId> + 'a {
+    let priority = leader_priority(image, preferred);
+    let suits = move |node: &NodeId| {
+        !partition.witnesses().contains(node) && leader_priority(image, *node) == priority
+    };
+    partition.wanted().filter(suits)
+}
+
+/// The number of partitions for which each broker is the preferred leader. Partitions with one replica are not counted.
+struct LeaderCounts(BTreeMap<NodeId, usize>);
+
+impl LeaderCounts {
+    fn count<'a>(image: &MetadataImage, partitions: impl IntoIterator<Item = &'a PartitionRecord>) -> Self {
+        let mut counts = BTreeMap::new();
+        let replicated = partitions.into_iter().filter(|partition| partition.replicas.len() > 1);
+        for node in replicated.filter_map(|partition| preferred_leader(image, partition)) {
+            *counts.entry(node).or_default() += 1;
+        }
+        Self(counts)
+    }
+
+    fn on(&self, node: NodeId) -> usize {
+        self.0.get(&node).copied().unwrap_or_default()
+    }
+
+    fn shift(&mut self, from: NodeId, to: NodeId) {
+        *self.0.entry(from).or_default() -= 1;
+        *self.0.entry(to).or_default() += 1;
+    }
+}

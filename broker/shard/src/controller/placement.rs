@@ -1,0 +1,253 @@
+//! Chooses and validates the brokers for new replicas. Placement is round robin, so that leaders and replicas spread
+//! evenly, and uses as many racks as possible.
+
+use super::broker_configs::is_cordoned;
+use super::internal_topics;
+use super::situation::Situation;
+use crate::image::MetadataImage;
+use crate::types::{Condition, ControllerError};
+use alloc::borrow::ToOwned;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::limits::VOTERS_MAX;
+use raftline_proto::metadata::PartitionRecord;
+
+/// A broker's suitability for a new replica, ordered from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fitness {
+    Healthy,
+    /// The broker is up, but its disk is full or its metadata replica is closed.
+    Unhealthy,
+    Down,
+    /// An operator has excluded the broker from new replicas.
+    Cordoned,
+}
+
+impl Situation<'_> {
+    pub(super) fn fitness(&self, node: NodeId) -> Fitness {
+        let is_well = |condition: &Condition| !condition.full && !condition.metadata_closed;
+        match (self.alive.contains(&node), self.conditions.get(&node)) {
+            _ if is_cordoned(self.image, node) => Fitness::Cordoned,
+            (false, _) => Fitness::Down,
+            (true, condition) if condition.is_none_or(is_well) => Fitness::Healthy,
+            (true, _) => Fitness::Unhealthy,
+        }
+    }
+}
+
+/// Places `count` new partitions with `replication` replicas each. Less fit brokers are used only if there are too few
+/// others, or to cover another rack, because a placement outlasts an outage. The group id determines where the round
+/// robin starts, so each topic continues where the last one ended.
+///
+/// The caller has checked that `replication` is at least 1 and at most the number of registered brokers.
+pub(crate) fn place(
+    image: &MetadataImage,
+    fitness: impl Fn(NodeId) -> Fitness,
+    count: u32,
+    replication: usize,
+) -> Vec<PartitionRecord> {
+    let of = |wanted| image.brokers.keys().copied().filter(|node| fitness(*node) == wanted).collect();
+    let ranks: [Vec<NodeId>; 4] =
+        [Fitness::Healthy, Fitness::Unhealthy, Fitness::Down, Fitness::Cordoned].map(of);
+    let ranks = ranks.map(|brokers| across_racks(image, brokers));
+    let [takers @ .., cordoned] = &ranks;
+    (0..u64::from(count))
+        .map(|ordinal| {
+            let group = GroupId(image.next_group.get().max(1) + ordinal);
+            let takers = across_racks(image, takers.iter().flat_map(|brokers| rotated(brokers, group)));
+            let replicas = takers.into_iter().chain(rotated(cordoned, group)).take(replication).collect();
+            PartitionRecord { group, replicas, changes: None }
+        })
+        .collect()
+}
+
+/// Creates partition records from an explicit replica assignment.
+///
+/// # Errors
+/// Fails if [`check_assignment`] rejects the assignment.
+pub(crate) fn assign(
+    image: &MetadataImage,
+    assignment: &[Vec<NodeId>],
+) -> Result<Vec<PartitionRecord>, ControllerError> {
+    let why = |why| ControllerError::InvalidAssignment { why };
+    check_assignment(assignment, |node| image.brokers.contains_key(&node)).map_err(why)?;
+    let next = image.next_group.get().max(1);
+    let record = |(replicas, ordinal): (&Vec<NodeId>, u64)| PartitionRecord {
+        group: GroupId(next + ordinal),
+        replicas: replicas.clone(),
+        changes: None,
+    };
+    Ok(assignment.iter().zip(0..).map(record).collect())
+}
+
+/// Checks that all partitions have the same number of replicas, on distinct brokers that satisfy `topic_exists`.
+///
+/// # Errors
+/// Returns a message that describes the first problem.
+pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) -> bool) -> Result<(), String> {
+    let replication = assignment.first().map_or(0, Vec::len);
+    for replicas in assignment {
+        let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect();
+        if replicas.is_empty() || replicas.len() > VOTERS_MAX {
+            return Err("a partition has no replicas, or too many".to_owned());
+        }
+        if distinct.len() < replicas.len() {
+            return Err("a partition has two replicas on one broker".to_owned());
+        }
+        if replicas.len() != replication {
+            return Err("all partitions must have the same number of replicas".to_owned());
+        }
+        if let Some(missing) = replicas.iter().find(|node| !is_there(**node)) {
+            return Err(format!(
+                "a replica is assigned to broker {missing}, which is down or unknown: `raftline cluster nodes` \
+                 lists the brokers"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Interleaves brokers by rack: the first of each rack, then the second of each, and so on. Brokers without a rack
+/// count as one rack.
+fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+    let mut seen: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+    let with_turn = |node| {
+        let turn = seen.entry(image.rack(node)).or_default();
+        *turn += 1;
+        (*turn, node)
+    };
+    let mut brokers: Vec<(usize, NodeId)> = brokers.into_iter().map(with_turn).collect();
+    brokers.sort_by_key(|(turn, _)| *turn);
+    brokers.into_iter().map(|(_, node)| node).collect()
+}
+
+/// Returns all `brokers`, rotated by an amount that depends on `group`.
+fn rotated(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
+    let begin = match brokers.len() {
+        0 => 0,
+        len => usize::try_from(group.get() % len as u64).unwrap_or(0),
+    };
+    brokers.iter().cycle().skip(begin).take(brokers.len()).copied()
+}
+
+/// Checks that no broker in `more` is cordoned or would exceed its replica limit. Capacity is reserved for the consumer
+/// offsets topic until that topic exists.
+pub(super) fn check_capacity(
+    situation: Situation<'_>,
+    more: &[PartitionRecord],
+) -> Result<(), ControllerError> {
+    let Situation { image, conditions, .. } = situation;
+    let mut asked: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for node in more.iter().flat_map(|partition| &partition.replicas) {
+        *asked.entry(*node).or_default() += 1;
+    }
+    if let Some(node) = asked.keys().find(|node| is_cordoned(image, **node)) {
+        let why =
+            format!("broker {node} is cordoned: choose another, or run `raftline cluster uncordon {node}`");
+        return Err(ControllerError::InvalidAssignment { why });
+    }
+    let max_of = |node: NodeId| conditions.get(&node).map_or(0, |condition| condition.replicas_max);
+    asked.retain(|node, _| max_of(*node) > 0);
+    let missing =
+        [&internal_topics::GROUPS].into_iter().filter(|topic| image.topics.named(topic.name).is_none());
+    for (node, asked) in asked {
+        let (held, max) = (image.topics.replicas_on(node), u64::from(max_of(node)));
+        let kept = missing.clone().map(|topic| u64::from(topic.partitions)).sum();
+        if held + asked + kept > max {
+            return Err(ControllerError::BrokerFull { node, held, asked, kept, max });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::Incarnation;
+    use raftline_proto::metadata::BrokerRecord;
+
+    fn image(brokers: u32) -> MetadataImage {
+        let record = |node| BrokerRecord {
+            node: NodeId(node),
+            incarnation: Incarnation(u64::from(node)),
+            grpc_address: String::new(),
+            rack: None,
+            kafka: BTreeMap::new(),
+        };
+        let brokers: BTreeMap<_, _> = (1..=brokers).map(|node| (NodeId(node), record(node))).collect();
+        MetadataImage { brokers: brokers.into(), next_group: GroupId(1), ..MetadataImage::default() }
+    }
+
+    #[test]
+    fn leaders_and_replicas_are_spread_evenly() {
+        let partitions = place(&image(4), |_| Fitness::Healthy, 8, 3);
+        let mut leaders: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for partition in &partitions {
+            let distinct: BTreeSet<_> = partition.replicas.iter().collect();
+            assert_eq!(distinct.len(), 3);
+            *leaders.entry(partition.replicas[0]).or_default() += 1;
+            for replica in &partition.replicas {
+                *copies.entry(*replica).or_default() += 1;
+            }
+        }
+        assert!(leaders.values().all(|count| *count == 2), "{leaders:?}");
+        assert!(copies.values().all(|count| *count == 6), "{copies:?}");
+        let groups: Vec<u64> = partitions.iter().map(|partition| partition.group.get()).collect();
+        assert_eq!(groups, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+
+    #[test]
+    fn no_rack_has_two_replicas_while_another_has_none() {
+        for racks in ["aabbcc", "aaaabc", "abcabd"] {
+            let mut image = image(6);
+            for (broker, rack) in
+                alloc::sync::Arc::make_mut(&mut image.brokers).values_mut().zip(racks.chars())
+            {
+                broker.rack = Some(rack.into());
+            }
+            let partitions = place(&image, |_| Fitness::Healthy, 6, 3);
+            let leaders: BTreeSet<NodeId> =
+                partitions.iter().map(|partition| partition.replicas[0]).collect();
+            assert_eq!(leaders.len(), 6, "{racks}");
+            let with_one_down =
+                place(&image, |node| if node.0 == 6 { Fitness::Down } else { Fitness::Healthy }, 6, 3);
+            for partition in partitions.iter().chain(&with_one_down) {
+                let used: BTreeSet<_> = partition.replicas.iter().map(|node| image.rack(*node)).collect();
+                assert_eq!(used.len(), 3, "{racks}: {partition:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_explicit_assignment_is_used_if_it_is_valid() {
+        let wanted = |partitions: &[&[u32]]| -> Vec<Vec<NodeId>> {
+            partitions.iter().map(|nodes| nodes.iter().copied().map(NodeId).collect()).collect()
+        };
+        let image = image(3);
+        let placed = assign(&image, &wanted(&[&[3, 1], &[2, 3]])).expect("the assignment is valid");
+        let groups: Vec<u64> = placed.iter().map(|partition| partition.group.get()).collect();
+        assert_eq!((groups, &placed[0].replicas), (alloc::vec![1, 2], &wanted(&[&[3, 1]])[0]));
+        for wrong in [&[&[1, 1][..]][..], &[&[1, 4]], &[&[]], &[&[1, 2], &[3]]] {
+            assert!(assign(&image, &wanted(wrong)).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn healthy_brokers_are_chosen_before_unhealthy_and_down_ones() {
+        let fitness = |node| match node {
+            NodeId(1) => Fitness::Down,
+            NodeId(2) => Fitness::Unhealthy,
+            _ => Fitness::Healthy,
+        };
+        for partition in place(&image(4), fitness, 6, 4) {
+            assert_eq!(partition.replicas[2..], [NodeId(2), NodeId(1)]);
+        }
+        for partition in place(&image(4), fitness, 6, 2) {
+            assert!(!partition.replicas.contains(&NodeId(1)) && !partition.replicas.contains(&NodeId(2)));
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Turns a controller command into metadata records, or rejects it. Planning is pure. It runs on the leader, against an
+//! image that includes all proposed records.
+
+use super::broker_configs::{self, is_cordoned};
+use super::configs::{check_config, check_config_combination, check_config_level, check_config_name};
+use super::placement::{assign, check_capacity, place};
+pub use super::situation::{Plan, Situation};
+use super::situation::{at_most, find_topic};
+use super::topic_names::check_topic_name;
+use super::{
+    access, brokers, feature_levels, internal_topics, leader_balance, reassignment, rebuilds, recovery,
+    schemas,
+};
+use crate::image::MetadataImage;
+use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
+use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
+use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use raftline_proto::ids::{NodeId, PartitionIndex, ProducerId, TopicId};
+use raftline_proto::limits;
+use raftline_proto::metadata::MetadataRecord;
+
+/// Returns the records that carry out `command`, and the reply to send once they commit.
+///
+/// # Errors
+/// Returns the reason why the command is rejected.
+pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
+    let image = situation.image;
+    match command {
+        ControllerCommand::RegisterBroker(broker) => brokers::register(situation, broker),
+        ControllerCommand::AdmitBroker { node } => brokers::admit(situation, *node),
+        ControllerCommand::RemoveBroker { node, incarnation, removal } => {
+            brokers::remove(situation, (*node, *incarnation), *removal)
+        }
+        ControllerCommand::AlterBroker { node, configs } => broker_configs::alter(image, *node, configs),
+        ControllerCommand::SetVoterCount { wanted } => brokers::set_voter_count(situation, *wanted),
+        ControllerCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
+            let counts = (*partitions, *replication);
+            create_topic(situation, *id, name, (counts, assignment), configs)
+        }
+        ControllerCommand::DeleteTopic { name, id } => {
+            let topic = find_topic(image, name)?;
+            if id.is_some_and(|id| id != topic.id) {
+                return Err(ControllerError::UnknownTopic { name: name.clone() });
+            }
+            internal_topics::check_deleted(name)?;
+            Ok((vec![MetadataRecord::TopicDeleted { id: topic.id }], ControllerReply::Done))
+        }
+        ControllerCommand::AlterTopic { name, configs } => alter_topic(image, name, configs),
+        ControllerCommand::AddPartitions { name, total, assignment } => {
+            add_partitions(situation, name, *total, assignment)
+        }
+        ControllerCommand::PlacePartition { name, index, replicas, witness, pinning } => {
+            let (mut records, reply) = reassignment::place(situation, name, *index, replicas, *witness)?;
+            // Cancelling a reassignment does not choose a preferred leader, so it pins nothing.
+            let chosen = (!replicas.is_empty()).then_some(*index);
+            records.extend(leader_balance::pin(
+                image,
+                find_topic(image, name)?.id,
+                chosen.into_iter(),
+                *pinning,
+            ));
+            Ok((records, reply))
+        }
+        ControllerCommand::ReportReplica(report) => rebuilds::rebuild(situation, *report),
+        ControllerCommand::SettlePartition { id, index, voters, term, assignment_epoch: wish } => {
+            reassignment::settle(situation, (*id, *index), voters, *term, *wish)
+        }
+        ControllerCommand::RecoverPartition { name, index, survivor, term, assignment_epoch: wish } => {
+            recovery::recover_partition(situation, (name, *index), (*survivor, *term), *wish)
+        }
+        ControllerCommand::RecoverMetadata { lost } => {
+            recovery::confirm_metadata_recovery(situation.image, lost)
+        }
+        ControllerCommand::AllocateProducerIds => {
+            let id = image.next_producer;
+            let next = ProducerId(id.get() + PRODUCER_IDS_BLOCK);
+            Ok((vec![MetadataRecord::ProducerIds { next }], ControllerReply::ProducerId(id)))
+        }
+        ControllerCommand::SnapshotMetadata => feature_levels::allows_snapshots(situation),
+        ControllerCommand::RaiseFeatureLevel { level } => feature_levels::raise(situation, *level),
+        ControllerCommand::ChangeSchemas { expected_subjects: judged, change } => {
+            schemas::plan(image, judged, change)
+        }
+        ControllerCommand::ChangeAccess(changes) => access::plan(image, changes),
+        ControllerCommand::ConfirmMetadata => Ok((Vec::new(), ControllerReply::Through(image.applied))),
+    }
+}
+
+/// The requested partition count and replication factor. `None` selects the default.
+type Counts = (Option<u32>, Option<u32>);
+
+fn create_topic(
+    situation: Situation<'_>,
+    id: TopicId,
+    name: &str,
+    ((partitions, replication), assignment): (Counts, &[Vec<NodeId>]),
+    configs: &BTreeMap<String, String>,
+) -> Plan {
+    let Situation { image, defaults, .. } = situation;
+    check_topic_name(name)
+        .map_err(|reason| ControllerError::InvalidTopicName { name: name.to_owned(), reason })?;
+    if let Some(topic) = image.topics.named(name) {
+        if topic.id == id {
+            // This is a retry of the request that created the topic, whose reply was lost.
+            return Ok((Vec::new(), created(id, topic.partitions.len())));
+        }
+        return Err(ControllerError::TopicExists { name: name.to_owned() });
+    }
+    if image.topics.get(id).is_some() {
+        return Err(ControllerError::TopicExists { name: name.to_owned() });
+    }
+    let assigned = assign(image, assignment)?;
+    let (partitions, replication) = match assigned.first() {
+        Some(first) => (u32::try_from(assigned.len()).ok(), u32::try_from(first.replicas.len()).ok()),
+        None => (partitions, replication),
+    };
+    let count = partitions.unwrap_or(defaults.partitions);
+    if count == 0 || count > limits::PARTITIONS_MAX {
+        return Err(ControllerError::InvalidPartitions { asked: count, min: 1, max: limits::PARTITIONS_MAX });
+    }
+    check_total(image, count)?;
+    let replication = check_replication(image, name, replication.unwrap_or(defaults.replication))?;
+    for (name, value) in configs {
+        check_config(name, value)?;
+        check_config_level(name, value, image.feature_level)?;
+    }
+    check_config_combination(configs, replication)?;
+    internal_topics::check_created(name, configs)?;
+    let partitions = if assigned.is_empty() {
+        place(image, |node| situation.fitness(node), count, replication)
+    } else {
+        assigned
+    };
+    // Internal topics are exempt, because consumer groups cannot work without theirs.
+    if !internal_topics::is_internal(name) {
+        check_capacity(situation, &partitions)?;
+    }
+    let record =
+        MetadataRecord::TopicCreated { id, name: name.to_owned(), partitions, configs: configs.clone() };
+    let pinned =
+        leader_balance::pin(image, id, (0..).map(PartitionIndex).take(assignment.len()), Pinning::Pinned);
+    Ok((
+        [record].into_iter().chain(pinned).collect(),
+        ControllerReply::TopicCreated { id, partitions: count },
+    ))
+}
+
+fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Option<String>>) -> Plan {
+    let topic = find_topic(image, name)?;
+    let mut configs = topic.configs.clone();
+    for (name, value) in changes {
+        match value {
+            Some(value) => {
+                check_config(name, value)?;
+                check_config_level(name, value, image.feature_level)?;
+                configs.insert(name.clone(), value.clone());
+            }
+            // A config that an older version accepted can be removed even if this version does not know it.
+            None if configs.remove(name).is_none() => check_config_name(name)?,
+            None => {}
+        }
+    }
+    check_config_combination(&configs, topic.replication())?;
+    internal_topics::check_altered(name, &configs)?;
+    at_most("configs of a topic", configs.len(), limits::TOPIC_CONFIGS_MAX)?;
+    if configs == topic.configs {
+        return Ok((Vec::new(), ControllerReply::Done));
+    }
+    Ok((vec![MetadataRecord::TopicConfigured { id: topic.id, configs }], ControllerReply::Done))
+}
+
+fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: &[Vec<NodeId>]) -> Plan {
+    let Situation { image, .. } = situation;
+    let topic = find_topic(image, name)?;
+    let now = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+    if total == now {
+        return Ok((Vec::new(), ControllerReply::Done));
+    }
+    if total < now || total > limits::PARTITIONS_MAX {
+        let (min, max) = (now, limits::PARTITIONS_MAX);
+        return Err(ControllerError::InvalidPartitions { asked: total, min, max });
+    }
+    internal_topics::check_partitions_added(name)?;
+    check_total(image, total - now)?;
+    let replication = check_replication(image, name, u32::try_from(topic.replication()).unwrap_or(u32::MAX))?;
+    let assigned = assign(image, assignment)?;
+    let partitions = match assigned.first() {
+        None => place(image, |node| situation.fitness(node), total - now, replication),
+        Some(first) if first.replicas.len() != replication => {
+            let why = "the new partitions must have as many replicas as the others".to_owned();
+            return Err(ControllerError::InvalidAssignment { why });
+        }
+        Some(_) if u32::try_from(assigned.len()) != Ok(total - now) => {
+            let why = "the assignment must have exactly one replica list for each new partition".to_owned();
+            return Err(ControllerError::InvalidAssignment { why });
+        }
+        Some(_) => assigned,
+    };
+    check_capacity(situation, &partitions)?;
+    let added = MetadataRecord::PartitionsAdded { id: topic.id, partitions };
+    let chosen = (now..).map(PartitionIndex).take(assignment.len());
+    let pinned = leader_balance::pin(image, topic.id, chosen, Pinning::Pinned);
+    Ok(([added].into_iter().chain(pinned).collect(), ControllerReply::Done))
+}
+
+fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<usize, ControllerError> {
+    let replication = usize::try_from(asked).unwrap_or(usize::MAX);
+    // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
+    at_most("replicas of a partition", replication, limits::VOTERS_MAX)?;
+    // Consumer groups cannot work without their internal topic, so it may use cordoned brokers.
+    let takes = |node: &&NodeId| internal_topics::is_internal(topic) || !is_cordoned(image, **node);
+    let takers = image.brokers.keys().filter(takes).count();
+    if replication == 0 || replication > takers {
+        let brokers = u32::try_from(takers).unwrap_or(u32::MAX);
+        return Err(ControllerError::InvalidReplication { asked, brokers });
+    }
+    Ok(replication)
+}
+
+fn check_total(image: &MetadataImage, more: u32) -> Result<(), ControllerError> {
+    let total = image.topics.partition_count().saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
+    at_most("partitions of the cluster", total, CLUSTER_PARTITIONS_MAX)
+}
+
+fn created(id: TopicId, partitions: usize) -> ControllerReply {
+    ControllerReply::TopicCreated { id, partitions: u32::try_from(partitions).unwrap_or(u32::MAX) }
+}

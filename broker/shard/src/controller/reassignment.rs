@@ -1,0 +1,350 @@
+//! Plans partition reassignments (docs/decisions/0017). The controller records the target replicas, and keeps the old
+//! ones listed until the partition's group has settled. The group's leader performs the membership changes and reports
+//! when they are done.
+
+use super::feature_levels::upgrade_hint;
+use super::placement::{check_assignment, check_capacity};
+use super::situation::{Plan, Situation, find_topic};
+use crate::image::TopicImage;
+use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
+use crate::types::{ControllerError, ControllerReply};
+use alloc::borrow::ToOwned;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::slice;
+use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord, ReplicaChanges, UnsafeRecovery};
+
+/// Plans a reassignment to the `wanted` brokers, with the preferred leader first. An empty list cancels the
+/// reassignment, and returns to the last settled replicas.
+pub(super) fn place(
+    situation: Situation<'_>,
+    name: &str,
+    index: PartitionIndex,
+    wanted: &[NodeId],
+    witness: Option<NodeId>,
+) -> Plan {
+    let image = situation.image;
+    let topic = find_topic(image, name)?;
+    let partition = find_partition(topic, index)?;
+    if image.feature_level < MOVES_LEVEL {
+        let why = format!("replicas cannot be moved yet: {}", upgrade_hint(MOVES_LEVEL, image.feature_level));
+        return Err(ControllerError::InvalidFeatureLevel { why });
+    }
+    if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
+        let why = format!(
+            "{name}/{index} is being recovered on node {node}: try again once that node is its leader"
+        );
+        return Err(ControllerError::InvalidAssignment { why });
+    }
+    let wanted = match wanted {
+        [] => match partition.changes.as_deref() {
+            Some(_) if is_paused(partition) => partition.replicas.clone(),
+            Some(changes) if !changes.returning.is_empty() => {
+                let why = format!(
+                    "a replica of {name}/{index} is being rebuilt, or waits for its broker, and cancelling \
+                     would leave one copy fewer: choose other brokers for it instead (raftline partition \
+                     move --replicas)"
+                );
+                return Err(ControllerError::InvalidAssignment { why });
+            }
+            Some(changes) if partition.is_moving() => changes.before.clone(),
+            _ => return Err(ControllerError::NoReassignment { name: name.to_owned(), index }),
+        },
+        wanted => wanted.to_vec(),
+    };
+    let is_there = |node| image.brokers.contains_key(&node);
+    let refused = |why| ControllerError::InvalidAssignment { why };
+    check_assignment(slice::from_ref(&wanted), is_there).map_err(refused)?;
+    let changes = changes_of(partition);
+    if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
+        let why = format!(
+            "broker {node} has lost its replica, and the other replicas have not removed it yet: try again \
+             in a moment"
+        );
+        return Err(refused(why));
+    }
+    let mut placed = with_target_replicas(partition, &wanted);
+    if let Some(changes) = &mut placed.changes {
+        changes.returning.clear();
+        changes.witnesses = witnesses(partition, &wanted, witness, image.feature_level).map_err(refused)?;
+    }
+    if placed != *partition
+        && let Some(changes) = &mut placed.changes
+    {
+        changes.wish += 1;
+    }
+    let more = |node: &&NodeId| !partition.replicas.contains(node);
+    let more = PartitionRecord { replicas: wanted.iter().filter(more).copied().collect(), ..placed.clone() };
+    check_capacity(situation, &[more])?;
+    Ok((placement_records(topic, index, placed), ControllerReply::Done))
+}
+
+/// Returns whether a reassignment waits for brokers to return, and the partition has a stand-in replica for each.
+fn is_paused(partition: &PartitionRecord) -> bool {
+    let stand_ins = partition.stand_ins().count();
+    !partition.is_moving() && stand_ins > 0 && stand_ins >= partition.awaited().count()
+}
+
+/// Returns the partition's witnesses after adding `new`. A broker keeps its role in a partition forever: it may miss
+/// any metadata change, and a log without records must never be mistaken for a full copy.
+fn witnesses(
+    partition: &PartitionRecord,
+    wanted: &[NodeId],
+    new: Option<NodeId>,
+    feature_level: u32,
+) -> Result<Vec<NodeId>, String> {
+    let ReplicaChanges { mut witnesses, former, .. } = changes_of(partition);
+    if let Some(node) = new.filter(|node| !witnesses.contains(node)) {
+        if feature_level < RECOVERY_LEVEL {
+            return Err(upgrade_hint(RECOVERY_LEVEL, feature_level));
+        }
+        if !wanted.contains(&node) || partition.replicas.contains(&node) || former.contains(&node) {
+            return Err(format!(
+                "broker {node} cannot be a witness: choose one that has never had the partition's records"
+            ));
+        }
+        witnesses.push(node);
+        witnesses.sort_unstable();
+    }
+    let is_unasked = |node: &&NodeId| {
+        witnesses.contains(node)
+            && !partition.replicas.contains(node)
+            && !partition.awaited().any(|awaited| awaited == **node)
+            && new != Some(**node)
+    };
+    if let Some(node) = wanted.iter().find(is_unasked) {
+        return Err(format!(
+            "broker {node} has been a witness of the partition, so it cannot store its records: choose another \
+             broker, or name it with --witness"
+        ));
+    }
+    let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
+    match of_wanted[..] {
+        [] => Ok(witnesses),
+        [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
+        [.., node] => Err(format!(
+            "broker {node} can only be a witness of the partition: a partition may have one witness, which needs \
+             at least two full replicas and cannot be listed first"
+        )),
+    }
+}
+
+/// Completes a reassignment whose group now has exactly these `voters`, in `term`. A report for an earlier assignment
+/// epoch is ignored, because the group may have moved away and back since.
+pub(super) fn settle(
+    situation: Situation<'_>,
+    (id, index): (TopicId, PartitionIndex),
+    voters: &[NodeId],
+    term: Term,
+    wish: u64,
+) -> Plan {
+    let done = |records| Ok((records, ControllerReply::Done));
+    let Some(topic) = situation.image.topics.get(id) else { return done(Vec::new()) };
+    let partition = find_partition(topic, index)?;
+    let wanted: BTreeSet<NodeId> = partition.wanted().collect();
+    let Some(changes) = partition.changes.as_deref().filter(|_| partition.is_moving()) else {
+        return done(Vec::new());
+    };
+    let is_of_old_epoch = changes.recovery.is_some_and(|recovery| term < recovery.term);
+    if is_of_old_epoch {
+        return done(Vec::new());
+    }
+    if changes.wish != wish || !wanted.iter().eq(voters) {
+        return done(Vec::new());
+    }
+    let is_whole = changes.returning.iter().all(|node| wanted.contains(node));
+    let former = changes.former.iter().chain(&changes.leaving).chain(&changes.lost);
+    let former: BTreeSet<NodeId> = former.copied().collect();
+    let changes = ReplicaChanges {
+        first: changes.first.clone(),
+        witnesses: changes.witnesses.clone(),
+        before: Vec::new(),
+        leaving: Vec::new(),
+        lost: Vec::new(),
+        returning: if is_whole { Vec::new() } else { changes.returning.clone() },
+        former: former.into_iter().collect(),
+        settled: changes.settled.max(term),
+        recovery: changes.recovery.map(|recovery| UnsafeRecovery { survivor: None, ..recovery }),
+        wish,
+    };
+    let replicas = partition.wanted().collect();
+    let settled = PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) };
+    done(placement_records(topic, index, settled))
+}
+
+pub(super) fn find_partition(
+    topic: &TopicImage,
+    index: PartitionIndex,
+) -> Result<&PartitionRecord, ControllerError> {
+    let found = usize::try_from(index.0).ok().and_then(|index| topic.partitions.get(index));
+    found.ok_or_else(|| ControllerError::UnknownPartition {
+        name: topic.name.clone(),
+        index,
+        partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+    })
+}
+
+/// Returns the record that stores `partition`, or no record if it is unchanged.
+pub(super) fn placement_records(
+    topic: &TopicImage,
+    index: PartitionIndex,
+    partition: PartitionRecord,
+) -> Vec<MetadataRecord> {
+    if find_partition(topic, index).is_ok_and(|known| *known == partition) {
+        return Vec::new();
+    }
+    vec![MetadataRecord::PartitionPlaced { id: topic.id, index, partition }]
+}
+
+/// Returns the partition with `wanted` as its target replicas. The other replicas stay, marked as leaving, until the
+/// group has settled.
+pub(super) fn with_target_replicas(partition: &PartitionRecord, wanted: &[NodeId]) -> PartitionRecord {
+    let held = &partition.replicas;
+    let mut changes = changes_of(partition);
+    changes.leaving = held.iter().copied().filter(|node| !wanted.contains(node)).collect();
+    let only_another_order = changes.leaving.is_empty() && wanted.len() == held.len();
+    if !partition.is_moving() && !only_another_order {
+        changes.before = held.clone();
+    }
+    let replicas = wanted.iter().copied().chain(changes.leaving.iter().copied()).collect();
+    PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) }
+}
+
+/// Returns the partition's reassignment state, or the initial state if it was never reassigned.
+pub(super) fn changes_of(partition: &PartitionRecord) -> ReplicaChanges {
+    let none = || ReplicaChanges { first: partition.replicas.clone(), ..ReplicaChanges::default() };
+    partition.changes.as_deref().cloned().unwrap_or_else(none)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::TopicDefaults;
+    use crate::controller::apply::apply;
+    use crate::controller::situation::Quorum;
+    use crate::image::MetadataImage;
+    use crate::limits::FEATURE_LEVEL_MAX;
+    use alloc::collections::BTreeMap;
+    use alloc::string::String;
+    use raftline_proto::ids::{ClusterId, GroupId, Incarnation};
+    use raftline_proto::metadata::BrokerRecord;
+
+    const TOPIC: TopicId = TopicId(1);
+    const FIRST: PartitionIndex = PartitionIndex(0);
+
+    fn nodes(nodes: &[u32]) -> Vec<NodeId> {
+        nodes.iter().copied().map(NodeId).collect()
+    }
+
+    /// Returns an image with five brokers, and one partition on the first three.
+    fn image(feature_level: u32) -> MetadataImage {
+        let mut image = MetadataImage::default();
+        let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level };
+        let broker = |node| {
+            MetadataRecord::Broker(BrokerRecord {
+                node: NodeId(node),
+                incarnation: Incarnation(1),
+                grpc_address: String::new(),
+                rack: None,
+                kafka: BTreeMap::new(),
+            })
+        };
+        let partition = PartitionRecord { group: GroupId(1), replicas: nodes(&[1, 2, 3]), changes: None };
+        let topic = MetadataRecord::TopicCreated {
+            id: TOPIC,
+            name: "t".into(),
+            partitions: vec![partition],
+            configs: BTreeMap::new(),
+        };
+        for record in [cluster].into_iter().chain((1..=5).map(broker)).chain([topic]) {
+            apply(&mut image, &record).expect("applies");
+        }
+        image
+    }
+
+    fn decide(
+        image: &mut MetadataImage,
+        plan: impl Fn(Situation<'_>) -> Plan,
+    ) -> Result<usize, ControllerError> {
+        let (alive, conditions) = (BTreeSet::new(), BTreeMap::new());
+        let defaults = TopicDefaults::default();
+        let quorum = Quorum::default();
+        let planned = plan(Situation { image, alive: &alive, conditions: &conditions, defaults, quorum });
+        let (records, _) = planned?;
+        records.iter().for_each(|record| apply(image, record).expect("applies"));
+        Ok(records.len())
+    }
+
+    fn wants(image: &mut MetadataImage, wanted: &[u32]) -> Result<usize, ControllerError> {
+        decide(image, |situation| place(situation, "t", FIRST, &nodes(wanted), None))
+    }
+
+    /// Reports the group as settled under assignment epoch `wish`.
+    fn settles_by(image: &mut MetadataImage, wish: u64, voters: &[u32], term: u64) -> usize {
+        let report =
+            |situation: Situation<'_>| settle(situation, (TOPIC, FIRST), &nodes(voters), Term(term), wish);
+        decide(image, report).expect("a report is never rejected")
+    }
+
+    fn settles(image: &mut MetadataImage, voters: &[u32], term: u64) -> usize {
+        let changes = image.topics.get(TOPIC).expect("there").partitions[0].changes.clone();
+        settles_by(image, changes.unwrap_or_default().wish, voters, term)
+    }
+
+    /// Returns the partition's current, previous and leaving replicas.
+    fn told(image: &MetadataImage) -> [Vec<NodeId>; 3] {
+        let partition = &image.topics.get(TOPIC).expect("there").partitions[0];
+        let changes = partition.changes.as_deref().cloned().unwrap_or_default();
+        [partition.replicas.clone(), changes.before, changes.leaving]
+    }
+
+    #[test]
+    fn a_leaving_replica_stays_until_the_group_has_settled() {
+        let mut image = image(FEATURE_LEVEL_MAX);
+        assert_eq!(wants(&mut image, &[4, 1, 2]), Ok(1));
+        assert_eq!(told(&image), [nodes(&[4, 1, 2, 3]), nodes(&[1, 2, 3]), nodes(&[3])]);
+        assert_eq!(wants(&mut image, &[4, 1, 2]), Ok(0), "asked twice");
+        assert_eq!(settles(&mut image, &[1, 2, 3], 7), 0, "an old report");
+        assert_eq!(settles(&mut image, &[1, 2, 4], 7), 1);
+        assert_eq!(told(&image), [nodes(&[4, 1, 2]), nodes(&[]), nodes(&[])]);
+        let partition = image.topics.get(TOPIC).expect("there").partitions[0].clone();
+        let changes = partition.changes.as_deref().expect("changed");
+        assert_eq!((&changes.first, &changes.former), (&nodes(&[1, 2, 3]), &nodes(&[3])));
+        assert_eq!(changes.settled, Term(7));
+    }
+
+    #[test]
+    fn changing_or_cancelling_a_reassignment_keeps_track_of_every_copy() {
+        let mut image = image(FEATURE_LEVEL_MAX);
+        wants(&mut image, &[4, 5]).expect("possible");
+        wants(&mut image, &[1, 5]).expect("possible");
+        assert_eq!(told(&image), [nodes(&[1, 5, 4, 2, 3]), nodes(&[1, 2, 3]), nodes(&[4, 2, 3])]);
+        wants(&mut image, &[]).expect("back");
+        let [replicas, _, leaving] = told(&image);
+        assert_eq!((replicas, leaving), (nodes(&[1, 2, 3, 5, 4]), nodes(&[5, 4])));
+        assert_eq!(settles_by(&mut image, 1, &[1, 2, 3], 9), 0, "a report for an earlier assignment epoch");
+        assert_eq!(settles(&mut image, &[1, 2, 3], 9), 1);
+        assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));
+        let refused = wants(&mut image, &[]).expect_err("nothing moves");
+        assert!(alloc::format!("{refused}").contains("t/0"), "{refused}");
+        wants(&mut image, &[2, 3, 1]).expect("another preferred leader");
+        assert_eq!(told(&image), [nodes(&[2, 3, 1]), nodes(&[]), nodes(&[])]);
+    }
+
+    #[test]
+    fn invalid_reassignments_are_rejected() {
+        let mut image = image(FEATURE_LEVEL_MAX);
+        for wrong in [&[1, 1][..], &[1, 9], &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]] {
+            assert!(wants(&mut image, wrong).is_err(), "{wrong:?}");
+        }
+        let nowhere = |situation: Situation<'_>| place(situation, "t", PartitionIndex(1), &nodes(&[1]), None);
+        assert!(decide(&mut image, nowhere).is_err());
+        assert!(wants(&mut self::image(MOVES_LEVEL - 1), &[1, 2]).is_err());
+        assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));
+    }
+}

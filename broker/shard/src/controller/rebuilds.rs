@@ -1,0 +1,250 @@
+//! Handles replicas that are lost with a broker's disk (docs/decisions/0020) or corrupt (0021). The group first removes
+//! such a replica. Once that change has settled, the broker requests a new, empty one.
+
+use super::reassignment::{changes_of, find_partition, placement_records, with_target_replicas};
+use super::situation::{Plan, Situation};
+use crate::image::{MetadataImage, TopicImage};
+use crate::limits::ADDING_REPLICAS_LEVEL;
+use crate::types::{ControllerReply, RebuildStep, Removal, ReplicaFate};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use raftline_proto::ids::{NodeId, PartitionIndex};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+
+/// Plans the next step of a rebuild, unless the report is stale or the group needs the replica for its majority.
+pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: RebuildStep) -> Plan {
+    let RebuildStep { id, index, node, assignment_epoch: wish, fate } = report;
+    let records = image.topics.get(id).and_then(|topic| {
+        let partition = find_partition(topic, index).ok()?;
+        if changes_of(partition).wish != wish || !image.brokers.contains_key(&node) {
+            return None;
+        }
+        let mut next = match fate {
+            ReplicaFate::Damaged if does_move_block_rebuild(partition, node, alive) => {
+                with_replica_leaving(&with_target_replicas(partition, &changes_of(partition).before), node)?
+            }
+            ReplicaFate::Damaged if needs_for_majority(partition, node) => return None,
+            // An outdated replica is still open, so it can help to commit its own removal.
+            ReplicaFate::Outdated if !partition.adding().any(|comes| comes == node) => return None,
+            ReplicaFate::Damaged | ReplicaFate::Outdated => with_replica_leaving(partition, node)?,
+            ReplicaFate::Gone => with_replica_restored(partition, node)?,
+        };
+        next.changes.as_mut()?.wish += 1;
+        Some(placement_records(topic, index, next))
+    });
+    Ok((records.unwrap_or_default(), ControllerReply::Done))
+}
+
+/// Returns whether a reassignment must be cancelled so that the corrupt replica on `node` can be rebuilt. The old
+/// replica set must be able to spare it. In addition, either the new set needs it, or it is leaving and waits for a
+/// broker that is down.
+fn does_move_block_rebuild(partition: &PartitionRecord, node: NodeId, alive: &BTreeSet<NodeId>) -> bool {
+    let Some(changes) = partition.changes.as_deref() else { return false };
+    let is_plain_move = changes.returning.is_empty() && changes.lost.is_empty();
+    let others_are_a_majority = changes.before.contains(&node) && changes.before.len() > 2;
+    let waits = changes.leaving.contains(&node) && partition.adding().any(|comes| !alive.contains(&comes));
+    is_plain_move && others_are_a_majority && (waits || needs_for_majority(partition, node))
+}
+
+/// Removes adding replicas that are `down` and block a rebuild. A group settles only once all adding replicas have
+/// joined, and a rebuild waits for that. The reassignment resumes when their brokers return and request a replica.
+pub(super) fn remove_blocking_replicas(
+    image: &MetadataImage,
+    down: &BTreeSet<NodeId>,
+) -> Vec<MetadataRecord> {
+    let next = |partition: &PartitionRecord| {
+        let changes = partition.changes.as_deref()?;
+        let is_given_up = |node: &&NodeId| !partition.wanted().any(|wanted| wanted == **node);
+        let waits = |node: &NodeId| changes.lost.contains(node) || !down.contains(node);
+        let is_recovered = changes.recovery.is_some_and(|recovery| recovery.survivor.is_some());
+        if is_recovered || !changes.returning.iter().filter(is_given_up).any(waits) {
+            return None;
+        }
+        let mut next = with_replica_leaving(partition, partition.adding().find(|node| down.contains(node))?)?;
+        next.changes.as_mut()?.wish += 1;
+        Some(next)
+    };
+    let records = image.topics.iter().flat_map(|topic| {
+        let partitions = (0..).map(PartitionIndex).zip(&topic.partitions);
+        partitions
+            .filter_map(|(index, partition)| Some(placement_records(topic, index, next(partition)?)))
+            .flatten()
+    });
+    records.take(REMOVALS_PER_ENTRY_MAX).collect()
+}
+
+/// Returns the partition with the replica on `node` marked as leaving. As in any reassignment, its files stay until the
+/// group has settled without it.
+fn with_replica_leaving(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
+    let wanted: Vec<NodeId> = partition.wanted().collect();
+    let others = wanted.iter().copied().filter(|other| *other != node);
+    let sound: Vec<NodeId> = others.chain(stand_in(partition, node)).collect();
+    if !wanted.contains(&node) || sound.is_empty() {
+        return None;
+    }
+    let mut next = with_target_replicas(partition, &sound);
+    let changes = next.changes.as_mut()?;
+    if changes.returning.is_empty() {
+        changes.returning = wanted;
+    }
+    Some(next)
+}
+
+/// If the replica on `node` is being added, returns a leaving replica that should stay until `node` is rebuilt.
+/// Otherwise the reassignment would end with one copy fewer than it began with.
+fn stand_in(partition: &PartitionRecord, node: NodeId) -> Option<NodeId> {
+    let changes = partition.changes.as_deref().filter(|_| partition.adding().any(|comes| comes == node))?;
+    let is_sound = |other: &NodeId| {
+        changes.before.contains(other)
+            && !changes.returning.contains(other)
+            && !changes.witnesses.contains(other)
+    };
+    changes.leaving.iter().copied().find(is_sound)
+}
+
+/// Returns the partition without its lost replica on `node`, or `None` if it has no replica there.
+pub(super) fn without_lost_replica(
+    partition: &PartitionRecord,
+    node: NodeId,
+    feature_level: u32,
+) -> Option<PartitionRecord> {
+    let replicas: Vec<NodeId> = partition.replicas.iter().copied().filter(|held| *held != node).collect();
+    if replicas.len() == partition.replicas.len() {
+        return None;
+    }
+    let mut changes = changes_of(partition);
+    if replicas.is_empty() {
+        // The broker's next replica waits for an unsafe recovery, which starts a new epoch in which the lost offsets
+        // are reused.
+        if let Err(place) = changes.former.binary_search(&node) {
+            changes.former.insert(place, node);
+        }
+        return Some(PartitionRecord { changes: Some(Box::new(changes)), ..partition.clone() });
+    }
+    if changes.returning.is_empty() && partition.wanted().any(|wanted| wanted == node) {
+        changes.returning = partition.wanted().collect();
+    }
+    let stays = stand_in(partition, node).filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
+    changes.leaving.retain(|leaves| *leaves != node && Some(*leaves) != stays);
+    if changes.leaving.len() == replicas.len() {
+        // Only the leaving replicas remain, so they must stay.
+        changes.leaving.clear();
+    }
+    changes.before.retain(|was| *was != node);
+    if changes.before.is_empty() {
+        changes.before.clone_from(&replicas);
+    }
+    changes.lost.push(node);
+    changes.wish += 1;
+    Some(PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) })
+}
+
+/// Returns the partition with a new replica on `node` in the old one's position, or `None` if the partition is not
+/// waiting for that broker.
+fn with_replica_restored(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
+    if !partition.may_rebuild_on(node) {
+        return None;
+    }
+    let returning = changes_of(partition).returning;
+    let is_there = |other: &NodeId| *other == node || partition.replicas.contains(other);
+    let stand_ins = partition.replicas.iter().copied().filter(|other| !returning.contains(other));
+    let wanted: Vec<NodeId> =
+        returning.iter().copied().filter(is_there).chain(stand_ins).take(returning.len()).collect();
+    Some(with_target_replicas(partition, &wanted))
+}
+
+/// Returns the topic with `change` applied to its partitions, or `None` if no partition changes.
+pub(super) fn changed(
+    topic: &TopicImage,
+    change: impl Fn(&PartitionRecord) -> Option<PartitionRecord>,
+) -> Option<Arc<TopicImage>> {
+    let changed: Vec<Option<PartitionRecord>> = topic.partitions.iter().map(change).collect();
+    if changed.iter().all(Option::is_none) {
+        return None;
+    }
+    let both = changed.into_iter().zip(&topic.partitions);
+    let partitions = both.map(|(changed, before)| changed.unwrap_or_else(|| before.clone())).collect();
+    Some(Arc::new(TopicImage { partitions, ..topic.clone() }))
+}
+
+/// Returns whether the group would lose its majority without the replica on `node`.
+fn needs_for_majority(partition: &PartitionRecord, node: NodeId) -> bool {
+    let changes = partition.changes.as_deref();
+    let before = changes.map_or(&[][..], |changes| &changes.before);
+    let lost = changes.map_or(&[][..], |changes| &changes.lost);
+    let wanted: Vec<NodeId> = partition.wanted().chain(lost.iter().copied()).collect();
+    let before: Vec<NodeId> = before.iter().chain(lost).copied().collect();
+    // During a reassignment, either set may be the current voters.
+    partition.replicas.contains(&node)
+        && [wanted, before].iter().any(|voters| {
+            let left = voters.iter().filter(|voter| **voter != node && !lost.contains(voter)).count();
+            voters.contains(&node) && left * 2 <= voters.len()
+        })
+}
+
+/// Returns an error message if giving up the broker's disk would cost a partition its majority or its only copy.
+pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) -> Option<String> {
+    let coming = partition_names(image, |partition| {
+        partition.adding().any(|comes| comes == node) && needs_for_majority(partition, node)
+    });
+    if !coming.is_empty() {
+        return Some(format!(
+            "it may already be a voter of {coming}, which are being moved to it: run `raftline cluster cancel \
+             {node}` first. If that is rejected because a replica is being rebuilt, try again after the rebuild"
+        ));
+    }
+    let stuck = partition_names(image, |partition| {
+        partition.replicas != [node] && needs_for_majority(partition, node)
+    });
+    if !stuck.is_empty() {
+        return Some(format!(
+            "it is needed for the majority of {stuck}: start it with its data directory, or see \
+             `raftline partition recover`"
+        ));
+    }
+    let alone = partition_names(image, |partition| partition.replicas == [node]);
+    (!alone.is_empty() && removal != Removal::LostWithRecords).then(|| {
+        format!(
+            "it has the only copy of {alone}: start it with its data directory, or accept the loss of these \
+             records with `raftline cluster replace {node} --accept-loss`"
+        )
+    })
+}
+
+/// Returns an error message if one of the broker's replicated partitions has no other leader, according to `is_led`.
+/// Even a surviving majority may lack records that the broker acknowledged, if it includes a witness or a replica that
+/// lost its log.
+#[must_use]
+pub fn why_irreplaceable(
+    image: &MetadataImage,
+    node: NodeId,
+    is_led: impl Fn(&PartitionRecord) -> bool,
+) -> Option<String> {
+    let unled =
+        partition_names(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
+    (!unled.is_empty()).then(|| {
+        format!(
+            "no other broker leads {unled}, so the others may lack its vote, or records that it has \
+             acknowledged: start the other replicas' brokers, or this one with its data directory. To \
+             continue without it, run `raftline partition recover` first"
+        )
+    })
+}
+
+/// Lists the names of the first few partitions that satisfy `update`.
+fn partition_names(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> String {
+    let partitions =
+        image.topics.iter().flat_map(|topic| topic.partitions.iter().enumerate().map(move |it| (topic, it)));
+    let found = partitions.filter(|(_, (_, partition))| is_so(partition)).take(NAMED_MAX);
+    found.map(|(topic, (index, _))| format!("{}/{index}", topic.name)).collect::<Vec<_>>().join(", ")
+}
+
+/// The maximum number of partitions listed in an error message.
+const NAMED_MAX: usize = 5;
+
+/// The maximum number of adding replicas that one entry removes.
+const REMOVALS_PER_ENTRY_MAX: usize = 64;

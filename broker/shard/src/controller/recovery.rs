@@ -1,0 +1,166 @@
+//! Plans unsafe recovery, in which an operator orders a group to continue without its majority (docs/decisions/0026).
+//! Entries that only the other replicas hold are lost.
+
+use super::feature_levels::upgrade_hint;
+use super::reassignment::{changes_of, find_partition, placement_records, with_target_replicas};
+use super::situation::{Plan, Situation, find_topic};
+use crate::image::MetadataImage;
+use crate::limits::{PRODUCER_IDS_BLOCK, RECOVERY_LEVEL, RECOVERY_TERMS};
+use crate::types::{ControllerError, ControllerReply};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use raftline_proto::ids::{Incarnation, Membership, NodeId, PartitionIndex, ProducerId, Term};
+use raftline_proto::limits::TERM_MAX;
+use raftline_proto::metadata::{MetadataRecord, UnsafeRecovery};
+
+/// Reassigns the partition to the survivor alone. The other replicas keep their files until the survivor leads, and
+/// then rejoin as new replicas.
+pub(super) fn recover_partition(
+    situation: Situation<'_>,
+    (name, index): (&str, PartitionIndex),
+    (survivor, term): (NodeId, Term),
+    wish: u64,
+) -> Plan {
+    let topic = find_topic(situation.image, name)?;
+    let partition = find_partition(topic, index)?;
+    let before = changes_of(partition);
+    if before.wish != wish {
+        return Err(refused(format!(
+            "the replicas of {name}/{index} have changed meanwhile: check them and try again"
+        )));
+    }
+    // The replica that the operator saw may have been removed since, which means that the others have a leader.
+    let is_new = !partition.replicas.contains(&survivor);
+    if (is_new && (term != Term::ZERO || !situation.image.brokers.contains_key(&survivor)))
+        || partition.witnesses().contains(&survivor)
+        || !situation.alive.contains(&survivor)
+    {
+        return Err(refused(format!(
+            "node {survivor} does not answer, or has no records of {name}/{index}: choose another"
+        )));
+    }
+    let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
+    let term = next_epoch(situation.image, term.max(last).max(before.settled))?;
+    let mut next = with_target_replicas(partition, &[survivor]);
+    let changes = next.changes.get_or_insert_default();
+    if changes.returning.is_empty() {
+        changes.returning = partition.wanted().collect();
+    }
+    if !changes.returning.contains(&survivor) {
+        // A broker that had no replica replaces one that had, preferably one that is down.
+        let with_records =
+            changes.returning.iter_mut().filter(|node| is_new && !changes.witnesses.contains(node));
+        match with_records.min_by_key(|node| situation.alive.contains(node)) {
+            Some(place) => *place = survivor,
+            None => changes.returning.push(survivor),
+        }
+    }
+    if changes.lost.contains(&survivor) {
+        changes.lost.retain(|node| *node != survivor);
+        if let Err(place) = changes.former.binary_search(&survivor) {
+            changes.former.insert(place, survivor);
+        }
+    }
+    (changes.before, changes.wish) = (vec![survivor], wish + 1);
+    changes.recovery = Some(UnsafeRecovery { epoch: epoch + 1, term, survivor: Some(survivor) });
+    Ok((placement_records(topic, index, next), ControllerReply::Done))
+}
+
+/// Returns the first term of the recovery epoch that follows `term`.
+pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, ControllerError> {
+    if image.feature_level < RECOVERY_LEVEL {
+        return Err(refused(upgrade_hint(RECOVERY_LEVEL, image.feature_level)));
+    }
+    if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
+        return Err(refused(
+            "the group has been recovered so often that its term numbers are exhausted".into(),
+        ));
+    }
+    Ok(Term(term.0 + RECOVERY_TERMS))
+}
+
+/// Checks that `lost` lists exactly the brokers that are down. An unlisted broker that returned later might hold
+/// metadata that is lost here.
+///
+/// The operator saw this replica's committed image, which may be empty after a power loss. Each listed disk must appear
+/// in that image or in `whole`, which covers the entire log. Otherwise the command may be a delayed one from an earlier
+/// recovery.
+pub(super) fn check_lost(
+    situation: Situation<'_>,
+    whole: &MetadataImage,
+    lost: &[(NodeId, Incarnation)],
+) -> Result<(), ControllerError> {
+    for (node, disk) in lost {
+        let has_it =
+            |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
+        if !has_it(situation.image) && !has_it(whole) {
+            return Err(refused(format!(
+                "node {node} has no disk {disk} in this cluster: check the brokers and try again"
+            )));
+        }
+    }
+    for broker in situation.image.brokers.values() {
+        let answers = situation.alive.contains(&broker.node);
+        if answers == lost.contains(&(broker.node, broker.incarnation)) {
+            let does = if answers { "answers" } else { "does not answer" };
+            return Err(refused(format!("node {} {does} now: check the brokers and try again", broker.node)));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the membership with which the survivor takes over the metadata group. It encodes the operator's whole
+/// decision, so that a restart can finish the recovery: non-members are removed, and `wish` is the recovery's number.
+/// The image must cover the survivor's entire log.
+pub(super) fn recovered_membership(situation: Situation<'_>, own: NodeId, before: &Membership) -> Membership {
+    let Situation { image, alive, .. } = situation;
+    let learners =
+        image.brokers.keys().copied().filter(|node| *node != own && alive.contains(node)).collect();
+    let wish = image.recoveries.max(before.wish) + 1;
+    Membership { learners, wish, ..Membership::of_voters(vec![own]) }
+}
+
+/// Returns whether `members` come from a recovery that the metadata does not record yet.
+pub(super) const fn is_under_way(image: &MetadataImage, members: &Membership) -> bool {
+    members.wish > image.recoveries
+}
+
+/// Returns the records that complete a recovery. The survivor writes them before any others.
+pub(super) fn completion_records(image: &MetadataImage, members: &Membership) -> Vec<MetadataRecord> {
+    let lost = image.brokers.values().filter(|broker| !members.contains(broker.node));
+    let removed = lost
+        .map(|broker| MetadataRecord::BrokerRemoved { node: broker.node, incarnation: broker.incarnation });
+    let wanted = image.metadata_voters.as_ref().map_or(0, |now| now.wanted);
+    let rest = [
+        MetadataRecord::CoordinatorVoters { voters: members.voters.clone(), wanted },
+        MetadataRecord::ProducerIds { next: unused_producer_id(image) },
+        MetadataRecord::CoordinatorRecovered { epoch: members.wish },
+    ];
+    removed.chain(rest).collect()
+}
+
+/// Answers a metadata recovery command on a leader. It succeeds if the `lost` disks are no longer registered, and is
+/// rejected as unnecessary otherwise.
+pub(super) fn confirm_metadata_recovery(image: &MetadataImage, lost: &[(NodeId, Incarnation)]) -> Plan {
+    match image.brokers.values().any(|broker| lost.contains(&(broker.node, broker.incarnation))) {
+        true => Err(has_majority()),
+        false => Ok((Vec::new(), ControllerReply::Done)),
+    }
+}
+
+/// Returns a producer id above any that lost metadata may have allocated. If an id were reused, the new producer's
+/// batches would be treated as duplicates.
+#[must_use]
+pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
+    ProducerId(image.next_producer.0 + 1_000_000 * PRODUCER_IDS_BLOCK)
+}
+
+pub(super) fn has_majority() -> ControllerError {
+    refused("a majority of the metadata voters is responding: for a lost broker run `raftline cluster replace NODE`".into())
+}
+
+const fn refused(why: String) -> ControllerError {
+    ControllerError::InvalidRecovery { why }
+}

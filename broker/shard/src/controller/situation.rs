@@ -1,0 +1,52 @@
+//! The input and output types of the controller's planners, and the checks that several planners share.
+
+use crate::config::TopicDefaults;
+use crate::image::{MetadataImage, TopicImage};
+use crate::types::{Condition, ControllerError, ControllerReply};
+use alloc::borrow::ToOwned;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use raftline_proto::ids::{Membership, NodeId, Term};
+use raftline_proto::metadata::MetadataRecord;
+
+/// The cluster state that planners may read.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation<'a> {
+    /// The metadata image, including all proposed records.
+    pub image: &'a MetadataImage,
+    /// The brokers that are up, including this one.
+    pub alive: &'a BTreeSet<NodeId>,
+    /// The last reported health of each broker.
+    pub conditions: &'a BTreeMap<NodeId, Condition>,
+    pub defaults: TopicDefaults,
+    pub quorum: Quorum<'a>,
+}
+
+/// The metadata group's membership, as the controller knows it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Quorum<'a> {
+    /// The controller's current term.
+    pub term: Term,
+    /// The voters that the cluster was founded with.
+    pub founders: &'a [NodeId],
+    /// The current membership, if it is committed and no change is in progress.
+    pub settled: Option<&'a Membership>,
+}
+
+/// The records to propose as one entry, possibly none, and the reply to send once they commit.
+pub type Plan = Result<(Vec<MetadataRecord>, ControllerReply), ControllerError>;
+
+pub(super) fn find_topic<'a>(
+    image: &'a MetadataImage,
+    name: &str,
+) -> Result<&'a Arc<TopicImage>, ControllerError> {
+    image.topics.named(name).ok_or_else(|| ControllerError::UnknownTopic { name: name.to_owned() })
+}
+
+pub(super) fn at_most(what: &'static str, asked: usize, max: usize) -> Result<(), ControllerError> {
+    if asked > max {
+        return Err(ControllerError::LimitExceeded { what, asked: asked as u64, max: max as u64 });
+    }
+    Ok(())
+}

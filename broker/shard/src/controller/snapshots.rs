@@ -1,0 +1,538 @@
+//! Snapshots of the metadata image, stored in the metadata group's log (docs/decisions/0014): when the leader writes
+//! one, how a replica restores one, and how much of the log can then be trimmed.
+
+use super::Controller;
+use super::apply::{apply, place_partition};
+use crate::group::context::Context;
+use crate::group::tail::{TailBody, TailEntry};
+use crate::group_ranges::GroupRanges;
+use crate::image::schemas::SubjectVersion;
+use crate::image::{MetadataImage, Schemas, TopicImage};
+use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL, SNAPSHOT_PART_BYTES};
+use crate::types::{DiskSpace, Effect, Trim};
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use raftline_proto::entry::EntryBody;
+use raftline_proto::ids::{EntryId, Index, Offset, PartitionIndex, SchemaId};
+use raftline_proto::limits::{METADATA_RECORDS_MAX, TEXT_BYTES_MAX};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord, Schema};
+use raftline_proto::snapshot::SnapshotPart;
+
+/// The positions of the committed snapshots in the log.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Snapshots {
+    /// The first entry of the latest complete snapshot.
+    last: Option<Index>,
+    /// The first entry of the snapshot before the latest. The log is kept from this entry on.
+    kept: Option<Index>,
+    /// The first entry id and the parts so far of an incomplete snapshot.
+    reading: Option<(EntryId, Vec<SnapshotPart>)>,
+    /// The total [`weight`] of the changes since the latest complete snapshot.
+    changes: usize,
+}
+
+impl Snapshots {
+    /// Adds the next part of a snapshot. Returns all parts once the snapshot is complete.
+    fn read(&mut self, id: EntryId, part: &SnapshotPart) -> Option<Vec<SnapshotPart>> {
+        let (first, mut parts) = match self.reading.take() {
+            Some((first, parts)) if part.part > 0 => (first, parts),
+            _ => (id, Vec::new()),
+        };
+        // Parts from different terms never combine: a new leader starts its own snapshot.
+        let follows = first.term == id.term && id.index.since(first.index) == parts.len() as u64;
+        if !follows || part.part as usize != parts.len() {
+            return None;
+        }
+        parts.push(part.clone());
+        if !part.is_last {
+            self.reading = Some((first, parts));
+            return None;
+        }
+        self.kept = self.last.replace(first.index);
+        self.changes = 0;
+        Some(parts)
+    }
+}
+
+/// Applies the next log entry to `image`, and calls `ignored` for each invalid record. An image that lacks earlier
+/// entries waits for a snapshot.
+pub(super) fn apply_entry(
+    image: &mut MetadataImage,
+    snapshots: &mut Snapshots,
+    entry: &TailEntry,
+    mut ignored: impl FnMut(&'static str),
+) {
+    let follows = entry.id.index == image.applied.next();
+    match &entry.body {
+        TailBody::Metadata(records) if follows => {
+            for record in records {
+                snapshots.changes += weight(record);
+                apply(image, record).unwrap_or_else(&mut ignored);
+            }
+        }
+        TailBody::Snapshot(part) => {
+            if let Some(parts) = snapshots.read(entry.id, part) {
+                if follows {
+                    debug_assert_eq!(
+                        restored(image, &parts).as_ref(),
+                        Ok(&*image),
+                        "a snapshot must match the log before it"
+                    );
+                } else {
+                    match restored(image, &parts) {
+                        Ok(whole) => {
+                            *image = MetadataImage { applied: entry.id.index, term: entry.id.term, ..whole }
+                        }
+                        Err(reason) => ignored(reason),
+                    }
+                }
+            }
+        }
+        TailBody::Metadata(_) | TailBody::Plain | TailBody::Data(_) | TailBody::Command(_) => {}
+    }
+    if follows {
+        (image.applied, image.term) = (entry.id.index, entry.id.term);
+    }
+}
+
+impl Controller {
+    /// Writes a snapshot if so many changes have accumulated that replaying them would slow down startup.
+    pub fn snapshot_if_due<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let Some(image) = self.planned() else { return };
+        let is_due = self.snapshots.changes >= context.config().snapshot_after.max(image_weight(image));
+        if is_due && image.feature_level >= SNAPSHOT_LEVEL {
+            self.snapshot(context);
+        }
+    }
+
+    /// Proposes all parts of a snapshot in one turn, so that no change comes between them. Returns the last entry, or
+    /// `None` if a snapshot is not possible now.
+    pub(super) fn snapshot<P>(&mut self, context: &mut Context<'_, '_, P>) -> Option<EntryId> {
+        let admission = context.admission();
+        let is_snapshot = |entry: &TailEntry| matches!(entry.body, TailBody::Snapshot(_));
+        if admission.draining
+            || admission.disk != DiskSpace::Enough
+            || context.tail().pending().any(is_snapshot)
+        {
+            return None;
+        }
+        let mut last = None;
+        for part in parts(self.planned()?) {
+            last = context.propose(EntryBody::Snapshot(part), None).ok();
+            if last.is_none() {
+                // Too many entries are uncommitted, or leadership is being transferred. The parts written so far are
+                // ignored.
+                self.snapshots.changes = 0;
+                break;
+            }
+        }
+        last
+    }
+
+    /// Trims the log below the second most recent snapshot.
+    pub fn trim_log<P>(&self, context: &mut Context<'_, '_, P>) {
+        let start = context.tail().start().previous.index;
+        if let Some(up_to) = self.snapshots.kept.filter(|kept| *kept > start.next())
+            && context.is_open()
+        {
+            let trim = Trim { below: Offset::ZERO, reason: None, up_to, kept_from: None };
+            context.effect(Effect::Trim { group: context.id(), trim });
+        }
+    }
+}
+
+/// Estimates the cost of replaying a record at startup.
+fn weight(record: &MetadataRecord) -> usize {
+    match record {
+        MetadataRecord::TopicCreated { partitions, .. }
+        | MetadataRecord::PartitionsAdded { partitions, .. } => 1 + partitions.len(),
+        MetadataRecord::Cluster { .. }
+        | MetadataRecord::Broker(_)
+        | MetadataRecord::BrokerRemoved { .. }
+        | MetadataRecord::BrokerConfigured { .. }
+        | MetadataRecord::CoordinatorRecovered { .. }
+        | MetadataRecord::CoordinatorVoters { .. }
+        | MetadataRecord::TopicDeleted { .. }
+        | MetadataRecord::TopicConfigured { .. }
+        | MetadataRecord::PartitionPlaced { .. }
+        | MetadataRecord::LeadersPinned { .. }
+        | MetadataRecord::FeatureLevel { .. }
+        | MetadataRecord::Groups { .. }
+        | MetadataRecord::ProducerIds { .. }
+        | MetadataRecord::SubjectVersion { .. }
+        | MetadataRecord::SubjectVersionRemoved { .. }
+        | MetadataRecord::SubjectConfigured { .. }
+        | MetadataRecord::Access(_)
+        | MetadataRecord::SchemaIds { .. } => 1,
+        MetadataRecord::Schema { .. } => 1 + record_bytes(record) / SCHEMA_BYTES_PER_WEIGHT,
+    }
+}
+
+/// Replaying this many bytes of a schema costs about as much as one ordinary change.
+const SCHEMA_BYTES_PER_WEIGHT: usize = 4096;
+
+/// Estimates the cost of restoring a snapshot of `image`, in the same unit as `weight`.
+fn image_weight(image: &MetadataImage) -> usize {
+    let schema_bytes = usize::try_from(image.schemas.bytes()).unwrap_or(usize::MAX);
+    let schemas = 2 * image.schemas.len() + schema_bytes / SCHEMA_BYTES_PER_WEIGHT;
+    image.topics.len() + image.topics.partition_count() + schemas + image.access.count()
+}
+
+/// Serialises the image into snapshot parts, one per entry. Returns no parts until the cluster has an id.
+#[must_use]
+pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
+    let Some((id, name)) = image.cluster.clone() else { return Vec::new() };
+    let cluster = MetadataRecord::Cluster { id, name, feature_level: image.feature_level };
+    let groups =
+        MetadataRecord::Groups { next: image.next_group, deleted: image.deleted_groups.iter().collect() };
+    let ids = MetadataRecord::ProducerIds { next: image.next_producer };
+    let removed = image.removed.iter();
+    let removed = removed
+        .map(|(node, incarnation)| MetadataRecord::BrokerRemoved { node: *node, incarnation: *incarnation });
+    let voters = image
+        .metadata_voters
+        .iter()
+        .map(|now| MetadataRecord::CoordinatorVoters { voters: now.voters.clone(), wanted: now.wanted });
+    let brokers = removed.chain(voters).chain(image.brokers.values().cloned().map(MetadataRecord::Broker));
+    let configured = image
+        .broker_configs
+        .iter()
+        .map(|(node, configs)| MetadataRecord::BrokerConfigured { node: *node, configs: configs.clone() });
+    let recovered =
+        (image.recoveries > 0).then_some(MetadataRecord::CoordinatorRecovered { epoch: image.recoveries });
+    let brokers = brokers.chain(configured).chain(recovered);
+    let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
+    let schemas = schema_records(&image.schemas);
+    let access = image.access.records().map(MetadataRecord::Access);
+    let (mut parts, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut close = |records: &mut Vec<MetadataRecord>, is_last| {
+        let part = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+        parts.push(SnapshotPart { part, is_last, records: core::mem::take(records).into() });
+    };
+    for record in [cluster, groups, ids].into_iter().chain(brokers).chain(topics).chain(schemas).chain(access)
+    {
+        let record_bytes = record_bytes(&record);
+        if bytes + record_bytes > SNAPSHOT_PART_BYTES || records.len() == METADATA_RECORDS_MAX {
+            close(&mut records, false);
+            bytes = 0;
+        }
+        bytes += record_bytes;
+        records.push(record);
+    }
+    close(&mut records, true);
+    parts
+}
+
+/// Returns the records that create a topic, followed by those that restore its reassignments and pins.
+fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '_ {
+    let made = |partition: &PartitionRecord| PartitionRecord {
+        group: partition.group,
+        replicas: partition.first().to_vec(),
+        changes: None,
+    };
+    let created = MetadataRecord::TopicCreated {
+        id: topic.id,
+        name: topic.name.clone(),
+        partitions: topic.partitions.iter().map(made).collect(),
+        configs: topic.configs.clone(),
+    };
+    let changed =
+        (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(_, partition)| partition.changes.is_some());
+    let placed = changed.map(|(index, partition)| MetadataRecord::PartitionPlaced {
+        id: topic.id,
+        index,
+        partition: partition.clone(),
+    });
+    let pinned = (!topic.pinned.is_empty()).then(|| MetadataRecord::LeadersPinned {
+        id: topic.id,
+        partitions: topic.pinned.iter().copied().collect(),
+        is_pinned: true,
+    });
+    core::iter::once(created).chain(placed).chain(pinned)
+}
+
+/// Returns the records that restore the schema registry. Each schema precedes the versions that use it.
+fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '_ {
+    let ids = schemas.contexts().map(|context| MetadataRecord::SchemaIds {
+        context: context.to_string(),
+        next: schemas.next_id(context),
+    });
+    let texts = schemas.contexts().flat_map(|context| {
+        let record = |(id, schema): (SchemaId, &Arc<Schema>)| MetadataRecord::Schema {
+            context: context.to_string(),
+            id,
+            schema: Arc::clone(schema),
+        };
+        schemas.schemas(context).map(record)
+    });
+    let subjects = schemas.subjects("").flat_map(|(subject, image)| {
+        let configs = (!image.configs.is_empty()).then(|| MetadataRecord::SubjectConfigured {
+            subject: subject.to_string(),
+            configs: image.configs.clone(),
+        });
+        let version = |(number, version): (&u32, &SubjectVersion)| MetadataRecord::SubjectVersion {
+            subject: subject.to_string(),
+            version: *number,
+            id: version.id,
+            is_deleted: version.is_deleted,
+        };
+        image.versions.iter().map(version).chain(configs)
+    });
+    ids.chain(texts).chain(subjects)
+}
+
+/// Estimates a record's encoded size. Record types that are both rare and small count as zero.
+fn record_bytes(record: &MetadataRecord) -> usize {
+    if let MetadataRecord::Schema { context, schema, .. } = record {
+        let references = schema.references.iter().map(|one| 8 + one.name.len() + one.subject.len());
+        return 64 + context.len() + schema.text.len() + schema.details.len() + references.sum::<usize>();
+    }
+    if let MetadataRecord::SubjectVersion { subject: name, .. }
+    | MetadataRecord::SchemaIds { context: name, .. } = record
+    {
+        return 16 + name.len();
+    }
+    if let MetadataRecord::SubjectConfigured { subject, configs } = record {
+        let configs = configs.iter().map(|(name, value)| 4 + name.len() + value.len());
+        return 16 + subject.len() + configs.sum::<usize>();
+    }
+    if let MetadataRecord::Access(_) = record {
+        // An access record has at most two long names and some short fields.
+        return 3 * TEXT_BYTES_MAX;
+    }
+    if let MetadataRecord::LeadersPinned { partitions, .. } = record {
+        return 32 + 4 * partitions.len();
+    }
+    let MetadataRecord::TopicCreated { name, partitions, configs, .. } = record else { return 0 };
+    let replicas: usize = partitions.iter().map(|partition| 9 + 4 * partition.replicas.len()).sum();
+    let configs: usize = configs.iter().map(|(name, value)| 4 + name.len() + value.len()).sum();
+    32 + name.len() + replicas + configs
+}
+
+/// Builds the image that a snapshot describes, as a successor of `before`. Unchanged topics are shared with `before`.
+///
+/// # Errors
+/// Fails if the snapshot is from a newer version or is malformed.
+pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<MetadataImage, &'static str> {
+    let mut image = MetadataImage { topics: before.topics.clone(), ..MetadataImage::default() };
+    (image.applied, image.term) = (before.applied, before.term);
+    let mut topics = Vec::new();
+    for record in parts.iter().flat_map(|part| part.records.iter()) {
+        match record {
+            MetadataRecord::Cluster { id, name, feature_level } => {
+                if *feature_level > FEATURE_LEVEL_MAX {
+                    return Err(
+                        "the cluster's feature level is newer than this version: run a newer Raftline",
+                    );
+                }
+                image.cluster = Some((*id, name.clone()));
+                image.feature_level = *feature_level;
+            }
+            MetadataRecord::Broker(broker) => {
+                Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
+            }
+            // These precede the topics, so applying them changes no partition.
+            MetadataRecord::BrokerRemoved { .. }
+            | MetadataRecord::BrokerConfigured { .. }
+            | MetadataRecord::CoordinatorRecovered { .. }
+            | MetadataRecord::CoordinatorVoters { .. } => {
+                apply(&mut image, record)?;
+            }
+            MetadataRecord::TopicCreated { id, name, partitions, configs } => {
+                topics.push(Arc::new(TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone())))
+            }
+            MetadataRecord::PartitionPlaced { id, index, partition } => {
+                // This record directly follows its topic's record.
+                let topic = topics.last_mut().filter(|topic| topic.id == *id);
+                place_partition(
+                    Arc::make_mut(topic.ok_or("a snapshot reassigns a partition of an unknown topic")?),
+                    *index,
+                    partition,
+                )?;
+            }
+            MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
+                let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
+                Arc::make_mut(topic.ok_or("a snapshot pins a partition of an unknown topic")?)
+                    .pinned
+                    .extend(partitions);
+            }
+            MetadataRecord::Groups { next, deleted } => {
+                image.next_group = *next;
+                image.deleted_groups = GroupRanges::from_ranges(deleted.iter().copied());
+            }
+            MetadataRecord::ProducerIds { next } => image.next_producer = *next,
+            // A snapshot stores these in the same form as ordinary changes.
+            MetadataRecord::Schema { .. }
+            | MetadataRecord::SubjectVersion { .. }
+            | MetadataRecord::Access(_)
+            | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,
+            MetadataRecord::SchemaIds { context, next } => image.schemas.set_next_id(context, *next)?,
+            MetadataRecord::SubjectVersionRemoved { .. }
+            | MetadataRecord::TopicDeleted { .. }
+            | MetadataRecord::TopicConfigured { .. }
+            | MetadataRecord::PartitionsAdded { .. }
+            | MetadataRecord::FeatureLevel { .. } => {
+                return Err("a snapshot contains a record that is only valid as a change");
+            }
+        }
+    }
+    image.topics.replace(topics);
+    Ok(image)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::collections::BTreeMap;
+    use alloc::string::String;
+    use alloc::{format, vec};
+    use raftline_proto::ids::{
+        ClusterId, GroupId, Incarnation, NodeId, PartitionIndex, ProducerId, Term, TopicId,
+    };
+    use raftline_proto::metadata::{BrokerRecord, PartitionRecord, ReplicaChanges};
+
+    fn topic(nth: u64, partitions: u64) -> MetadataRecord {
+        let first = 1 + nth * 10;
+        let partition = |group| PartitionRecord {
+            group: GroupId(group),
+            replicas: vec![NodeId(1), NodeId(2)],
+            changes: None,
+        };
+        MetadataRecord::TopicCreated {
+            id: TopicId(nth.into()),
+            name: format!("topic-{nth}"),
+            partitions: (first..first + partitions).map(partition).collect(),
+            configs: BTreeMap::from([("retention.ms".into(), format!("{nth}"))]),
+        }
+    }
+
+    /// Returns a metadata history that uses many record types.
+    fn history(topics: u64) -> Vec<MetadataRecord> {
+        let broker = |node| {
+            let (node, incarnation) = (NodeId(node), Incarnation(7));
+            MetadataRecord::Broker(BrokerRecord {
+                node,
+                incarnation,
+                grpc_address: String::from("h:1"),
+                rack: None,
+                kafka: BTreeMap::new(),
+            })
+        };
+        let id = |nth: u64| TopicId(nth.into());
+        let added = vec![PartitionRecord {
+            group: GroupId(topics * 10 + 5),
+            replicas: vec![NodeId(2)],
+            changes: None,
+        }];
+        let changes = ReplicaChanges {
+            lost: vec![NodeId(3)],
+            returning: vec![NodeId(3), NodeId(1)],
+            first: vec![NodeId(1), NodeId(2)],
+            before: vec![NodeId(1), NodeId(2)],
+            leaving: vec![NodeId(1)],
+            former: vec![NodeId(3)],
+            settled: Term(4),
+            wish: 5,
+            recovery: None,
+            witnesses: Vec::new(),
+        };
+        let moving = PartitionRecord {
+            group: GroupId(21),
+            replicas: vec![NodeId(2), NodeId(1)],
+            changes: Some(changes.into()),
+        };
+        let mut records = vec![
+            MetadataRecord::Cluster { id: ClusterId(9), name: "c".into(), feature_level: 2 },
+            broker(1),
+            broker(2),
+        ];
+        records.extend((0..topics).map(|nth| topic(nth, 1 + nth % 3)));
+        records.extend([
+            MetadataRecord::TopicDeleted { id: id(1) },
+            MetadataRecord::TopicDeleted { id: id(3) },
+            MetadataRecord::TopicConfigured { id: id(2), configs: BTreeMap::new() },
+            MetadataRecord::PartitionsAdded { id: id(2), partitions: added },
+            MetadataRecord::PartitionPlaced { id: id(2), index: PartitionIndex(0), partition: moving },
+            MetadataRecord::ProducerIds { next: ProducerId(5000) },
+            MetadataRecord::BrokerConfigured { node: NodeId(1), configs: [("a".into(), "b".into())].into() },
+            broker(3),
+            MetadataRecord::BrokerRemoved { node: NodeId(3), incarnation: Incarnation(7) },
+            MetadataRecord::CoordinatorVoters { voters: vec![NodeId(1)], wanted: 1 },
+            MetadataRecord::FeatureLevel { level: 3 },
+        ]);
+        records
+    }
+
+    fn entry(term: u64, index: u64, body: TailBody) -> TailEntry {
+        TailEntry { id: EntryId::new(Term(term), Index(index)), base_offset: Offset::ZERO, body }
+    }
+
+    /// Applies `entries`, and panics if a record is ignored.
+    fn folded(image: &mut MetadataImage, snapshots: &mut Snapshots, entries: &[TailEntry]) {
+        for entry in entries {
+            apply_entry(image, snapshots, entry, |reason| panic!("{reason}"));
+        }
+    }
+
+    #[test]
+    fn restoring_a_snapshot_gives_the_same_image_as_replaying_the_log() {
+        for topics in [4, 40_000] {
+            let (mut image, mut snapshots) = (MetadataImage::default(), Snapshots::default());
+            folded(&mut image, &mut snapshots, &[entry(1, 1, TailBody::Metadata(history(topics)))]);
+            let parts = parts(&image);
+            assert_eq!(parts.len() > 1, topics > 4, "{}", parts.len());
+            for part in &parts {
+                assert_eq!(SnapshotPart::decode(&part.encode().expect("fits")).as_ref(), Ok(part));
+            }
+            let mut entries: Vec<TailEntry> =
+                (2..).zip(&parts).map(|(at, part)| entry(1, at, TailBody::Snapshot(part.clone()))).collect();
+            let next = 2 + parts.len() as u64;
+            entries.push(entry(1, next, TailBody::Metadata(vec![topic(topics + 1, 2)])));
+            folded(&mut image, &mut snapshots, &entries);
+            let (mut late, mut its) = (MetadataImage::default(), Snapshots::default());
+            folded(&mut late, &mut its, &entries);
+            assert_eq!((late.applied, late.topics.len() as u64), (Index(next), topics - 1));
+            assert!(late.deleted_groups.contains(GroupId(11)) && late == image);
+            assert_eq!((its.last, its.kept, its.reading.is_none()), (Some(Index(2)), None, true));
+        }
+    }
+
+    #[test]
+    fn an_incomplete_snapshot_is_ignored() {
+        let mut image = MetadataImage::default();
+        folded(&mut image, &mut Snapshots::default(), &[entry(1, 1, TailBody::Metadata(history(5)))]);
+        let record = |record: &MetadataRecord| [record.clone()].into();
+        let whole = &parts(&image)[0].records;
+        let count = whole.len();
+        let pieces: Vec<SnapshotPart> = (0..)
+            .zip(whole.iter())
+            .map(|(part, one)| SnapshotPart {
+                part,
+                is_last: part as usize + 1 == count,
+                records: record(one),
+            })
+            .collect();
+        let read = |entries: &[(u64, u64, usize)]| {
+            let (mut late, mut snapshots) = (MetadataImage::default(), Snapshots::default());
+            for &(term, index, nth) in entries {
+                let part = TailBody::Snapshot(pieces[nth].clone());
+                folded(&mut late, &mut snapshots, &[entry(term, index, part)]);
+            }
+            (late.applied > Index::ZERO).then_some(late)
+        };
+        let all: Vec<(u64, u64, usize)> = (0..count).map(|nth| (1, 50 + nth as u64, nth)).collect();
+        let late = read(&all).expect("whole");
+        assert_eq!((late.topics, late.next_group), (image.topics, image.next_group));
+        assert!(read(&all[1..]).is_none(), "without its beginning");
+        assert!(read(&all[..count - 1]).is_none(), "without its end");
+        let lacks_one: Vec<_> = all.iter().copied().filter(|(_, _, nth)| *nth != 2).collect();
+        assert!(read(&lacks_one).is_none());
+        let two_leaders: Vec<_> =
+            all.iter().map(|&(_, index, nth)| (1 + u64::from(nth > 2), index, nth)).collect();
+        assert!(read(&two_leaders).is_none());
+        let mut again = all[..3].to_vec();
+        again.extend(all.iter().map(|&(_, index, nth)| (2, index + 3, nth)));
+        assert!(read(&again).is_some(), "the second snapshot is complete");
+    }
+}

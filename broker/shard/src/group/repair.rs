@@ -1,0 +1,163 @@
+//! Repairs a corrupt replica (docs/decisions/0024). The replica is closed meanwhile, so it does not vote, lead or serve
+//! clients.
+//!
+//! It requests the damaged range from the other replicas in turn, which needs no majority. If none can help, a
+//! partition's replica asks to be rebuilt (`Group::take_corruption_report`). A rebuild needs a majority, so the replica also keeps
+//! requesting the range, with backoff.
+//!
+//! A metadata replica discards its log instead, which is small, once a leader has shown that the group has a majority
+//! without it.
+
+use super::{Group, Stage, Turn};
+use crate::limits::RECOVERY_LEVEL;
+use crate::types::{Effect, RepairOrder, RepairOutcome, SideMessage};
+use alloc::vec::Vec;
+use raftline_proto::ids::{EntryRange, GroupId, NodeId};
+use raftline_proto::time::Monotonic;
+
+/// The progress of a corrupt replica's repair.
+#[derive(Debug)]
+pub(super) struct RepairProgress {
+    /// The damaged range that is requested from the other replicas.
+    range: Option<EntryRange>,
+    /// The ticket for this repair's ReadIndex requests.
+    ticket: u64,
+    /// The number of times that the range has been requested.
+    asked: u32,
+    /// True if a leader answered the ReadIndex while the executor was busy.
+    has_majority: bool,
+    /// When to send the next request. `None` while the executor is busy, or if there is nothing to request.
+    pub(super) due: Option<Monotonic>,
+}
+
+impl RepairProgress {
+    pub(super) fn begin<P>(group: GroupId, turn: &mut Turn<'_, P>) -> Self {
+        turn.effects.push(Effect::Repair { group, order: RepairOrder::Locate });
+        // The tickets of reads count up from the boot id, so count down to avoid them.
+        let ticket = turn.config.boot.0.wrapping_sub(turn.now.monotonic.0);
+        Self { range: None, ticket, asked: 0, has_majority: false, due: None }
+    }
+
+    /// Returns whether the range requests have failed often enough to call for a rebuild.
+    pub(super) const fn is_exhausted(&self) -> bool {
+        self.asked > RANGE_REQUESTS_MAX
+    }
+}
+
+impl Group {
+    fn repair_progress(&mut self) -> Option<&mut RepairProgress> {
+        self.stage.closed_mut()?.repair.as_deref_mut()
+    }
+
+    /// Handles the result of a repair step that left the log incomplete.
+    pub fn on_repair_outcome(&mut self, outcome: RepairOutcome, now: Monotonic, wait: core::time::Duration) {
+        let may_discard = self.id == GroupId::COORDINATOR;
+        let Some(healing) = self.repair_progress() else { return };
+        match outcome {
+            RepairOutcome::Lacks(range) if healing.range != Some(range) => {
+                *healing = RepairProgress {
+                    range: Some(range),
+                    asked: 0,
+                    has_majority: false,
+                    due: Some(now),
+                    ..*healing
+                };
+            }
+            RepairOutcome::Lacks(_) => {
+                healing.due =
+                    Some(now + wait * healing.asked.saturating_sub(RANGE_REQUESTS_MAX).min(WAITS_MAX))
+            }
+            RepairOutcome::Failed => {
+                (healing.asked, healing.due) =
+                    (RANGE_REQUESTS_MAX + 1, (may_discard || healing.range.is_some()).then_some(now + wait))
+            }
+            RepairOutcome::Done => {}
+        }
+    }
+
+    /// Handles another replica's response to a range request.
+    pub fn on_range<P>(&mut self, range: EntryRange, entries: Option<P>, turn: &mut Turn<'_, P>) {
+        if self.awaits(|healing| healing.range == Some(range)) {
+            match entries {
+                Some(entries) => {
+                    turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Patch(entries) })
+                }
+                None => self.on_repair_outcome(
+                    RepairOutcome::Lacks(range),
+                    turn.now.monotonic,
+                    turn.config.timings.election_max,
+                ),
+            }
+        }
+    }
+
+    /// Handles a ReadIndex response. If this closed metadata replica sent the request, the others form a majority, and
+    /// its log can be discarded.
+    pub fn on_majority_confirmed<P>(&mut self, ticket: u64, turn: &mut Turn<'_, P>) {
+        let group = self.id;
+        let Some(healing) =
+            self.repair_progress().filter(|it| group == GroupId::COORDINATOR && it.ticket == ticket)
+        else {
+            return;
+        };
+        healing.has_majority = healing.due.take().is_none();
+        if !healing.has_majority {
+            turn.effects.push(Effect::Repair { group, order: RepairOrder::Discard });
+        }
+    }
+
+    /// Returns whether the repair was waiting for this response, and ends the wait if so.
+    fn awaits(&mut self, has_asked: impl Fn(&RepairProgress) -> bool) -> bool {
+        self.repair_progress().is_some_and(|healing| has_asked(healing) && healing.due.take().is_some())
+    }
+
+    /// Sends the repair requests that are due, or announces that the replica has reopened.
+    pub fn tick_repair<P>(&mut self, turn: &mut Turn<'_, P>) {
+        let (now, wait) = (turn.now.monotonic, turn.config.timings.election_max);
+        if let Stage::Open(raft) = &self.stage
+            && self.reopened.take_if(|due| *due <= now).is_some()
+            && raft.leader().is_none()
+        {
+            self.reopened = Some(now + wait);
+            send(self.id, &self.others_up(turn), SideMessage::Reopened, turn);
+        }
+        if self.repair_progress().and_then(|healing| healing.due).is_none_or(|due| now < due) {
+            return;
+        }
+        let (group, others) = (self.id, self.others_up(turn));
+        let Some(healing) = self.repair_progress() else { return };
+        if healing.has_majority {
+            let ticket = healing.ticket;
+            return self.on_majority_confirmed(ticket, turn);
+        }
+        if group == GroupId::COORDINATOR && healing.is_exhausted() {
+            send(group, &others, SideMessage::ReadIndex { ticket: healing.ticket }, turn);
+        }
+        if let Some(range) = healing.range.filter(|_| !others.is_empty()) {
+            send(
+                group,
+                &[others[healing.asked as usize % others.len()]],
+                SideMessage::FetchRange(range),
+                turn,
+            );
+            healing.asked += 1;
+        }
+        healing.due = Some(now + wait * healing.asked.saturating_sub(RANGE_REQUESTS_MAX).clamp(1, WAITS_MAX));
+    }
+
+    /// Returns the other live brokers that have a replica of this group.
+    fn others_up<P>(&self, turn: &Turn<'_, P>) -> Vec<NodeId> {
+        let has_replica = |node: &NodeId| self.id == GroupId::COORDINATOR || self.replicas.contains(node);
+        turn.peers.alive().iter().copied().filter(|node| *node != self.node && has_replica(node)).collect()
+    }
+}
+
+fn send<P>(group: GroupId, nodes: &[NodeId], message: SideMessage, turn: &mut Turn<'_, P>) {
+    let understand = nodes.iter().filter(|node| turn.peers.supports_level(**node, RECOVERY_LEVEL));
+    turn.effects.extend(understand.map(|to| Effect::SendSide { group, to: *to, message }));
+}
+
+/// The number of range requests before a rebuild: two to each of two other replicas.
+const RANGE_REQUESTS_MAX: u32 = 4;
+/// The longest pause between two requests, in election timeouts.
+const WAITS_MAX: u32 = 10;

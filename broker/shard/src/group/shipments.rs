@@ -1,0 +1,266 @@
+//! Ships sealed segments as files to a follower that holds none of the leader's log (Raft §7; docs/decisions/0028).
+//!
+//! 1. The leader pauses normal replication to the follower, and sends chunks of several segments at once. Each response
+//!    says where to continue.
+//! 2. When all chunks are stored, the follower replaces its log with the segments, and reopens as after a restart.
+//! 3. Normal replication sends the remaining entries, or all entries if the shipment fails.
+//!
+//! Raft is unaware of shipping: committed entries replace a log that ends before them, and count once the follower
+//! acknowledges them.
+
+use super::{Group, Replayed, Stage, Turn};
+use crate::limits::{RECOVERY_LEVEL, SHIPPED_AT_ONCE, SHIPPING_FAILURES_MAX};
+use crate::pacer::MESSAGE_BYTES_MAX;
+use crate::types::{DiskSpace, Effect, RepairOrder, SegmentChunk, ShipOrder, SideMessage};
+use alloc::vec::Vec;
+use core::time::Duration;
+use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment, Term};
+use raftline_proto::time::Monotonic;
+
+/// The state of shipping segments to one follower. It is dropped when the follower holds an entry or goes down, or the
+/// term changes.
+#[derive(Debug)]
+pub(super) struct Shipment {
+    to: NodeId,
+    term: Term,
+    previous: Index,
+    phase: ShipmentPhase,
+    /// The segments from the latest listing, in log order.
+    segments: Vec<SegmentProgress>,
+    /// The number of rejected chunks and changed segments.
+    failures: u32,
+    /// The number of consecutive timeouts.
+    timeouts: u32,
+    /// When to resend the unanswered messages.
+    resend_at: Option<Monotonic>,
+    /// When to ask the pacer again.
+    paced_until: Option<Monotonic>,
+}
+
+#[derive(Debug)]
+enum ShipmentPhase {
+    Unlisted,
+    Listing,
+    Sending(EntryRange),
+    /// Shipping was abandoned in favour of normal replication.
+    GivenUp,
+}
+
+#[derive(Debug)]
+struct SegmentProgress {
+    segment: SealedSegment,
+    stored: u64,
+    is_in_flight: bool,
+}
+
+impl Shipment {
+    pub(super) fn deadline(&self) -> Option<Monotonic> {
+        self.resend_at.into_iter().chain(self.paced_until).min()
+    }
+
+    /// Sends the messages that are due, and returns the number of chunk bytes sent.
+    fn advance<P>(
+        &mut self,
+        (group, committed): (GroupId, Index),
+        paced: &[NodeId],
+        turn: &mut Turn<'_, P>,
+    ) -> u64 {
+        let (now, peer) = (turn.now.monotonic, self.to);
+        let is_overdue = self.resend_at.take_if(|at| *at <= now).is_some();
+        self.timeouts += u32::from(is_overdue);
+        self.paced_until = None;
+        if self.failures.max(self.timeouts) > SHIPPING_FAILURES_MAX {
+            (self.phase, self.resend_at) = (ShipmentPhase::GivenUp, None);
+        }
+        let mut give = |order| turn.effects.push(Effect::Ship { group, peer, order });
+        if matches!(self.phase, ShipmentPhase::Unlisted) {
+            self.phase = ShipmentPhase::Listing;
+            give(ShipOrder::List { committed });
+        }
+        let (ShipmentPhase::Sending(range), all) = (&self.phase, &mut self.segments) else { return 0 };
+        let resend_at = now + turn.config.timings.election_max * (self.timeouts + 1);
+        if self.resend_at.is_none() && all.iter().all(|it| it.stored == it.segment.bytes) {
+            give(ShipOrder::Conclude {
+                term: self.term,
+                range: *range,
+                segments: all.iter().map(|it| it.segment).collect(),
+            });
+            self.resend_at = Some(resend_at);
+        }
+        let mut sent = 0;
+        for progress in all.iter_mut().filter(|it| it.stored < it.segment.bytes).take(SHIPPED_AT_ONCE) {
+            progress.is_in_flight &= !is_overdue;
+            if !progress.is_in_flight {
+                let bytes_max = turn
+                    .config
+                    .in_flight_bytes_max
+                    .clamp(CHUNK_BYTES_MIN, MESSAGE_BYTES_MAX)
+                    .min(progress.segment.bytes - progress.stored);
+                if paced.contains(&peer) {
+                    if turn.pacer.grant(now).is_none() {
+                        self.paced_until = Some(now + PACED_WAIT);
+                        continue;
+                    }
+                    turn.pacer.spend(bytes_max);
+                }
+                give(ShipOrder::Send {
+                    chunk: SegmentChunk {
+                        previous: self.previous,
+                        segment: progress.segment,
+                        at: progress.stored,
+                    },
+                    bytes_max,
+                });
+                progress.is_in_flight = true;
+                sent += bytes_max;
+            }
+            self.resend_at.get_or_insert(resend_at);
+        }
+        sent
+    }
+}
+
+/// The leader's side.
+impl Group {
+    /// Returns whether the follower gets segments instead of the entries from `from` on. Starts a shipment if it
+    /// qualifies.
+    pub fn ships<P>(&mut self, to: NodeId, from: Index, turn: &Turn<'_, P>) -> bool {
+        let Stage::Open(raft) = &self.stage else { return false };
+        let (term, previous) = (raft.term(), raft.start().previous.index);
+        if from != previous.next()
+            || raft.commit() <= from
+            || self.is_witness(to)
+            || !turn.peers.supports_level(to, RECOVERY_LEVEL)
+        {
+            return false;
+        }
+        if let Some(shipment) = self.shipment(to) {
+            return !matches!(shipment.phase, ShipmentPhase::GivenUp);
+        }
+        self.shipments.push(Shipment {
+            to,
+            term,
+            previous,
+            phase: ShipmentPhase::Unlisted,
+            failures: 0,
+            timeouts: 0,
+            resend_at: None,
+            paced_until: None,
+            segments: Vec::new(),
+        });
+        true
+    }
+
+    /// Returns the followers that have a shipment.
+    pub fn shipment_targets(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.shipments.iter().map(|shipment| shipment.to)
+    }
+
+    /// Advances all shipments, limiting those to `paced` followers by the pacer. Returns the bytes sent to each
+    /// follower.
+    pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
+        let Stage::Open(raft) = &self.stage else { return Vec::new() };
+        let previous = raft.start().previous.index;
+        self.shipments.retain_mut(|shipment| {
+            if core::mem::replace(&mut shipment.previous, previous) != previous
+                && !matches!(shipment.phase, ShipmentPhase::GivenUp)
+            {
+                // Retention deleted the first segments, so list again. Progress on the remaining ones is kept.
+                shipment.phase = ShipmentPhase::Unlisted;
+            }
+            shipment.term == raft.term()
+                && raft
+                    .peers()
+                    .any(|peer| peer.node == shipment.to && peer.alive && peer.received <= previous)
+        });
+        self.shipments.shrink_to_fit();
+        let sent = self
+            .shipments
+            .iter_mut()
+            .map(|shipment| (shipment.to, shipment.advance((self.id, raft.commit()), paced, turn)));
+        sent.filter(|(_, bytes)| *bytes > 0).collect()
+    }
+
+    /// Handles the executor's list of segments, or its report that they have changed.
+    pub fn on_sealed(&mut self, to: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)>) {
+        let Some(shipment) = self.shipment(to) else { return };
+        shipment.resend_at = None;
+        shipment.phase = match (&shipment.phase, found) {
+            (ShipmentPhase::Listing, Some((range, segments))) => {
+                let before = core::mem::take(&mut shipment.segments);
+                let progress = |segment: SealedSegment| {
+                    let known = before
+                        .get(before.partition_point(|it| it.segment.first < segment.first))
+                        .filter(|it| it.segment == segment);
+                    SegmentProgress { segment, stored: known.map_or(0, |it| it.stored), is_in_flight: false }
+                };
+                shipment.segments = segments.into_iter().map(progress).collect();
+                ShipmentPhase::Sending(range)
+            }
+            (ShipmentPhase::Listing | ShipmentPhase::GivenUp, _) => ShipmentPhase::GivenUp,
+            (ShipmentPhase::Unlisted, _) => ShipmentPhase::Unlisted,
+            (ShipmentPhase::Sending(..), _) => {
+                shipment.failures += 1;
+                ShipmentPhase::Unlisted
+            }
+        };
+    }
+
+    /// Handles a follower's response to a chunk.
+    pub fn on_stored(&mut self, from: NodeId, chunk: SegmentChunk, bytes: u64) {
+        let Some(shipment) = self.shipment(from).filter(|shipment| shipment.previous == chunk.previous)
+        else {
+            return;
+        };
+
+        let Some(progress) =
+            shipment.segments.iter_mut().find(|it| (it.segment, it.stored) == (chunk.segment, chunk.at))
+        else {
+            return;
+        };
+        (progress.stored, progress.is_in_flight) = (bytes.min(chunk.segment.bytes), false);
+        shipment.failures += u32::from(bytes <= chunk.at);
+        (shipment.timeouts, shipment.resend_at) = (0, None);
+    }
+
+    /// Returns how many bytes of its shipment a follower has stored.
+    pub(super) fn bytes_shipped(&self, to: NodeId) -> u64 {
+        let under_way =
+            self.shipments.iter().filter(|it| it.to == to && !matches!(it.phase, ShipmentPhase::GivenUp));
+        under_way.flat_map(|it| &it.segments).map(|progress| progress.stored).sum()
+    }
+
+    fn shipment(&mut self, to: NodeId) -> Option<&mut Shipment> {
+        self.shipments.iter_mut().find(|shipment| shipment.to == to)
+    }
+}
+
+/// The follower's side.
+impl Group {
+    /// Stores a received chunk, or rejects it if the log is not empty or disk space is low.
+    pub fn on_chunk<P>(&self, from: NodeId, chunk: SegmentChunk, bytes: Option<P>, turn: &mut Turn<'_, P>) {
+        let (group, Stage::Open(raft)) = (self.id, &self.stage) else { return };
+        let is_wanted = raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
+        turn.effects.push(match bytes.filter(|_| is_wanted) {
+            Some(bytes) => Effect::Ship { group, peer: from, order: ShipOrder::Store { chunk, bytes } },
+            None => Effect::SendSide { group, to: from, message: SideMessage::Stored { chunk, bytes: 0 } },
+        });
+    }
+
+    /// Returns whether shipped segments may replace the log. A late or duplicate order must not remove entries
+    /// acknowledged since.
+    pub fn may_install(&self, from: NodeId, term: Term, range: EntryRange) -> bool {
+        let Stage::Open(raft) = &self.stage else { return false };
+        (raft.leader(), raft.term()) == (Some(from), term) && raft.last().index <= range.previous.index
+    }
+
+    /// Replaces the log with the shipped segments. The replica is inactive until it reopens.
+    pub fn install<P>(&mut self, range: EntryRange, manifest: P, turn: &mut Turn<'_, P>) {
+        self.refuse_reads(turn);
+        self.stage = Stage::Opening(Replayed::default());
+        turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Install { range, manifest } });
+    }
+}
+
+const CHUNK_BYTES_MIN: u64 = 1 << 10;
+const PACED_WAIT: Duration = Duration::from_millis(10);

@@ -1,0 +1,432 @@
+//! Heartbeats and failure detection between brokers (docs/decisions/0003). Each broker sends each peer one small
+//! message per interval, however many groups they share.
+//!
+//! Heartbeats run outside the shards. A shard whose thread or disk hangs must neither silence the other shards nor be
+//! hidden by their heartbeats. Each heartbeat lists the sender's stuck shards, and the receiver lets only those shards'
+//! groups elect new leaders.
+
+use crate::clock_skew::{self, ClockDoubt, PeerTime, WallClock};
+use crate::config::Timings;
+use crate::limits::FEATURE_LEVEL_MAX;
+use crate::types::{Condition, LivenessChange};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+use raftline_proto::ids::{BootId, NodeId};
+use raftline_proto::time::{Monotonic, Now, Timestamp};
+
+/// The content of one heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HeartbeatPayload {
+    /// The sender's wall clock time, corrected by the estimated error while that clock is distrusted.
+    pub wall: Timestamp,
+    /// The number of records written to the sender's disk since it was formatted. A peer that returns with a lower
+    /// number has an older disk.
+    pub recorded: u64,
+    /// True if the sender has not heard the receiver for the heartbeat timeout. It then does not follow the receiver,
+    /// and votes for others.
+    pub deaf: bool,
+    /// The sender's current health.
+    pub condition: Condition,
+    /// The time of sending, on the sender's monotonic clock.
+    pub sent: Monotonic,
+    /// The last heartbeat that the sender got from the receiver, which lets the receiver measure the round-trip time.
+    pub echo: Option<Echo>,
+}
+
+/// A heartbeat's timestamp, returned to its sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Echo {
+    /// The original [`HeartbeatPayload::sent`] value.
+    pub sent: Monotonic,
+    /// The time between receiving the heartbeat and sending the echo.
+    pub held: Duration,
+}
+
+/// The local measurements that go into a heartbeat.
+#[derive(Clone, Copy, Debug)]
+pub struct Vitals<'a> {
+    /// The activity of each shard.
+    pub shards: &'a [ShardVitals],
+    /// When the disk last completed any fsync.
+    pub synced: Option<Monotonic>,
+    /// When the pending probe fsync started. A probe only checks that the disk responds.
+    pub probe: Option<Monotonic>,
+    /// Whether the disk is too full to accept records.
+    pub full: bool,
+    /// See [`Condition::metadata_closed`].
+    pub metadata_closed: bool,
+    /// See [`HeartbeatPayload::recorded`].
+    pub recorded: u64,
+}
+
+/// A shard's activity at the time of a heartbeat.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShardVitals {
+    /// The number of turns that the shard has started.
+    pub turns: u64,
+    /// When the current turn started, if one is running.
+    pub turn: Option<Monotonic>,
+    /// When the shard's pending fsync started, if there is one.
+    pub sync: Option<Monotonic>,
+    /// Whether events are waiting for the shard's next turn.
+    pub has_work: bool,
+}
+
+/// An action that the heartbeat monitor asks its driver to perform.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HeartbeatAction {
+    /// Send a heartbeat to a peer.
+    Send { to: NodeId, sign: HeartbeatPayload },
+    /// Report a liveness change to all local shards.
+    Notify { peer: NodeId, change: LivenessChange },
+    /// Record the round-trip time to a peer, including scheduling delays on both sides.
+    RoundTrip { peer: NodeId, took: Duration },
+}
+
+/// Tracks the liveness of this broker's peers, and schedules its own heartbeats.
+#[derive(Debug)]
+pub struct HeartbeatMonitor {
+    own: NodeId,
+    shards: u32,
+    replicas_max: u32,
+    timings: Timings,
+    peers: BTreeMap<NodeId, Peer>,
+    /// This broker's health, as last reported.
+    condition: Condition,
+    wall: WallClock,
+    next_beat: Monotonic,
+    /// The time since which ticks have been punctual. Before it, the whole process may have been starved of CPU.
+    awake_since: Monotonic,
+    /// When each disconnected peer will be considered down. Invariant: one item for each peer in a grace period.
+    graces: BTreeSet<(Monotonic, NodeId)>,
+    /// When the monitor started listening.
+    began: Monotonic,
+    /// For each shard with waiting work: its turn count, and the time since which that count has not changed.
+    waiting: Vec<Option<(u64, Monotonic)>>,
+    /// A counter from 0 to [`SLOW_BEATS`]. It rises with each tick that finds an overdue fsync, and falls with every
+    /// other tick.
+    slowness: u32,
+    stopping: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Peer {
+    /// The boot id in the peer's last heartbeat.
+    boot: Option<BootId>,
+    /// When the peer was last heard from, or `None` while it is silent.
+    heard: Option<Monotonic>,
+    /// Whether the peer last reported that it does not hear this broker.
+    deaf: bool,
+    /// True if this broker and the peer hear each other.
+    is_up: bool,
+    grace: Option<Monotonic>,
+    condition: Condition,
+    /// The offset of the peer's reported time from the local monotonic clock, in milliseconds. A jump of the local wall
+    /// clock does not affect it.
+    wall: Option<i64>,
+    /// When the peer's last heartbeat was sent, by its clock, and when it arrived. Cleared once it is echoed.
+    sign: Option<(Monotonic, Monotonic)>,
+}
+
+impl HeartbeatMonitor {
+    /// Creates a monitor that has not heard from any peer yet. The wall clock in `now` is assumed to be correct.
+    pub fn new(
+        own: NodeId,
+        shards: u32,
+        timings: Timings,
+        peers: impl IntoIterator<Item = NodeId>,
+        now: Now,
+    ) -> Self {
+        let mut pulse = Self {
+            own,
+            shards,
+            replicas_max: 0,
+            timings,
+            peers: BTreeMap::new(),
+            condition: Condition { shards, ..Condition::default() },
+            wall: WallClock::right(now),
+            next_beat: now.monotonic,
+            awake_since: now.monotonic,
+            graces: BTreeSet::new(),
+            began: now.monotonic,
+            waiting: Vec::new(),
+            slowness: 0,
+            stopping: false,
+        };
+        pulse.add_peers(peers);
+        pulse
+    }
+
+    /// Announces that the process is about to stop, in a heartbeat that is due immediately.
+    pub fn announce_stop(&mut self, now: Monotonic) {
+        (self.stopping, self.next_beat) = (true, self.next_beat.min(now));
+    }
+
+    /// Returns this broker's health, as last reported.
+    #[must_use]
+    pub const fn condition(&self) -> &Condition {
+        &self.condition
+    }
+
+    /// Sets the replica limit that this broker reports.
+    #[must_use]
+    pub fn with_replicas_max(self, replicas_max: u32) -> Self {
+        Self { replicas_max, ..self }
+    }
+
+    /// Starts with a distrusted wall clock, because it was found wrong or was changed before this process started.
+    #[must_use]
+    pub fn with_clock_doubt(mut self, found: ClockDoubt) -> Self {
+        self.wall.doubt(found);
+        self
+    }
+
+    /// Returns the wall clock's suspected error, or `None` if the clock is trusted.
+    #[must_use]
+    pub fn clock_doubt(&self) -> Option<ClockDoubt> {
+        self.wall.doubted()
+    }
+
+    /// Trusts the wall clock again, after an operator has corrected it.
+    pub fn trust_clock(&mut self, now: Now) {
+        self.wall.trust(now);
+    }
+
+    /// Adds peers to monitor. Known peers keep their state.
+    pub fn add_peers(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        for node in nodes.into_iter().filter(|node| *node != self.own) {
+            self.peers.entry(node).or_default();
+        }
+    }
+
+    /// Handles a heartbeat that arrived at `now`.
+    pub fn heard(
+        &mut self,
+        from: NodeId,
+        boot: BootId,
+        sign: HeartbeatPayload,
+        now: Now,
+        beats: &mut Vec<HeartbeatAction>,
+    ) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        let restarted = peer.boot.replace(boot).is_some_and(|known| known != boot);
+        let changed = peer.condition != sign.condition;
+        peer.condition = sign.condition;
+        peer.deaf = sign.deaf;
+        peer.wall = Some(clock_skew::distance(Now { wall: sign.wall, ..now }));
+        peer.sign = Some((sign.sent, now.monotonic));
+        // Ignore an echo from the future: it answers a heartbeat of this broker's previous process.
+        if let Some(echo) = sign.echo.filter(|echo| echo.sent + echo.held <= now.monotonic) {
+            let took = now.monotonic.since(echo.sent + echo.held);
+            beats.push(HeartbeatAction::RoundTrip { peer: from, took });
+        }
+        if changed {
+            // Report the health first, so that a peer that comes up with a stuck shard is never up for that shard's
+            // groups.
+            let change = LivenessChange::Condition(peer.condition.clone());
+            beats.push(HeartbeatAction::Notify { peer: from, change });
+        }
+        self.mark_heard(from, now.monotonic, restarted, beats);
+    }
+
+    /// Handles a new connection to a peer, which proves that both sides hear each other.
+    pub fn connected(&mut self, to: NodeId, now: Monotonic, beats: &mut Vec<HeartbeatAction>) {
+        if let Some(peer) = self.peers.get_mut(&to) {
+            peer.deaf = false;
+        }
+        self.mark_heard(to, now, true, beats);
+    }
+
+    fn mark_heard(&mut self, node: NodeId, now: Monotonic, anew: bool, beats: &mut Vec<HeartbeatAction>) {
+        let Some(peer) = self.peers.get_mut(&node) else { return };
+        if let Some(grace) = peer.grace.take() {
+            self.graces.remove(&(grace, node));
+        }
+        peer.heard = Some(now);
+        if !peer.update_liveness(node, beats) && peer.is_up && anew {
+            beats.push(HeartbeatAction::Notify { peer: node, change: LivenessChange::Reset });
+        }
+    }
+
+    /// Starts a short grace period for a peer whose connection broke.
+    pub fn disconnected(&mut self, from: NodeId, now: Monotonic) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        if peer.heard.is_some() && peer.grace.is_none() {
+            let grace = now + self.timings.disconnect_grace;
+            peer.grace = Some(grace);
+            self.graces.insert((grace, from));
+        }
+    }
+
+    /// Marks a peer as down at once, because a refused connection means that its process is gone.
+    pub fn refused(&mut self, by: NodeId, beats: &mut Vec<HeartbeatAction>) {
+        let Some(peer) = self.peers.get_mut(&by) else { return };
+        if let Some(grace) = peer.grace.take() {
+            self.graces.remove(&(grace, by));
+        }
+        peer.heard = None;
+        peer.update_liveness(by, beats);
+    }
+
+    /// Returns the number of disconnected peers that are in their grace period.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.graces.len()
+    }
+
+    /// Returns when [`HeartbeatMonitor::tick`] is next due.
+    #[must_use]
+    pub fn deadline(&self) -> Monotonic {
+        let grace = self.graces.first().map(|(grace, _)| *grace);
+        grace.map_or(self.next_beat, |grace| grace.min(self.next_beat))
+    }
+
+    /// Detects peers that have timed out, and sends the heartbeats that are due.
+    pub fn tick(&mut self, now: Now, vitals: Vitals<'_>, beats: &mut Vec<HeartbeatAction>) {
+        let Vitals { full, metadata_closed, recorded, .. } = vitals;
+        let Now { monotonic, wall } = now;
+        let late = monotonic.since(self.next_beat);
+        if late >= self.timings.heartbeat_interval {
+            // Time during which this process was paused or starved of CPU does not count toward a peer's timeout.
+            self.discount_pause(late, monotonic);
+            self.awake_since = monotonic;
+        }
+        while let Some((grace, node)) = self.graces.first().copied().filter(|(grace, _)| *grace <= monotonic)
+        {
+            self.graces.remove(&(grace, node));
+            if let Some(peer) = self.peers.get_mut(&node) {
+                (peer.grace, peer.heard) = (None, None);
+                peer.update_liveness(node, beats);
+            }
+        }
+        if monotonic < self.next_beat {
+            return;
+        }
+        // A broker without peers only checks its own clock and shards, so it can tick less often.
+        let beats_apart = if self.peers.is_empty() { IDLE_INTERVALS } else { 1 };
+        self.next_beat = monotonic + self.timings.heartbeat_interval * beats_apart;
+        for (node, peer) in &mut self.peers {
+            if peer.heard.is_some_and(|heard| monotonic.since(heard) >= self.timings.heartbeat_timeout) {
+                peer.heard = None;
+                if let Some(grace) = peer.grace.take() {
+                    self.graces.remove(&(grace, *node));
+                }
+                peer.update_liveness(*node, beats);
+            }
+        }
+        let distance = clock_skew::distance(now);
+        let answering = self.peers.values().filter(|peer| peer.heard.is_some());
+        let told = |peer: &Peer| {
+            let ahead = peer.wall?.saturating_sub(distance);
+            Some(PeerTime { ahead, is_doubted: peer.condition.clock_off })
+        };
+        let told: Vec<PeerTime> = answering.filter_map(told).collect();
+        self.wall.check(now, &told, &self.timings);
+        let clock_off = self.wall.is_doubted();
+        let stuck = self.stuck(monotonic, &vitals);
+        let slow = self.is_slow(monotonic, &vitals);
+        let (shards, replicas_max) = (self.shards, self.replicas_max);
+        let feature_level_max = FEATURE_LEVEL_MAX;
+        let condition = Condition {
+            shards,
+            stuck,
+            full,
+            slow,
+            stopping: self.stopping,
+            clock_off,
+            metadata_closed,
+            replicas_max,
+            feature_level_max,
+        };
+        if self.condition != condition {
+            self.condition.clone_from(&condition);
+            // Tell the local shards too: one whose disk hangs but whose thread runs can still resign its leaderships.
+            let change = LivenessChange::Condition(condition.clone());
+            beats.push(HeartbeatAction::Notify { peer: self.own, change });
+        }
+        let ahead = self.wall.doubted().and_then(|doubt| doubt.ahead).unwrap_or(0);
+        let wall = Timestamp(wall.get().saturating_sub(ahead));
+        // Do not report a peer as unheard before listening for a full heartbeat timeout.
+        let has_listened =
+            monotonic.since(self.began.max(self.awake_since)) >= self.timings.heartbeat_timeout;
+        beats.extend(self.peers.iter_mut().map(|(to, peer)| {
+            let (deaf, condition) = (has_listened && peer.heard.is_none(), condition.clone());
+            let back = |(sent, came)| Echo { sent, held: monotonic.since(came) };
+            let echo = peer.sign.take().map(back);
+            HeartbeatAction::Send {
+                to: *to,
+                sign: HeartbeatPayload { wall, recorded, deaf, condition, sent: monotonic, echo },
+            }
+        }));
+    }
+
+    /// Returns the stuck shards. A shard is stuck if one turn or fsync takes too long, if it has work but starts no
+    /// turn, or if the disk completes no fsync at all.
+    fn stuck(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> Vec<u32> {
+        let Vitals { shards, synced, probe, .. } = vitals;
+        let asked = shards.iter().filter_map(|shard| shard.sync).chain(*probe).min();
+        let disk = asked.map(|asked| synced.map_or(asked, |synced| synced.max(asked)));
+        self.waiting.resize(shards.len(), None);
+        let mut stuck = Vec::new();
+        for ((number, shard), waiting) in (0..).zip(*shards).zip(&mut self.waiting) {
+            let known = waiting.filter(|(turns, _)| *turns == shard.turns);
+            *waiting = shard.has_work.then(|| known.unwrap_or((shard.turns, now)));
+            let waits = waiting.map(|(_, since)| since);
+            let since = [shard.turn, shard.sync, waits, disk].into_iter().flatten().min();
+            if since.is_some_and(|since| now.since(since.max(self.awake_since)) >= self.timings.stuck) {
+                stuck.push(number);
+            }
+        }
+        stuck
+    }
+
+    /// Returns whether fsyncs are overdue most of the time. Leaving that state takes as many ticks as entering it.
+    fn is_slow(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> bool {
+        let oldest = vitals.shards.iter().filter_map(|shard| shard.sync).min();
+        let is_overdue = oldest.is_some_and(|since| {
+            now.since(since.max(self.awake_since)) >= self.timings.stuck / OVERDUE_FRACTION
+        });
+        self.slowness =
+            if is_overdue { (self.slowness + 1).min(SLOW_BEATS) } else { self.slowness.saturating_sub(1) };
+        self.slowness == SLOW_BEATS || self.condition.slow && self.slowness > 0
+    }
+
+    fn discount_pause(&mut self, late: Duration, now: Monotonic) {
+        for peer in self.peers.values_mut() {
+            peer.heard = peer.heard.map(|heard| (heard + late).min(now));
+        }
+        let graces = core::mem::take(&mut self.graces);
+        for (grace, node) in graces {
+            let grace = grace + late;
+            if let Some(peer) = self.peers.get_mut(&node) {
+                peer.grace = Some(grace);
+                self.graces.insert((grace, node));
+            }
+        }
+    }
+}
+
+impl Peer {
+    /// Reports the peer as up or down if its state changed, and returns whether it did.
+    fn update_liveness(&mut self, node: NodeId, beats: &mut Vec<HeartbeatAction>) -> bool {
+        let is_up = self.heard.is_some() && !self.deaf;
+        let has_changed = is_up != core::mem::replace(&mut self.is_up, is_up);
+        if has_changed {
+            let change = if is_up { LivenessChange::Up } else { LivenessChange::Down };
+            beats.push(HeartbeatAction::Notify { peer: node, change });
+        }
+        has_changed
+    }
+}
+
+/// An fsync is overdue after this fraction of the stuck timeout: 100 ms by default.
+const OVERDUE_FRACTION: u32 = 20;
+/// The net number of ticks with an overdue fsync that marks a disk as slow: 5 s by default.
+const SLOW_BEATS: u32 = 50;
+
+/// The number of heartbeat intervals between ticks when there are no peers.
+const IDLE_INTERVALS: u32 = 10;
+
+#[cfg(test)]
+mod tests;

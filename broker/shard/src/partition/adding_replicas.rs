@@ -1,0 +1,88 @@
+//! Protects replicas that are added to a compacted partition (docs/decisions/0007). A tombstone is removed once every
+//! member has it, but an adding replica was not a member then:
+//!
+//! 1. The replica holds a value, from an earlier membership or from a leader that had not compacted yet.
+//! 2. The value and its tombstone are removed from the leader's log.
+//! 3. The replica receives the rest of the log, and keeps the value forever.
+//!
+//! So no further tombstones expire during a reassignment, and the leader sends an adding replica nothing until the
+//! expired ones are gone from its own log. A replica that arrives with an old log, because its broker missed its
+//! removal, is replaced by an empty one.
+
+use super::Partition;
+use crate::group::context::Context;
+use crate::group::tail::TailBody;
+use crate::limits::ADDING_REPLICAS_LEVEL;
+use crate::types::{ControllerCommand, Effect, RebuildStep, ReplicaFate};
+use alloc::boxed::Box;
+use raftline_proto::command::Command;
+use raftline_proto::ids::{Index, NodeId, Offset};
+use raftline_proto::metadata::PartitionRecord;
+
+/// A replica that the metadata lists as being added.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AddingReplica {
+    node: NodeId,
+    /// Whether its broker has had a replica of this partition before.
+    is_former: bool,
+    /// The offset below which tombstones were removed when this leader sent the replica the log's first entry. `None`
+    /// if this leader did not send it.
+    begun_with: Option<Offset>,
+    /// The assignment epoch under which to report the replica if it is outdated. `None` once it has been reported.
+    assignment_epoch: Option<u64>,
+}
+
+impl Partition {
+    /// Updates the list of adding replicas from the metadata.
+    pub fn place(&mut self, partition: &PartitionRecord, feature_level: u32) {
+        let changes = partition.changes.as_deref().filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
+        let Some(changes) = changes else { return };
+        let before = |node| self.adding_replicas.iter().find(|known| known.node == node);
+        let with_records = partition.adding().filter(|node| !changes.witnesses.contains(node));
+        let newcomer = |node| AddingReplica {
+            node,
+            is_former: changes.former.contains(&node),
+            begun_with: before(node).and_then(|known| known.begun_with),
+            assignment_epoch: Some(changes.wish),
+        };
+        self.adding_replicas = with_records.map(newcomer).collect();
+        // Tombstone removal may have been waiting for a reassignment to end.
+        self.compaction.check_soon();
+    }
+
+    /// Returns whether the leader may now send `to` the entries from `from` on. Reports the replica for a rebuild if
+    /// that will never be safe.
+    pub fn may_send<P>(&mut self, to: NodeId, from: Index, context: &mut Context<'_, '_, P>) -> bool {
+        let Some(newcomer) = self.adding_replicas.iter_mut().find(|newcomer| newcomer.node == to) else {
+            return true;
+        };
+        if context.status().is_none_or(|status| status.is_voter(to)) {
+            return true;
+        }
+        let (rule, tail) = (self.compaction.rule(), context.tail());
+        let lets_more_go = |body: &TailBody| matches!(body, TailBody::Command(Command::Compact { tombstones_before, .. }) if *tombstones_before > rule.tombstones_before);
+        if !self.compaction.has_dropped_tombstones() || tail.pending().any(|entry| lets_more_go(&entry.body))
+        {
+            return false;
+        }
+        if from == tail.start().previous.index.next() {
+            newcomer.begun_with = Some(rule.tombstones_before);
+        }
+        let lacks_tombstones = from <= rule.through && rule.tombstones_before > Offset::ZERO;
+        let is_old = newcomer.begun_with.map_or(newcomer.is_former, |then| then != rule.tombstones_before);
+        if !(lacks_tombstones && is_old) {
+            return true;
+        }
+        if let Some(wish) = newcomer.assignment_epoch.take() {
+            let report = RebuildStep {
+                id: self.topic,
+                index: self.index,
+                node: to,
+                assignment_epoch: wish,
+                fate: ReplicaFate::Outdated,
+            };
+            context.effect(Effect::Report(Box::new(ControllerCommand::ReportReplica(report))));
+        }
+        false
+    }
+}

@@ -1,0 +1,87 @@
+//! Sheds leaderships from a broker whose disk is full or slow, or whose leader priority is 0.
+//!
+//! Each group is transferred to the best replica on a fit broker. This repeats while the cause lasts, because a
+//! transfer may fail, another broker may free disk space, and this broker may be elected again.
+
+use crate::controller::broker_configs::leader_priority;
+use crate::group::Turn;
+use crate::image::MetadataImage;
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::shard::Shard;
+use crate::types::{DiskSpace, Effect, FollowerDescription, ProduceRequest};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::Now;
+
+impl Shard {
+    /// Returns whether this replica leads and would accept the batch now. The executor uses this to reserve disk space
+    /// in advance.
+    #[must_use]
+    pub fn may_append(&self, request: &ProduceRequest) -> bool {
+        let admission = self.admission(request.group);
+        self.groups.get(&request.group).is_some_and(|replica| {
+            replica.group.leading.is_some() && !replica.kind.would_refuse(request, admission)
+        })
+    }
+
+    /// Re-evaluates whether this broker is fit to lead, and starts shedding leaderships if it is not.
+    pub(crate) fn update_shedding<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
+        let is_fit =
+            self.disk == DiskSpace::Enough && is_willing_to_lead(self.config.node, &self.image, &self.peers);
+        self.shedding_due = (!is_fit).then_some(now.monotonic);
+        self.tick_shedding(now, effects);
+    }
+
+    /// Transfers this shard's leaderships to fitter brokers, if an attempt is due.
+    pub(crate) fn tick_shedding<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
+        if self.shedding_due.is_none_or(|at| at > now.monotonic) {
+            return;
+        }
+        self.shedding_due = Some(now.monotonic + self.config.timings.election_max);
+        let led = self.groups.iter().filter(|(_, replica)| replica.group.leading.is_some());
+        let led: Vec<GroupId> = led.map(|(id, _)| *id).collect();
+        let image = Arc::clone(&self.image);
+        for id in led {
+            self.touch(now, id, effects, |replica, turn| {
+                if let Some(to) = successor(replica, &image, turn) {
+                    replica.hand_over(Some(to), turn);
+                }
+            });
+        }
+    }
+}
+
+/// Returns the best successor among the followers that are fitter than this replica: by leader priority, then by log
+/// length.
+fn successor<P>(
+    Replica { group, kind }: &Replica,
+    image: &MetadataImage,
+    turn: &Turn<'_, P>,
+) -> Option<NodeId> {
+    let suits = |node: NodeId| {
+        turn.peers.reaches(node, group.id)
+            && turn.peers.has_disk_space(node)
+            && !turn.peers.conditions().get(&node).is_some_and(|it| it.stopping)
+            && !group.is_witness(node)
+    };
+    let status = group.status()?;
+    // A leader that has disk space keeps accepting records rather than wait for a lagging follower.
+    let is_worth_it = |follower: &FollowerDescription| {
+        let is_near = follower.matched >= status.commit || kind.is_in_sync(follower.node);
+        turn.admission.disk != DiskSpace::Enough
+            || is_near && is_willing_to_lead(follower.node, image, turn.peers)
+    };
+    let heirs = status
+        .voting_followers()
+        .into_iter()
+        .filter(|follower| suits(follower.node) && is_worth_it(follower));
+    heirs
+        .max_by_key(|follower| (leader_priority(image, follower.node), follower.matched))
+        .map(|follower| follower.node)
+}
+
+fn is_willing_to_lead(node: NodeId, image: &MetadataImage, peers: &Peers) -> bool {
+    leader_priority(image, node) > 0 && peers.conditions().get(&node).is_none_or(|condition| !condition.slow)
+}

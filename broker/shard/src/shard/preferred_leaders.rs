@@ -1,0 +1,97 @@
+//! Returns leadership to the preferred replicas. The controller balances those across the brokers, but a broker loses
+//! its leaderships while it is down.
+//!
+//! The current leader starts the transfer, under these rules:
+//!
+//! 1. The preferred replica's broker has been healthy for a while, so that a flapping broker has no leaderships to
+//!    lose.
+//! 2. The replica is in sync. A transfer to a lagging or closed replica would block produces in vain.
+//! 3. Only a few partitions transfer at a time, because clients must discover each new leader.
+//! 4. A failed transfer is retried with bounded exponential backoff.
+
+use crate::limits::{PREFERRED_AT_ONCE, PREFERRED_CHECKS_PER_WAIT};
+use crate::shard::Shard;
+use crate::types::Effect;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::{Monotonic, Now};
+
+/// The schedule for the partitions that this shard leads in place of their preferred leader.
+#[derive(Debug, Default)]
+pub(crate) struct PreferredTransfers {
+    /// When to check them next. `None` while none are known, or all wait for unhealthy brokers.
+    due: Option<Monotonic>,
+    /// The retry time and the last backoff of each group whose transfer was started but that is still led here.
+    tried: BTreeMap<GroupId, (Monotonic, Duration)>,
+}
+
+impl PreferredTransfers {
+    pub const fn deadline(&self) -> Option<Monotonic> {
+        self.due
+    }
+
+    fn check_by(&mut self, at: Monotonic) {
+        self.due = Some(self.due.map_or(at, |due| due.min(at)));
+    }
+}
+
+impl Shard {
+    /// Schedules a check if the group is now led here in place of its preferred leader.
+    pub(crate) fn schedule_preferred_check(&mut self, now: Now, id: GroupId) {
+        let Some(after) = self.config.timings.preferred_after else { return };
+        let at = now.monotonic + after;
+        // A later deadline belongs to other groups that are backing off, and must not delay this one.
+        if self.preferred_transfers.due.is_none_or(|due| due > at)
+            && self.groups.get(&id).is_some_and(|replica| replica.displaced_leader().is_some())
+        {
+            self.preferred_transfers.check_by(at);
+        }
+    }
+
+    /// Schedules a check after a broker became healthy, since it may be the preferred leader of a group led here.
+    pub(crate) fn on_broker_healthy(&mut self, now: Now) {
+        if let Some(after) = self.config.timings.preferred_after {
+            self.preferred_transfers.check_by(now.monotonic + after);
+        }
+    }
+
+    /// Starts the transfers to preferred leaders that are due.
+    pub(crate) fn tick_preferred<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
+        let Some(after) = self.config.timings.preferred_after else { return };
+        if self.preferred_transfers.due.take_if(|due| *due <= now.monotonic).is_none() || self.drain.is_some()
+        {
+            return;
+        }
+        let stand_ins =
+            self.groups.iter().filter_map(|(id, replica)| Some((*id, replica.displaced_leader()?)));
+        let stand_ins: BTreeMap<GroupId, NodeId> = stand_ins.collect();
+        self.preferred_transfers.tried.retain(|id, _| stand_ins.contains_key(id));
+        let again = now.monotonic + after / PREFERRED_CHECKS_PER_WAIT;
+        let mut begun = 0;
+        for (id, preferred) in stand_ins {
+            // An unhealthy broker triggers a new check when it recovers.
+            let Some(since) = self.peers.healthy_since(preferred) else { continue };
+            let tried = self.preferred_transfers.tried.get(&id).copied();
+            let ready = tried.map_or(since + after, |(at, _)| at.max(since + after));
+            if ready > now.monotonic {
+                self.preferred_transfers.check_by(ready);
+                continue;
+            }
+            self.preferred_transfers.check_by(again);
+            let can_take_over =
+                self.groups.get(&id).is_some_and(|replica| replica.kind.is_in_sync(preferred));
+            if begun < PREFERRED_AT_ONCE && can_take_over {
+                self.touch(now, id, effects, |replica, turn| {
+                    begun += usize::from(replica.hand_over(Some(preferred), turn));
+                });
+                let wait = tried.map_or(after, |(_, wait)| (wait * 2).min(after * WAITS_MAX));
+                self.preferred_transfers.tried.insert(id, (now.monotonic + wait, wait));
+            }
+        }
+    }
+}
+
+/// The longest backoff between transfer attempts, in multiples of `preferred_after`.
+const WAITS_MAX: u32 = 8;

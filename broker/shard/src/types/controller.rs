@@ -1,0 +1,493 @@
+//! The controller's commands, replies and errors.
+
+use crate::config::Joined;
+use crate::image::schemas::SubjectImage;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt::{self, Write as _};
+use raftline_proto::access::AccessRecord;
+use raftline_proto::ids::{Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId};
+use raftline_proto::metadata::{BrokerRecord, Schema};
+
+/// A request for the controller to change or confirm the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ControllerCommand {
+    /// Registers a broker's addresses. Rejected if the broker is registered with a different incarnation.
+    RegisterBroker(BrokerRecord),
+    /// Removes a broker from the cluster.
+    RemoveBroker {
+        node: NodeId,
+        /// The disk to remove. The broker may be back with another disk when a duplicate of this command arrives.
+        incarnation: Incarnation,
+        removal: Removal,
+    },
+    /// Asks whether a broker with an empty disk may start and register.
+    AdmitBroker { node: NodeId },
+    /// Sets (`Some`) or resets (`None`) configs of a broker.
+    AlterBroker { node: NodeId, configs: BTreeMap<String, Option<String>> },
+    /// Sets and removes users, ACLs and quotas, atomically.
+    ChangeAccess(Vec<AccessRecord>),
+    /// Changes the number of metadata voters.
+    SetVoterCount {
+        /// The new number of voters, which must be odd.
+        wanted: u32,
+    },
+    /// Creates a new topic.
+    CreateTopic {
+        /// The topic's permanent id. The caller generates it, because the shard has no source of randomness.
+        id: TopicId,
+        name: String,
+        /// The number of partitions, or `None` for the default.
+        partitions: Option<u32>,
+        /// The replication factor, or `None` for the default.
+        replication: Option<u32>,
+        /// The topic's configs, under Kafka's names.
+        configs: BTreeMap<String, String>,
+        /// Each partition's replicas, which override both counts. If empty, the controller places them.
+        assignment: Vec<Vec<NodeId>>,
+    },
+    /// Deletes a topic and its data.
+    DeleteTopic {
+        name: String,
+        /// If set, the topic is deleted only if it has this id. Another topic may have taken the name since.
+        id: Option<TopicId>,
+    },
+    /// Sets (`Some`) or resets (`None`) configs of a topic.
+    AlterTopic { name: String, configs: BTreeMap<String, Option<String>> },
+    /// Adds partitions to a topic.
+    AddPartitions {
+        name: String,
+        /// The number of partitions after the change.
+        total: u32,
+        /// Each new partition's replicas. If empty, the controller places them.
+        assignment: Vec<Vec<NodeId>>,
+    },
+    /// Reassigns a partition's replicas.
+    PlacePartition {
+        name: String,
+        index: PartitionIndex,
+        /// The target replicas, with the preferred leader first. An empty list cancels the current reassignment.
+        replicas: Vec<NodeId>,
+        /// A target replica that stores no records.
+        witness: Option<NodeId>,
+        pinning: Pinning,
+    },
+    /// A partition leader's report that a reassignment is complete.
+    SettlePartition {
+        id: TopicId,
+        index: PartitionIndex,
+        /// The voters, in ascending order. The group has no other members.
+        voters: Vec<NodeId>,
+        /// The reporting leader's term.
+        term: Term,
+        /// The completed assignment epoch: see [`raftline_proto::metadata::ReplicaChanges::assignment_epoch`].
+        assignment_epoch: u64,
+    },
+    /// A broker's report that a replica must be rebuilt, or is ready to be added again.
+    ReportReplica(RebuildStep),
+    /// Recovers a partition from one replica's log, regardless of what the others hold.
+    RecoverPartition {
+        name: String,
+        index: PartitionIndex,
+        survivor: NodeId,
+        /// The survivor's term. With zero, the broker need not have a replica, and the partition restarts there empty.
+        term: Term,
+        /// The last assignment epoch that the operator saw, which prevents a duplicate recovery.
+        assignment_epoch: u64,
+    },
+    /// Recovers the metadata group from the receiving replica's log. Fails as busy until that replica leads.
+    RecoverMetadata {
+        /// The disks of all brokers that are down. They are removed from the cluster.
+        lost: Vec<(NodeId, Incarnation)>,
+    },
+    /// Writes a metadata snapshot now, however little has changed. The reply follows its commit.
+    SnapshotMetadata,
+    /// Allocates a unique block of [`crate::limits::PRODUCER_IDS_BLOCK`] producer ids for a broker to hand out.
+    AllocateProducerIds,
+    /// Raises the feature level, if all brokers support the new one.
+    RaiseFeatureLevel {
+        /// The new level. Zero means the highest that all brokers support.
+        level: u32,
+    },
+    /// Changes schemas, if the subjects that the change was validated against are unchanged.
+    ChangeSchemas {
+        /// The expected state of those subjects, by name. A missing subject is [`SubjectImage::default`].
+        expected_subjects: BTreeMap<String, SubjectImage>,
+        change: SchemaChange,
+    },
+    /// Changes nothing, and returns the index through which the metadata is committed.
+    ConfirmMetadata,
+}
+
+/// A step in rebuilding a replica (docs/decisions/0021). The broker reports again whenever the partition's record changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RebuildStep {
+    pub id: TopicId,
+    pub index: PartitionIndex,
+    pub node: NodeId,
+    /// The last assignment epoch that the broker knows. A report for any epoch but the current one is ignored.
+    pub assignment_epoch: u64,
+    pub fate: ReplicaFate,
+}
+
+/// Why a broker is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// The broker is no longer needed. It must have no replicas.
+    Drained,
+    /// The broker's disk is lost. Its replicas are given up, and it may return with a new disk.
+    Lost,
+    /// Like `Lost`, and the operator also accepts losing the records of which the disk had the only copy.
+    LostWithRecords,
+}
+
+impl Removal {
+    /// Converts the two flags with which both protocols encode a removal.
+    #[must_use]
+    pub const fn from_flags(is_lost: bool, accepts_loss: bool) -> Self {
+        match (is_lost, accepts_loss) {
+            (false, _) => Self::Drained,
+            (true, false) => Self::Lost,
+            (true, true) => Self::LostWithRecords,
+        }
+    }
+}
+
+/// Whether the controller may change a partition's preferred leader to balance leaders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pinning {
+    /// An operator chose the first replica, so the controller must keep it.
+    Pinned,
+    /// The controller may choose another preferred leader.
+    Unpinned,
+    /// The partition keeps its current setting.
+    Unchanged,
+}
+
+/// The reason why a broker has no working replica of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaFate {
+    /// The replica is closed because of corruption, and the group should remove it.
+    Damaged,
+    /// The leader reports that the replica joined with an old log, which may hold values whose tombstones are gone.
+    /// Since feature level 8.
+    Outdated,
+    /// The group has settled without the replica, and the broker has deleted it. The broker should get a new one.
+    Gone,
+}
+
+/// A change to the schema registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SchemaChange {
+    /// Adds a version to a subject.
+    Register {
+        subject: String,
+        version: u32,
+        /// The schema's id. `None` reuses its id in the subject's context, or allocates the next one.
+        id: Option<SchemaId>,
+        schema: Arc<Schema>,
+    },
+    /// Soft-deletes versions of a subject.
+    Delete { subject: String, versions: Vec<u32> },
+    /// Deletes versions permanently. Deleting the last one also deletes the subject's settings.
+    Remove { subject: String, versions: Vec<u32> },
+    /// Replaces a subject's settings.
+    Configure { subject: String, configs: BTreeMap<String, String> },
+}
+
+/// The result of a successful controller command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ControllerReply {
+    /// The change is committed.
+    Done,
+    /// The broker may start. If it was a member before, it starts from the given metadata position.
+    Admitted(Option<Joined>),
+    /// The topic was created.
+    TopicCreated {
+        id: TopicId,
+        /// The topic's number of partitions.
+        partitions: u32,
+    },
+    /// The first producer id of the allocated block.
+    ProducerId(ProducerId),
+    /// The cluster's feature level after the command.
+    FeatureLevel(u32),
+    /// The version was registered with this schema id.
+    SchemaRegistered(SchemaId),
+    /// The metadata is committed through this index, which covers all earlier commands.
+    Through(Index),
+}
+
+/// Why a controller command failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ControllerError {
+    /// A user, ACL or quota is invalid.
+    InvalidAccess { why: String },
+    /// This broker is not the controller.
+    NotLeader {
+        /// The current controller, if known.
+        leader: Option<NodeId>,
+    },
+    /// Leadership was lost or the deadline passed before the commit, so the outcome is unknown.
+    OutcomeUnknown,
+    /// The controller cannot accept the command now, and it can be retried.
+    Busy,
+    /// A topic with this name already exists.
+    TopicExists { name: String },
+    /// No topic with this name exists.
+    UnknownTopic { name: String },
+    /// The topic has no partition with this index.
+    UnknownPartition {
+        name: String,
+        index: PartitionIndex,
+        /// The topic's number of partitions.
+        partitions: u32,
+    },
+    /// The partition has no reassignment to cancel.
+    NoReassignment { name: String, index: PartitionIndex },
+    /// The name is not a legal topic name.
+    InvalidTopicName {
+        name: String,
+        /// The rule that the name violates.
+        reason: &'static str,
+    },
+    /// The operation is not allowed on an internal topic.
+    InternalTopic {
+        name: String,
+        /// Why the operation is not allowed.
+        reason: &'static str,
+    },
+    /// The number of partitions is out of range.
+    InvalidPartitions {
+        asked: u32,
+        /// The smallest allowed number.
+        min: u32,
+        /// The largest allowed number.
+        max: u32,
+    },
+    /// The replication factor is zero, or exceeds the number of brokers.
+    InvalidReplication {
+        asked: u32,
+        /// The number of registered brokers that are not cordoned.
+        brokers: u32,
+    },
+    /// The requested replica assignment is not possible.
+    InvalidAssignment {
+        /// A description of the problem.
+        why: String,
+    },
+    /// The feature level cannot be raised, or is too low for the command.
+    InvalidFeatureLevel {
+        /// The cause and the next step.
+        why: String,
+    },
+    /// A config's name or value is invalid.
+    InvalidConfig { name: String, value: String, fault: ConfigFault },
+    /// A broker would exceed its replica limit.
+    BrokerFull {
+        node: NodeId,
+        /// The number of replicas that the broker has.
+        held: u64,
+        /// The number of replicas that would be added.
+        asked: u64,
+        /// The number reserved for the consumer offsets topic, which does not exist yet.
+        kept: u64,
+        /// The broker's replica limit.
+        max: u64,
+    },
+    /// A subject changed after the schema change was validated, so it must be validated again.
+    SchemasChanged,
+    /// A subject version cannot be deleted, because other schemas reference it.
+    SchemaReferenced { subject: String, version: u32 },
+    /// A schema references a subject version that does not exist.
+    UnknownReference { subject: String, version: u32 },
+    /// Another schema already has this id.
+    SchemaIdTaken { id: SchemaId },
+    /// The broker is registered with a different disk, so its data directory was emptied or swapped.
+    IncarnationMismatch {
+        node: NodeId,
+        /// The registered disk's id.
+        known: Incarnation,
+        /// The disk id in the request.
+        found: Incarnation,
+    },
+    /// No broker with this id is registered.
+    UnknownBroker { node: NodeId },
+    /// The broker was removed from the cluster together with this disk.
+    DiskRemoved { node: NodeId, incarnation: Incarnation },
+    /// A broker cannot be removed.
+    InvalidRemoval {
+        node: NodeId,
+        /// The cause and the next step.
+        why: String,
+    },
+    /// The requested recovery is impossible or unnecessary.
+    InvalidRecovery {
+        /// The cause and the next step.
+        why: String,
+    },
+    /// The metadata group cannot have this number of voters.
+    InvalidVoters {
+        asked: u32,
+        /// The cause and the valid values.
+        why: String,
+    },
+    /// A length or a count exceeds its limit.
+    LimitExceeded {
+        what: &'static str,
+        /// The requested length or count.
+        asked: u64,
+        max: u64,
+    },
+}
+
+/// The problem with a config entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigFault {
+    /// No config with this name exists.
+    Unknown {
+        /// The valid config names, separated by commas.
+        names: String,
+    },
+    /// The value is invalid. The text gives the reason and the valid values.
+    Value(String),
+}
+
+/// Formats the error for users, with its cause and the next step.
+impl fmt::Display for ControllerError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotLeader { leader: Some(leader) } => {
+                write!(formatter, "the controller is node {leader}, not this one: send the request there")
+            }
+            Self::NotLeader { leader: None } => formatter.write_str(
+                "the cluster has no controller at the moment (no majority of its brokers is up, or an \
+                 election is under way): try again in a moment",
+            ),
+            Self::OutcomeUnknown => formatter.write_str(
+                "the controller did not answer; whether the change was made is unknown: check, then try \
+                 again",
+            ),
+            Self::Busy => {
+                formatter.write_str("the broker is overloaded; nothing was done: try again in a moment")
+            }
+            Self::TopicExists { name } => write!(formatter, "topic `{}` already exists", DisplayName(name)),
+            Self::UnknownTopic { name } => write!(
+                formatter,
+                "topic `{}` does not exist: create it, or check its spelling with `raftline topic list`",
+                DisplayName(name)
+            ),
+            Self::UnknownPartition { name, index, partitions } => write!(
+                formatter,
+                "partition {}/{index} does not exist: the topic has {partitions} partitions, numbered from 0",
+                DisplayName(name)
+            ),
+            Self::NoReassignment { name, index } => write!(
+                formatter,
+                "no reassignment of {}/{index} is in progress: there is nothing to cancel",
+                DisplayName(name)
+            ),
+            Self::InvalidTopicName { name, reason } => {
+                write!(formatter, "`{}` is not a valid topic name: {reason}", DisplayName(name))
+            }
+            Self::InternalTopic { name, reason } => {
+                write!(formatter, "`{}` is an internal topic: {reason}", DisplayName(name))
+            }
+            Self::InvalidPartitions { asked, min, max } => {
+                write!(
+                    formatter,
+                    "the topic cannot have {asked} partitions: the number must be from {min} to {max}"
+                )
+            }
+            Self::InvalidAssignment { why } => {
+                write!(formatter, "invalid replica assignment: {why}")
+            }
+            Self::InvalidFeatureLevel { why } => formatter.write_str(why),
+            Self::InvalidReplication { asked, brokers } => write!(
+                formatter,
+                "the topic cannot have {asked} replicas: {brokers} brokers are registered and not cordoned, so \
+                 the number must be from 1 to {brokers}"
+            ),
+            // These two match Kafka's wording, which users search for.
+            Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
+                write!(formatter, "Unknown topic config name: {}. There are {names}", DisplayName(name))
+            }
+            Self::InvalidConfig { name, value, fault: ConfigFault::Value(why) } => {
+                write!(
+                    formatter,
+                    "Invalid value {} for configuration {}: {why}",
+                    DisplayName(value),
+                    DisplayName(name)
+                )
+            }
+            Self::IncarnationMismatch { node, known, found } => write!(
+                formatter,
+                "node {node} is registered with the disk {known}, but comes with the disk {found}: its data directory was \
+                 emptied or swapped. Put the right one back; if that is lost, run `raftline cluster replace {node}` and start it again"
+            ),
+            Self::DiskRemoved { node, incarnation } => write!(
+                formatter,
+                "node {node} was removed from the cluster together with its disk {incarnation}: start it with an \
+                 empty data directory to join again"
+            ),
+            Self::UnknownBroker { node } => {
+                write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them")
+            }
+            Self::InvalidRemoval { node, why } => {
+                write!(formatter, "broker {node} cannot be removed: {why}")
+            }
+            Self::InvalidRecovery { why } => write!(formatter, "the recovery was rejected: {why}"),
+            Self::InvalidAccess { why } => formatter.write_str(why),
+            Self::InvalidVoters { asked, why } => {
+                write!(formatter, "the metadata group cannot have {asked} voters: {why}")
+            }
+            Self::BrokerFull { node, held, asked, kept, max } => {
+                write!(formatter, "broker {node} can hold {max} replicas, has {held}")?;
+                if *kept > 0 {
+                    write!(formatter, ", keeps {kept} for consumer groups")?;
+                }
+                write!(
+                    formatter,
+                    ", and would get {asked}: ask for fewer partitions or replicas, or raise its limit \
+                     (its startup log names the limit: file descriptors, memory maps or disk)"
+                )
+            }
+            Self::SchemasChanged => formatter.write_str(
+                "the subject was changed by another request at the same time, and nothing was done: try \
+                 again",
+            ),
+            Self::SchemaReferenced { subject, version } => write!(
+                formatter,
+                "other schemas reference version {version} of the subject `{}`: delete those first",
+                DisplayName(subject)
+            ),
+            Self::UnknownReference { subject, version } => write!(
+                formatter,
+                "the schema references version {version} of the subject `{}`, which does not exist: \
+                 register that first",
+                DisplayName(subject)
+            ),
+            Self::SchemaIdTaken { id } => write!(formatter, "another schema has the id {id}"),
+            Self::LimitExceeded { what, asked, max } => {
+                write!(formatter, "{what}: {asked} requested, but the limit is {max}")
+            }
+        }
+    }
+}
+
+/// Displays a client-supplied name safely in a message: escaped, and truncated to 80 characters.
+#[derive(Clone, Copy, Debug)]
+pub struct DisplayName<'a>(pub &'a str);
+
+impl fmt::Display for DisplayName<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const CHARACTERS_MAX: usize = 80;
+        let mut characters = self.0.chars();
+        for character in characters.by_ref().take(CHARACTERS_MAX) {
+            write!(formatter, "{}", character.escape_default())?;
+        }
+        if characters.next().is_some() { formatter.write_char('…') } else { Ok(()) }
+    }
+}

@@ -1,0 +1,60 @@
+//! A rebalance in progress: runs the application's hook, and waits for it and for outstanding acknowledgements.
+
+use super::{Acknowledger, Positions};
+use crate::clock;
+use crate::config::GroupConsumerConfig;
+use crate::hooks::{Rebalance, RebalanceKind};
+use crate::record::TopicPartition;
+use std::collections::BTreeSet;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+/// The state of one rebalance. The consumer stores it between calls, so that a cancelled call neither skips the hook
+/// nor runs it twice.
+#[derive(Debug)]
+pub(super) struct PendingRebalance {
+    pub(super) kind: RebalanceKind,
+    pub(super) partitions: BTreeSet<TopicPartition>,
+    /// The positions that the hook has set.
+    pub(super) positions: watch::Sender<Positions>,
+    deadline: Instant,
+    /// The hook's task, if there is a hook. Dropping the set aborts it.
+    hook: JoinSet<()>,
+}
+
+impl PendingRebalance {
+    pub(super) fn begin(
+        config: &GroupConsumerConfig,
+        kind: RebalanceKind,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> Self {
+        let patience =
+            config.revoke_timeout.min(config.rebalance_timeout / 2).min(crate::limits::REVOKE_TIMEOUT_MAX);
+        let (deadline, mut hook) = (clock::monotonic() + patience, JoinSet::new());
+        let positions = watch::Sender::default();
+        if let Some(listener) = &config.on_rebalance {
+            hook.spawn(listener.0(Rebalance {
+                kind,
+                partitions: partitions.clone(),
+                deadline: deadline.into_std(),
+                positions: positions.clone(),
+            }));
+        }
+        Self { kind, partitions, positions, deadline, hook }
+    }
+
+    /// Waits for the hook and for the partitions' outstanding acknowledgements, until the deadline.
+    pub(super) async fn wait(&mut self, acknowledger: &Acknowledger) {
+        let done = async {
+            self.hook.join_next().await;
+            for partition in &self.partitions {
+                acknowledger.all_acknowledged(partition).await;
+            }
+        };
+        if timeout_at(self.deadline, done).await.is_err() {
+            tracing::warn!(kind = ?self.kind, "the rebalance hook or acknowledgements timed out: continuing");
+            self.hook.abort_all();
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Election rules for a replica that found a torn tail at startup.
+//!
+//! A torn tail is usually a write interrupted by a power failure, but it may be acknowledged entries that became
+//! corrupt. Another replica then has them, and no leader may be elected without them. For example, A and B acknowledge
+//! entry 9, which commits, and C has only 8. All lose power, and A's entry 9 is corrupted. If A and C restart first,
+//! either would elect the other.
+//!
+//! Until it holds all entries that a leader has committed, such a replica therefore neither votes nor campaigns before
+//! it knows where every voter's log ends. It then supports only a log that is at least as up to date as all others.
+//! Without a leader, every voter campaigns and thereby reports its last entry. The replica waits at most [`TORN_WAIT`]
+//! for a node that is down, and at most [`SILENT_WAIT`] for a node that is up but silent, whose replica must be closed.
+
+use crate::limits::{SILENT_WAIT, TORN_WAIT};
+use crate::raft::Raft;
+use alloc::collections::BTreeMap;
+use raftline_proto::ids::{EntryId, NodeId};
+use raftline_proto::time::Monotonic;
+
+/// The information that a replica with a torn tail collects before it takes part in an election.
+#[derive(Debug)]
+pub(crate) struct TornTailWait {
+    /// The time of startup, or of the last contact with a leader.
+    since: Monotonic,
+    /// The last entry that each peer reported, with the time of its latest report.
+    ends: BTreeMap<NodeId, (Monotonic, EntryId)>,
+    /// When each node last came up after `since`.
+    up_since: BTreeMap<NodeId, Monotonic>,
+}
+
+impl TornTailWait {
+    pub(crate) const fn new(since: Monotonic) -> Self {
+        Self { since, ends: BTreeMap::new(), up_since: BTreeMap::new() }
+    }
+
+    /// Discards the collected reports on contact with a leader. If that leader fails before this replica has caught up,
+    /// the other logs may have changed.
+    pub(crate) fn restart(&mut self, now: Monotonic) {
+        *self = Self::new(now);
+    }
+
+    /// Returns whether `voter` is no obstacle to electing a log that ends with `last`.
+    fn allows(&self, now: Monotonic, last: EntryId, voter: NodeId, is_up: bool) -> bool {
+        let heard = self.ends.get(&voter);
+        if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {
+            return *end <= last;
+        }
+        let silent_since = heard.map(|(at, _)| *at).max(self.up_since.get(&voter).copied());
+        match is_up {
+            true => now >= self.since.max(silent_since.unwrap_or_default()) + SILENT_WAIT,
+            false => now >= self.since + TORN_WAIT,
+        }
+    }
+}
+
+impl Raft {
+    /// Records when a peer's node came up.
+    pub(crate) fn note_peer_up(&mut self, now: Monotonic, node: NodeId) {
+        if let Some(torn) = &mut self.torn_wait {
+            torn.up_since.insert(node, now);
+        }
+    }
+
+    /// Records the last entry from a peer's vote or pre-vote request.
+    pub(crate) fn note_log_end(&mut self, now: Monotonic, from: NodeId, last: EntryId) {
+        if let Some(torn) = &mut self.torn_wait {
+            torn.ends.insert(from, (now, last));
+        }
+    }
+
+    /// Returns whether this replica may help to elect a candidate whose log ends with `last`.
+    pub(crate) fn may_elect(&self, now: Monotonic, last: EntryId) -> bool {
+        let Some(torn) = &self.torn_wait else { return true };
+        let mut others = self.membership().electors().filter(|voter| *voter != self.config.node);
+        others.all(|voter| torn.allows(now, last, voter, self.is_up(voter)))
+    }
+}

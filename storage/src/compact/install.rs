@@ -1,0 +1,191 @@
+//! Installs the output segments of a compaction in the log.
+//!
+//! Each output is renamed over the first segment that it replaces. The rename and the directory fsync run on any thread
+//! ([`SegmentInstall::run`]). Meanwhile the log keeps reading from the old file.
+//!
+//! Outputs are installed in log order, and each rename is durable before the next one starts. Otherwise a power cut
+//! could resurrect a deleted record:
+//! 1. Segment 1 holds a key's value, and segment 2 holds its expired tombstone.
+//! 2. Both are replaced, but only the second rename survives the power cut.
+//! 3. The value remains without its tombstone, and is the key's last record forever.
+
+use super::{Compacted, CompactionExtent, OutputSegment, Replaced, TempFiles};
+use crate::disk::{Disk, DiskFile};
+use crate::error::InstallError;
+use crate::log::Log;
+use crate::segment::SegmentHeader;
+use raftline_proto::ids::Position;
+use std::io::IoSlice;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Whether an output segment can still be installed.
+enum Fit {
+    /// The output replaces the log's segments from the `nth` onwards.
+    Here { nth: usize },
+    /// The segments that it replaces were trimmed.
+    Trimmed,
+    /// The log has changed, so neither this output nor any later one can be installed.
+    No,
+}
+
+/// A job that renames one output segment into place. Run it on any thread, then return it to [`Log::finish_install`].
+pub struct SegmentInstall<D: Disk> {
+    files: Arc<TempFiles<D>>,
+    made: OutputSegment,
+    /// Opened in advance, so that a lack of descriptors cannot cause a failure after the rename.
+    file: Arc<D::File>,
+    path: PathBuf,
+    name: PathBuf,
+    /// A header to write first, because the log was trimmed to this segment after the job began.
+    header: Option<SegmentHeader>,
+}
+
+impl<D: Disk> SegmentInstall<D> {
+    /// Renames the file into place, durably.
+    ///
+    /// # Errors
+    /// After [`InstallError::Io`], the file was not renamed and the log is intact. After [`InstallError::SyncFailed`], stop
+    /// the process.
+    pub fn run(&self) -> Result<(), InstallError> {
+        let TempFiles { disk, dir, .. } = &*self.files;
+        let failed = |source| InstallError::Io { file: self.path.clone(), source };
+        let not_synced = |file: &PathBuf| {
+            let file = file.clone();
+            move |source| InstallError::SyncFailed { file, source }
+        };
+        if let Some(header) = &self.header {
+            self.file.write_at(&[IoSlice::new(&header.encode())], 0).map_err(failed)?;
+            self.file.sync_data().map_err(not_synced(&self.path))?;
+        }
+        let _held = disk.hold_dir(dir).map_err(failed)?;
+        disk.rename(&self.path, &self.name).map_err(failed)?;
+        self.files.forget(&self.path);
+        disk.sync_dir(dir).map_err(not_synced(dir))
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Returns the job that installs the next output of `done`, or `None` if no remaining output can be installed. If
+    /// the log was trimmed, truncated or reset after the compaction began, installation stops at the first stale
+    /// output.
+    ///
+    /// [`Log::trim`] does nothing until the job is returned through [`Log::finish_install`].
+    ///
+    /// # Errors
+    /// [`InstallError::Io`] if the old or the new file cannot be opened. Retry later.
+    pub fn next_install(
+        &mut self,
+        done: &mut Compacted<D>,
+    ) -> Result<Option<SegmentInstall<D>>, InstallError> {
+        while let Some((mut made, path)) = done.pieces.pop_front() {
+            match self.fit(&made) {
+                Fit::Trimmed => {}
+                Fit::No => return Ok(None),
+                Fit::Here { nth } => {
+                    let header = &mut made.segment.header;
+                    let name = self.files.path(header.sequence);
+                    let start = self.segments[nth].header.start;
+                    let restart = header.start != start;
+                    header.start = start;
+                    let header = restart.then_some(*header);
+                    let file = self
+                        .files
+                        .disk
+                        .open(&path)
+                        .map_err(|source| InstallError::Io { file: path.clone(), source })?;
+                    self.files
+                        .pin(made.segment.header.sequence)
+                        .map_err(|source| InstallError::Io { file: name.clone(), source })?;
+                    return Ok(Some(SegmentInstall {
+                        files: Arc::clone(&done.files),
+                        made,
+                        file,
+                        path,
+                        name,
+                        header,
+                    }));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Swaps a renamed output segment into the log in place of the segments that it replaces.
+    ///
+    /// # Errors
+    /// Returns the error in `result` without swapping. Also fails without swapping if the file must be truncated but
+    /// cannot be read, in which case the next read reports corruption.
+    pub fn finish_install(
+        &mut self,
+        placement: SegmentInstall<D>,
+        result: Result<(), InstallError>,
+    ) -> Result<(), InstallError> {
+        self.files.unpin();
+        result?;
+        let SegmentInstall { mut made, file, name, .. } = placement;
+        let kept = made.segment.header.sequence;
+        let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == kept) else {
+            // The log was reset or trimmed meanwhile, and the rename may have recreated a removed file. Remove it like
+            // the other dead segments, once their replacement is durable.
+            let after = self.written_position();
+            match &mut self.pending_segment {
+                Some(owed) => owed.dead.push(kept),
+                None => self.durability.dead.push((kept, after)),
+            }
+            return Ok(());
+        };
+        // The last replaced segment may have been truncated meanwhile, after the compaction point.
+        let up_to = self.segments[nth + made.replaced.len() - 1].up_to;
+        crate::recover::truncate(&mut made.segment, &*file, up_to)
+            .map_err(|source| InstallError::Io { file: name, source })?;
+        let others = made.replaced.iter().map(|replaced| replaced.sequence);
+        let gone: Vec<u64> = others.filter(|sequence| *sequence != kept).collect();
+        self.segments.splice(nth..nth + made.replaced.len(), [made.segment]);
+        for sequence in gone {
+            // A file that cannot be removed now is ignored anyway. Retry after the next fsync.
+            if self.files.remove(sequence).is_err() {
+                self.durability.dead.push((sequence, Position::ZERO));
+            }
+        }
+        Ok(())
+    }
+
+    /// Installs all usable outputs of a finished job on this thread, and returns how far the log is now compacted.
+    ///
+    /// # Errors
+    /// After [`InstallError::Io`], some leading outputs may be installed. After [`InstallError::SyncFailed`], stop the
+    /// process.
+    pub fn install_all(&mut self, mut done: Compacted<D>) -> Result<CompactionExtent, InstallError> {
+        while let Some(placement) = self.next_install(&mut done)? {
+            let result = placement.run();
+            self.finish_install(placement, result)?;
+        }
+        Ok(self.compaction_extent())
+    }
+
+    fn fit(&self, made: &OutputSegment) -> Fit {
+        let sequence = made.segment.header.sequence;
+        let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == sequence) else {
+            let trimmed = made.segment.up_to <= self.start.0.index.next();
+            return if trimmed { Fit::Trimmed } else { Fit::No };
+        };
+        let count = made.replaced.len();
+        let now = self.segments[nth..].iter().take(count).map(Replaced::of);
+        // A pending trim has marked a segment on disk as the log's start. Only an output with the same start may
+        // replace it.
+        let begins_within = self.pending_start.as_ref().is_some_and(|beginning| {
+            beginning.sequence != sequence
+                && made.replaced.iter().any(|replaced| replaced.sequence == beginning.sequence)
+        });
+        if begins_within {
+            return Fit::No;
+        }
+        // Another segment must follow, because a compacted segment is never appended to.
+        if now.eq(made.replaced.iter().copied()) && nth + count < self.segments.len() {
+            Fit::Here { nth }
+        } else {
+            Fit::No
+        }
+    }
+}

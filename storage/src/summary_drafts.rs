@@ -1,0 +1,72 @@
+//! Builds segment summaries while entries are written, so that writing a footer need not reread the segment
+//! (docs/decisions/0022).
+//!
+//! A draft covers a segment from some entry to its end. It may be dropped at any time. The next draft then starts
+//! later, and the footer job reads the part before it.
+
+use crate::segment::Segment;
+use crate::segment_summary::{SegmentSummary, SummaryBuilder};
+use raftline_proto::entry::{EntryHeader, EntryKind};
+
+/// The drafts of one log's most recent segments, oldest first.
+#[derive(Default)]
+pub(crate) struct SummaryDrafts(Vec<Draft>);
+
+struct Draft {
+    sequence: u64,
+    /// The byte range of the file that the draft covers.
+    from: u64,
+    up_to: u64,
+    builder: SummaryBuilder,
+}
+
+impl SummaryDrafts {
+    /// Adds an entry that was just written at the end of `segment`, whose size limit is `segment_bytes`.
+    pub(crate) fn note(
+        &mut self,
+        segment: &Segment,
+        segment_bytes: u64,
+        header: EntryHeader,
+        payload: [&[u8]; 2],
+    ) {
+        // A gap may cover many entries, so leave it to the footer job's scan.
+        if segment.end < UNDRAFTED_BYTES.min(segment_bytes / 16) || header.kind == EntryKind::Gap {
+            return;
+        }
+        let (sequence, at) = (segment.header.sequence, segment.end);
+        let goes_on = |draft: &Draft| draft.ends_with(segment) && draft.builder.count() < DRAFT_COUNT_MAX;
+        if !self.0.last().is_some_and(goes_on) {
+            self.0.retain(|draft| draft.sequence < sequence && sequence - draft.sequence < DRAFTS_MAX);
+            self.0.push(Draft { sequence, from: at, up_to: at, builder: SummaryBuilder::default() });
+        }
+        if let Some(draft) = self.0.last_mut() {
+            draft.builder.note_entry(header, payload);
+            draft.up_to += header.entry_bytes();
+        }
+    }
+
+    /// Removes a sealed segment's draft. Returns the file offset where it starts, and the summary from there to the
+    /// end.
+    pub(crate) fn take(&mut self, segment: &Segment) -> Option<(u64, SegmentSummary)> {
+        let draft = self.0.remove(self.0.iter().position(|draft| draft.ends_with(segment))?);
+        Some((draft.from, draft.builder.finish()))
+    }
+}
+
+impl Draft {
+    /// Returns whether the draft reaches the segment's end, which is false after truncation or compaction.
+    fn ends_with(&self, segment: &Segment) -> bool {
+        self.sequence == segment.header.sequence
+            && self.up_to == segment.end
+            && segment.header.compacted.is_none()
+    }
+}
+
+/// This many bytes at the start of a segment get no draft, so that a small log spends no memory on one.
+const UNDRAFTED_BYTES: u64 = 256 << 10;
+
+/// A draft is dropped when it reaches this many producers and kept entries.
+const DRAFT_COUNT_MAX: usize = 256;
+
+/// Drafts this many segments behind are dropped, and their footer jobs read the segments.
+const DRAFTS_MAX: u64 = 32;

@@ -1,0 +1,86 @@
+//! A client that queries a partition's start offset, end offset and epoch ends. It asks the known leader, and also
+//! other nodes that may wrongly believe that they lead. Sometimes it fetches from the middle of the log, which no other
+//! client may read again. The checkers verify the responses.
+
+use std::time::Duration;
+
+use raftline_executor::payload::OutReply;
+use raftline_proto::batch::BatchHeader;
+use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_shard::types::{FetchError, OffsetQuery, Reply};
+
+use super::{Call, ClientEnv, ClientOutput, Request};
+use crate::random::Odds;
+
+/// A client that sends random queries about one partition.
+#[derive(Debug)]
+pub struct OffsetProber {
+    group: GroupId,
+    pause: Duration,
+    leader: Option<NodeId>,
+    /// The latest term seen in a response.
+    term: Term,
+    /// The highest offset seen in a response.
+    end: Offset,
+    /// The offset at which to continue a read.
+    reads_on: Option<Offset>,
+    next_tag: u64,
+}
+
+impl OffsetProber {
+    /// Creates a client that sends a query every `pause` on average.
+    #[must_use]
+    pub fn new(group: GroupId, pause: Duration) -> Self {
+        Self { group, pause, leader: None, term: Term(1), end: Offset::ZERO, reads_on: None, next_tag: 0 }
+    }
+
+    pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+        if around.faults_ended {
+            return;
+        }
+        let group = self.group;
+        let about = |query| Request::Offset { group, query };
+        let reads_on = self.reads_on.take();
+        let ask = match around.rng.between(0, 5) {
+            _ if let Some(from) = reads_on => self.read(from, around),
+            0 => about(OffsetQuery::Earliest),
+            1 => about(OffsetQuery::EndOfTerm(Term(around.rng.between(1, self.term.0 + 1)))),
+            2 | 3 => about(OffsetQuery::Latest),
+            _ => self.read(Offset(around.rng.between(0, self.end.0)), around),
+        };
+        self.next_tag += 1;
+        let known = self.leader.filter(|_| around.rng.hit(Odds::percent(70)));
+        let to = around.node_or_any(known);
+        wishes.calls.push(Call { tag: self.next_tag, to, ask });
+        wishes.wake_at(around.now + around.rng.around(self.pause));
+    }
+
+    fn read(&self, from: Offset, around: &mut ClientEnv<'_>) -> Request {
+        let bytes_max = around.rng.between(1, 4096);
+        Request::Fetch {
+            group: self.group,
+            from,
+            known_term: None,
+            bytes_min: 0,
+            bytes_max,
+            wait: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn on_response(&mut self, reply: Option<OutReply>) {
+        match reply {
+            Some(OutReply::Shard(Reply::Offset(Err(FetchError::NotLeader { leader, term })))) => {
+                self.leader = leader;
+                self.term = self.term.max(term);
+            }
+            Some(OutReply::EndOfTerm { found: Some((term, _)), .. }) => self.term = self.term.max(term),
+            Some(OutReply::Shard(Reply::Offset(Ok(offset)))) => self.end = self.end.max(offset),
+            Some(OutReply::Fetched(found)) => {
+                let last = found.batches.last().and_then(|last| BatchHeader::decode(last).ok());
+                self.reads_on = last.map(|last| last.next_offset()).filter(|next| *next < self.end);
+            }
+            Some(OutReply::EndOfTerm { .. }) => {}
+            _ => self.leader = None,
+        }
+    }
+}

@@ -1,0 +1,593 @@
+//! Creates the clients and carries their traffic. Messages on a connection stay in order, and are lost if the node
+//! dies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftline_executor::payload::{OutReply, Payload};
+use raftline_proto::ids::{GroupId, Index, NodeId, Term, TopicId};
+use raftline_proto::metadata::BrokerRecord;
+use raftline_proto::producers::SEQUENCE_MAX;
+use raftline_proto::time::Monotonic;
+use raftline_shard::controller::configs::Cleanup;
+use raftline_shard::controller::internal_topics::GROUPS;
+use raftline_shard::image::{MetadataImage, Schemas, TopicImage};
+use raftline_shard::types::{
+    ControllerCommand, ControllerReply, Durability, Event, FetchError, FetchRequest, ProduceError,
+    ProduceRequest, Reply, RequestId, ServedBy,
+};
+
+use super::group_coordinators::CoordinatorInput;
+use super::requests::{GroupCommit, Pending, RequestInfo, Requester, committed_by};
+use super::{Step, World};
+use crate::clients::admin::Admin;
+use crate::clients::consumer::{Consumer, RecordLifetime};
+use crate::clients::group_member::{Member, Protocol};
+use crate::clients::offset_prober::OffsetProber;
+use crate::clients::operator::Operator;
+use crate::clients::producer::{Producer, ProducerSettings};
+use crate::clients::reassigner::Reassigner;
+use crate::clients::record_deleter::RecordDeleter;
+use crate::clients::schema_registrar::Registrar;
+use crate::clients::topic_admin::{FIRST_EXTRA_TOPIC, TopicAdmin};
+use crate::clients::{Call, Client, ClientEnv, ClientOutput, Request, Response};
+use crate::facts::{Fact, Life};
+use crate::marks::Mark;
+use crate::plan::{Fault, Load, Plan};
+use crate::random::Random;
+use crate::trace::Place;
+
+/// The index of the client that relays nodes' reports to the controller and sends the simulator's own requests.
+pub(super) const REPORTER: usize = 1;
+
+/// All clients, their pending requests, and the latest metadata.
+pub struct ClientPool {
+    load: Load,
+    rng: Random,
+    clients: Vec<Client>,
+    /// The scheduled wake-up of each client.
+    wakes: Vec<Option<Monotonic>>,
+    /// The partitions that have clients.
+    served: Vec<GroupId>,
+    /// The partitions that appeared in an image and have no clients yet.
+    found: Vec<(GroupId, TopicId, Cleanup)>,
+    /// The number of topics in the plan.
+    topics: usize,
+    /// The latest image that any node has published.
+    image: MetadataImage,
+    /// The latest published schemas, with the index of their image.
+    schemas: (Index, Schemas),
+    /// The groups of deleted topics.
+    gone: BTreeSet<GroupId>,
+    pub(super) pending: BTreeMap<RequestId, Pending>,
+    pub(super) next_request: u64,
+    /// The last arrival time for each client, node and direction.
+    lanes: BTreeMap<(usize, NodeId, Direction), Monotonic>,
+    /// The node to which each batch was first sent, by the batch's hash.
+    pub(super) first_asked: BTreeMap<u64, NodeId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Direction {
+    ToNode,
+    ToClient,
+}
+
+impl ClientPool {
+    #[must_use]
+    pub fn new(plan: &Plan, rng: Random) -> Self {
+        Self {
+            load: plan.load,
+            rng,
+            clients: Vec::new(),
+            wakes: Vec::new(),
+            served: Vec::new(),
+            found: Vec::new(),
+            topics: plan.topics.len(),
+            image: MetadataImage::default(),
+            schemas: Default::default(),
+            gone: BTreeSet::new(),
+            pending: BTreeMap::new(),
+            next_request: 0,
+            lanes: BTreeMap::new(),
+            first_asked: BTreeMap::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn clients(&self) -> &[Client] {
+        &self.clients
+    }
+
+    pub(super) fn clients_mut(&mut self) -> &mut [Client] {
+        &mut self.clients
+    }
+
+    /// Returns whether all `partitions` of the plan have their clients.
+    #[must_use]
+    pub fn is_complete(&self, partitions: usize) -> bool {
+        self.served.len() == partitions
+    }
+
+    /// Returns whether any node has seen the deletion of this group's topic.
+    #[must_use]
+    pub fn is_deleted(&self, group: GroupId) -> bool {
+        self.gone.contains(&group)
+    }
+
+    #[must_use]
+    pub fn image(&self) -> &MetadataImage {
+        &self.image
+    }
+
+    /// Notes the new partitions in a published image, and returns the groups that it has deleted.
+    pub fn learn(&mut self, image: &MetadataImage) -> Vec<GroupId> {
+        if image.applied > self.schemas.0 {
+            self.schemas = (image.applied, image.schemas.clone());
+        }
+        if image.topics.len() < self.topics.min(1) {
+            return Vec::new();
+        }
+        let mut gone = Vec::new();
+        if image.applied > self.image.applied {
+            let groups = |image: &MetadataImage| -> BTreeSet<GroupId> {
+                let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+                partitions.map(|partition| partition.group).collect()
+            };
+            gone.extend(groups(&self.image).difference(&groups(image)));
+            self.gone.extend(&gone);
+            self.image = image.clone();
+        }
+        let is_used = |topic: &&Arc<TopicImage>| topic.id < FIRST_EXTRA_TOPIC && topic.name != GROUPS.name;
+        for topic in image.topics.iter().filter(is_used) {
+            for partition in &topic.partitions {
+                let found = (partition.group, topic.id, Cleanup::of(&topic.configs));
+                if !self.served.contains(&partition.group) && !self.found.contains(&found) {
+                    self.found.push(found);
+                }
+            }
+        }
+        gone
+    }
+
+    pub(super) fn delay(&mut self) -> Duration {
+        self.rng.span(Duration::from_micros(50), self.load.delay_max)
+    }
+
+    /// Returns the arrival time of a message between a client and a node, after all earlier ones.
+    pub(super) fn arrival(
+        &mut self,
+        now: Monotonic,
+        client: usize,
+        node: NodeId,
+        way: Direction,
+        delay: Duration,
+    ) -> Monotonic {
+        let last = self.lanes.entry((client, node, way)).or_default();
+        *last = (now + delay).max(Monotonic(last.0 + 1));
+        *last
+    }
+}
+
+impl World {
+    /// Creates the clients that do not belong to a partition, starting with the one that registers brokers and topics.
+    pub(super) fn start_users(&mut self) {
+        let registrations: Vec<ControllerCommand> = self
+            .nodes
+            .values()
+            .map(|node| {
+                ControllerCommand::RegisterBroker(BrokerRecord {
+                    node: node.id,
+                    incarnation: node.incarnation,
+                    grpc_address: format!("10.0.0.{}:9192", node.id),
+                    rack: None,
+                    kafka: [].into(),
+                })
+            })
+            .collect();
+        let replication = self.plan.nodes.min(3);
+        let creations = self.plan.topics.iter().zip(1_u32..).map(|(partitions, number)| {
+            let segment = ("segment.bytes".to_owned(), self.plan.segment_bytes.to_string());
+            let upkeep = self.plan.upkeep.configs.get(number as usize - 1).into_iter().flatten();
+            let upkeep = upkeep.map(|(name, value)| ((*name).to_owned(), value.clone()));
+            ControllerCommand::CreateTopic {
+                id: TopicId(u128::from(number)),
+                name: format!("topic-{number}"),
+                partitions: Some(*partitions),
+                replication: Some(if number == 1 && self.plan.has(Fault::LostFounder) {
+                    1
+                } else {
+                    replication
+                }),
+                configs: upkeep.chain([segment]).collect(),
+                assignment: Vec::new(),
+            }
+        });
+        let grouping = self.plan.grouping;
+        let internal = grouping.map(|_| ControllerCommand::CreateTopic {
+            id: TopicId(1000),
+            name: GROUPS.name.to_owned(),
+            partitions: Some(1),
+            replication: Some(replication),
+            configs: GROUPS
+                .configs()
+                .into_iter()
+                .chain([("segment.bytes".to_owned(), self.plan.segment_bytes.to_string())])
+                .collect(),
+            assignment: Vec::new(),
+        });
+        // Test metadata recovery both with a recorded voter set and with the initial one.
+        let counted = (self.plan.has(Fault::LostBrokers) && self.plan.seed.is_multiple_of(2))
+            .then_some(ControllerCommand::SetVoterCount { wanted: 3 });
+        let commands: Vec<ControllerCommand> =
+            registrations.into_iter().chain(counted).chain(creations).chain(internal).collect();
+        self.add_client(Client::Admin(Admin::new(commands)));
+        self.add_client(Client::Admin(Admin::new([])));
+        if let Some(what) = self.plan.upkeep.meddling {
+            self.add_client(Client::TopicAdmin(TopicAdmin::new(what, replication)));
+        }
+        if let Some(pause) = self.plan.upkeep.registering {
+            for _ in 0..3 {
+                self.add_client(Client::Registrar(Registrar::new(pause)));
+            }
+        }
+        self.add_members();
+        if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers, Fault::LostFounder]
+            .into_iter()
+            .any(|fault| self.plan.has(fault))
+        {
+            self.add_client(Client::Operator(Operator::default()));
+        }
+        if let Some(pause) = self.plan.upkeep.moving {
+            self.add_client(Client::Reassigner(Reassigner::new(&self.plan, pause)));
+        }
+    }
+
+    /// Queues a node's report for the controller. It is retried until it is accepted.
+    pub(super) fn report(&mut self, command: ControllerCommand) {
+        if let Some(Client::Admin(reporter)) = self.users.clients.get_mut(REPORTER) {
+            reporter.add(command);
+        }
+        let at = self.heap.now() + self.users.delay();
+        self.schedule_wake(REPORTER, at);
+    }
+
+    fn add_members(&mut self) {
+        let Some(grouping) = self.plan.grouping else { return };
+        for name in 0..u64::from(grouping.members) {
+            for protocol in [Protocol::Classic, Protocol::Consumer] {
+                let member = Member::new(protocol, grouping, name, self.heap.now());
+                self.add_client(Client::Member(Box::new(member)));
+            }
+        }
+    }
+
+    fn add_client(&mut self, client: Client) {
+        let number = self.users.clients.len();
+        self.users.clients.push(client);
+        self.users.wakes.push(None);
+        let at = self.heap.now() + self.users.delay();
+        self.schedule_wake(number, at);
+    }
+
+    /// Creates the clients of newly discovered partitions.
+    pub(super) fn spawn_clients(&mut self) {
+        for (group, topic, cleanup) in std::mem::take(&mut self.users.found) {
+            self.users.served.push(group);
+            let (bytes, age_ms) = self.plan.upkeep.retention(topic);
+            let outlives = bytes.is_some() || age_ms.is_some();
+            if outlives {
+                self.judge.fact(&Fact::RetentionSet { group, bytes, age_ms });
+            }
+            let load = self.users.load;
+            let keys = cleanup.compacts().then_some(self.plan.upkeep.keys);
+            let erasures = self.plan.upkeep.erasures.filter(|_| cleanup == Cleanup::Delete);
+            for nth in 0..load.idempotent + load.plain {
+                let idempotent = nth < load.idempotent;
+                let durability = if idempotent || self.rng.coin() {
+                    Durability::Quorum
+                } else {
+                    let weaker = [Durability::Memory, Durability::Leader, Durability::None];
+                    *self.rng.pick(&weaker).expect("not empty")
+                };
+                let habits = ProducerSettings {
+                    name: self.users.clients.len() as u64,
+                    group,
+                    idempotent,
+                    durability,
+                    window: if idempotent { load.window } else { 1 },
+                    keys,
+                    records_max: load.records_max,
+                    value_bytes_max: load.value_bytes_max,
+                    pause: load.pause,
+                };
+                self.add_client(Client::Producer(Producer::new(habits, self.heap.now())));
+            }
+            for _ in 0..load.consumers {
+                let may_go = erasures.is_some() || outlives;
+                let lasting = if may_go { RecordLifetime::Deletable } else { RecordLifetime::Permanent };
+                self.add_client(Client::Consumer(Consumer::new(group, self.heap.now(), lasting)));
+            }
+            self.add_client(Client::OffsetProber(OffsetProber::new(group, load.pause * 2)));
+            if let Some(pause) = erasures {
+                self.add_client(Client::RecordDeleter(RecordDeleter::new(group, pause)));
+            }
+        }
+    }
+
+    /// Schedules a client's wake-up, unless an earlier one is scheduled.
+    pub(super) fn schedule_wake(&mut self, client: usize, at: Monotonic) {
+        let Some(planned) = self.users.wakes.get_mut(client) else { return };
+        if planned.is_none_or(|planned| at < planned) {
+            *planned = Some(at);
+            self.heap.push(at, Step::Client { client, at });
+        }
+    }
+
+    pub(super) fn wake_client(&mut self, client: usize, at: Monotonic) {
+        match self.users.wakes.get_mut(client) {
+            Some(planned) if *planned == Some(at) => *planned = None,
+            Some(_) | None => return,
+        }
+        self.with_client(client, |client, around, wishes| client.wake(around, wishes));
+    }
+
+    pub(super) fn response(&mut self, client: usize, tag: u64, response: Option<Response>) {
+        self.with_client(client, |client, around, wishes| client.on_response(tag, response, around, wishes));
+    }
+
+    fn with_client(
+        &mut self,
+        number: usize,
+        act: impl FnOnce(&mut Client, &mut ClientEnv<'_>, &mut ClientOutput),
+    ) {
+        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let now = self.heap.now();
+        let users = &mut self.users;
+        let mut around = ClientEnv {
+            now,
+            rng: &mut users.rng,
+            nodes: &nodes,
+            timeout: users.load.patience,
+            faults_ended: self.faults_ended_at.is_some(),
+            schemas: users.schemas.1.clone(),
+        };
+        let mut wishes = ClientOutput::default();
+        let Some(client) = users.clients.get_mut(number) else { return };
+        act(client, &mut around, &mut wishes);
+        for call in wishes.calls {
+            // Never delay group requests: a late commit would move the offset back, as it does in Kafka.
+            let straggles = self.faults_ended_at.is_none()
+                && self.users.rng.hit(self.users.load.straggler)
+                && !matches!(call.ask, Request::Group(_));
+            let delay = self.users.delay();
+            let at = if straggles {
+                now + self.users.rng.span(delay, Duration::from_secs(4))
+            } else {
+                self.users.arrival(now, number, call.to, Direction::ToNode, delay)
+            };
+            self.heap.push(at, Step::Request { client: number, call: Box::new(call), straggles });
+        }
+        if let Some(at) = wishes.wake {
+            self.schedule_wake(number, at);
+        }
+        if let Some(words) = wishes.violation {
+            self.judge.fact(&Fact::NotLive { what: &words });
+        }
+    }
+
+    /// Delivers a request to a node. If the node is down, the connection is refused immediately.
+    pub(super) fn request(&mut self, client: usize, call: Call) {
+        let Call { tag, to, ask } = call;
+        let now = self.heap.now();
+        let Some(node) = self.nodes.get(&to) else { return };
+        let Some(life) = node.life() else {
+            self.send_back(client, to, tag, None);
+            return;
+        };
+        if matches!(ask, Request::Group(_)) && node.paused_until > now {
+            // Hold the request until the node resumes, and keep later ones behind it.
+            let resumed =
+                self.users.arrival(node.paused_until, client, to, Direction::ToNode, Duration::ZERO);
+            let call = Box::new(Call { tag, to, ask });
+            self.heap.push(resumed, Step::Request { client, call, straggles: false });
+            return;
+        }
+        let clocks = node.clocks(now);
+        let request = self.next_request();
+        let asker = |commits| Requester::Client { number: client, tag, commits };
+        let deadline = clocks.monotonic + self.users.load.patience;
+        let (shard, asked, event) = match ask {
+            Request::Produce { group, batch, info, durability } => {
+                let content = self.report_batch(to, &batch);
+                let asked = RequestInfo::Produce { group, content, info, durability };
+                self.trace(Place::at(to, group), "produce", content, || {
+                    format!(
+                        "client {client} batch {content:016x}, {} records, {:?}",
+                        info.record_count, info.producer
+                    )
+                });
+                let payload = Payload::Batch(batch);
+                let (in_term, batch) = (None, info);
+                let produce = ProduceRequest { request, group, in_term, batch, durability, deadline };
+                let event = Event::Produce { produce, payload };
+                (self.shard_of(group), asked, event)
+            }
+            Request::Fetch { group, from, known_term, bytes_min, bytes_max, wait } => {
+                let deadline = clocks.monotonic + wait;
+                // Clients with even indexes may also read from followers, including former leaders.
+                let served_by =
+                    if client.is_multiple_of(2) { ServedBy::AnyReplica } else { ServedBy::Leader };
+                let event = Event::Fetch(FetchRequest {
+                    request,
+                    group,
+                    from,
+                    bytes_min,
+                    bytes_max,
+                    deadline,
+                    served_by,
+                    known_term,
+                });
+                (self.shard_of(group), RequestInfo::Fetch { group, from, served_by }, event)
+            }
+            Request::Offset { group, query } => {
+                let event = self.ask_offset(request, group, query);
+                (self.shard_of(group), RequestInfo::Offset { group, query }, event)
+            }
+            Request::Controller(command) => {
+                (0, RequestInfo::Other, Event::ControllerCommand { request, command, deadline })
+            }
+            Request::Delete { group, up_to } => {
+                let event = Event::DeleteRecords { request, group, up_to, deadline };
+                (self.shard_of(group), RequestInfo::Delete { group }, event)
+            }
+            Request::Transfer(group) => {
+                let event = Event::Transfer { request, group: Some(group), to: None };
+                (self.shard_of(group), RequestInfo::Other, event)
+            }
+            Request::Group(asked) => {
+                let commits = committed_by(&asked);
+                if let Some(GroupCommit { group, generation, .. }) = &commits {
+                    self.judge.fact(&Fact::GroupCommitAsked { request, group, generation: *generation });
+                }
+                self.add_pending(request, asker(commits), life, RequestInfo::Other);
+                self.ask_coordinator(life, request, *asked);
+                return;
+            }
+        };
+        self.add_pending(request, asker(None), life, asked);
+        self.deliver(to, shard, event);
+    }
+
+    /// Reports a reply to the checkers as it leaves the node, then routes it to the sender of the request.
+    pub(super) fn replied(&mut self, life: Life, request: RequestId, reply: OutReply) {
+        let Some(pending) = self.users.pending.remove(&request) else {
+            if request.0 <= self.users.next_request {
+                let alarm = format!("request {request:?} is answered twice: {reply:?}");
+                self.judge.fact(&Fact::Alarmed { life, group: GroupId::COORDINATOR, alarm: &alarm });
+            }
+            return;
+        };
+        match (&pending.asked, &reply) {
+            (
+                RequestInfo::Produce { group, content, info, durability },
+                OutReply::Shard(Reply::Produced(Ok(produced))),
+            ) => {
+                let (group, content) = (*group, *content);
+                self.trace(Place::at(life.node, group), "ack", content ^ produced.base_offset.0, || {
+                    format!("batch {content:016x} at offset {}, {durability:?}", produced.base_offset)
+                });
+                if produced.duplicate {
+                    self.mark(Mark::DuplicateAnswered);
+                    if self.users.first_asked.get(&content) != Some(&life.node) {
+                        self.mark(Mark::DuplicateAcrossLeaders);
+                    }
+                }
+                let last =
+                    info.producer.map(|producer| u64::from(producer.base_sequence + info.record_count));
+                if last.is_some_and(|last| last > u64::from(SEQUENCE_MAX) + 1) {
+                    self.mark(Mark::SequenceWrapped);
+                }
+                self.counts.acks += u64::from(*durability == Durability::Quorum);
+                let (base_offset, record_count, durability) =
+                    (produced.base_offset, info.record_count, *durability);
+                self.judge.fact(&Fact::Acked { group, base_offset, content, record_count, durability });
+            }
+            (RequestInfo::Produce { group, info, .. }, OutReply::Shard(Reply::Produced(Err(error)))) => {
+                if matches!(error, ProduceError::LeadershipLost { .. }) {
+                    self.judge.marks.hit(Mark::LeadershipLostAnswered);
+                }
+                if let (ProduceError::OutOfOrderSequence { expected, .. }, Some(producer)) =
+                    (error, info.producer)
+                {
+                    let (group, expected) = (*group, *expected);
+                    let term = self.views.get(&(life.node, group)).map_or(Term::ZERO, |view| view.elected);
+                    self.judge.fact(&Fact::SequenceRefused { life, group, term, producer, expected });
+                }
+                let place = Place::at(life.node, *group);
+                let (digest, asker) = match pending.asker {
+                    Requester::Client { number, .. } => (number as u64, format!("client {number}")),
+                    Requester::Coordinator { number, .. } => (number, "a group coordinator".to_owned()),
+                };
+                let now = self.heap.now();
+                self.judge.trace.event(now, place, "refuse", digest, || format!("{asker}: {error:?}"));
+            }
+            (RequestInfo::Delete { group }, OutReply::Shard(Reply::RecordsDeleted(Ok(start_offset)))) => {
+                let (group, start_offset) = (*group, *start_offset);
+                if start_offset.0 > 0 {
+                    self.mark(Mark::Erased);
+                }
+                self.trace(Place::at(life.node, group), "deleted", start_offset.0, || {
+                    format!("below {start_offset}")
+                });
+                self.judge.fact(&Fact::Deleted { group, start_offset });
+            }
+            (
+                RequestInfo::Fetch { group, from, .. },
+                OutReply::Shard(Reply::Fetched(Err(FetchError::OffsetOutOfRange { start_offset, .. }))),
+            ) if start_offset > from => {
+                let (group, start_offset) = (*group, *start_offset);
+                self.trace(Place::at(life.node, group), "sent on", start_offset.0, || {
+                    format!("from {from} to {start_offset}")
+                });
+                self.judge.fact(&Fact::BelowStart { life, group, start_offset });
+            }
+            (RequestInfo::Other, OutReply::Shard(Reply::Controller(Ok(ControllerReply::ProducerId(id))))) => {
+                let id = *id;
+                self.trace(Place::on(life.node), "id", id.0, || format!("producer id {id}"));
+                self.judge.fact(&Fact::IdsAllocated { life, id });
+            }
+            (RequestInfo::Offset { group, query }, _) => {
+                let (group, query) = (*group, *query);
+                self.report_offset(life, (request, pending.since), group, query, &reply);
+            }
+            (RequestInfo::Fetch { group, from, served_by }, OutReply::Shard(Reply::Fetched(Ok(empty)))) => {
+                let (group, from, high_watermark) = (*group, *from, empty.high_watermark);
+                self.judge.fact(&Fact::Served {
+                    life,
+                    group,
+                    from,
+                    high_watermark,
+                    batches: &[],
+                    served_by: *served_by,
+                });
+            }
+            (RequestInfo::Fetch { group, from, served_by }, OutReply::Fetched(fetched)) => {
+                self.report_fetch(life, *group, (*from, *served_by), fetched, pending.since);
+            }
+            _ => {}
+        }
+        match pending.asker {
+            Requester::Client { number, tag, .. } => {
+                self.send_back(number, life.node, tag, Some(Response::Shard(reply)));
+            }
+            Requester::Coordinator { group, number } => {
+                // Simulate the scheduling delay of the coordinator's task.
+                let lag = self.rng.span(Duration::from_micros(5), Duration::from_micros(500));
+                let (at, brought) = (self.heap.now() + lag, CoordinatorInput::Reply(Box::new(reply)));
+                self.heap.push(at, Step::CoordinatorInput { life, group, number, brought });
+            }
+        }
+    }
+
+    /// Sends a request to transfer a random partition's leadership.
+    pub(super) fn ask_for_transfer(&mut self) {
+        let groups = self.users.served.clone();
+        let (Some(group), Some(to)) = (self.rng.pick(&groups).copied(), self.leader_of(&groups)) else {
+            return;
+        };
+        let call = Call { tag: u64::MAX, to, ask: Request::Transfer(group) };
+        self.request(REPORTER, call);
+    }
+
+    fn leader_of(&mut self, groups: &[GroupId]) -> Option<NodeId> {
+        let leaders: Vec<NodeId> = self
+            .views
+            .iter()
+            .filter(|((_, group), view)| groups.contains(group) && view.leads)
+            .map(|((node, _), _)| *node)
+            .collect();
+        self.rng.pick(&leaders).copied()
+    }
+}

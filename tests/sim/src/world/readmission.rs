@@ -1,0 +1,223 @@
+//! The `LostVotes` fault. A stopped node's state file is corrupted, and the node is readmitted without that shard's
+//! votes. Only one node is affected at a time.
+
+use std::time::Duration;
+
+use raftline_executor::open_journal;
+use raftline_executor::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown};
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_storage::{Disk, GroupState, log_dir, logs_dir};
+
+use super::{Step, World};
+use crate::facts::Fact;
+use crate::marks::Mark;
+use crate::node::{CrashKind, Node};
+use crate::random::Odds;
+use crate::trace::Place;
+
+/// The data that a node loses before its readmission.
+#[derive(Clone, Copy)]
+pub(super) enum Loss {
+    /// The votes of a random shard, and possibly the logs of which enough other copies exist.
+    Any,
+    /// The votes of this shard, when no other replica remains to report the terms.
+    OfSurvivor(u32),
+    /// This group's log, and the votes and durable floors of its shard.
+    Log(GroupId),
+}
+
+impl World {
+    /// Kills the victim and makes it lose its votes, if all other nodes have theirs.
+    pub(super) fn lose_votes(&mut self, victim: NodeId) {
+        if self.all_have_votes() && self.has_majorities_without(victim) {
+            self.voteless = Some((victim, Loss::Any));
+            self.die(victim, CrashKind::Kill);
+        }
+    }
+
+    /// Sometimes makes the survivor of an unsafe recovery lose a shard's votes, except for the metadata group's shard.
+    /// Returns whether it did.
+    pub(super) fn survivor_loses_votes(&mut self, survivor: NodeId, shard: usize) -> bool {
+        let loses = shard > 0 && self.all_have_votes() && self.rng.hit(Odds::percent(70));
+        if loses {
+            self.voteless = Some((survivor, Loss::OfSurvivor(u32::try_from(shard).expect("few shards"))));
+            self.die(survivor, CrashKind::Kill);
+            self.mark(Mark::SurvivorWithoutVotes);
+        }
+        loses
+    }
+
+    pub(super) fn all_have_votes(&mut self) -> bool {
+        let all_run = self.nodes.values().all(|node| node.process.is_some());
+        let all_vote = self.views.keys().all(|(node, group)| {
+            self.durable
+                .on_disk(&self.nodes[node], *group, self.plan.shards)
+                .is_ok_and(|found| !found.hard_state.joining)
+        });
+        all_run
+            && self.awaiting_terms.is_none()
+            && all_vote
+            && self.nodes.values().all(|node| self.terms_of(node).is_some())
+    }
+
+    /// Readmits a node that lost its votes. Returns whether the node may start, which needs the terms of enough peers.
+    pub(super) fn readmit(&mut self, id: NodeId) -> bool {
+        let Some((_, loss)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
+        if matches!(loss, Loss::Any) && self.needs_vote_of(id) {
+            // A partition has since begun to move to two voters. Without this node's votes it would have no intact
+            // majority and would need an unsafe recovery (docs/decisions/0024), so cancel the fault.
+            self.voteless = None;
+            return true;
+        }
+        let out_of_reach = self.rng.pick(&self.ids()).copied();
+        let survey = match loss {
+            Loss::OfSurvivor(_) => Some(Survey::default()),
+            Loss::Any | Loss::Log(_) => self.survey(id, out_of_reach),
+        };
+        let node = &self.nodes[&id];
+        let Some(survey) =
+            survey.filter(|_| !node.is_full && (!node.sync_fails || self.faults_ended_at.is_some()))
+        else {
+            self.heap.push(self.heap.now() + Duration::from_millis(10), Step::Start(id));
+            return false;
+        };
+        let shard = self.apply_loss(id, loss);
+        open_journal(&self.nodes[&id].disk, &Node::data_dir(), shard, self.nodes[&id].incarnation)
+            .expect("the disk is well");
+        let readmitted = match shard {
+            0 => self.readmitted(id, shard, &Unknown::Groups, &survey),
+            _ => Readmitted::nothing(),
+        };
+        self.note_readmitted(id, shard, &readmitted, &survey);
+        let node = &self.nodes[&id];
+        let papers = (node.identity.promised[shard as usize], node.identity.starts + 1);
+        readmitted.replace_state(&node.disk, &Node::data_dir(), shard, papers).expect("the disk is well");
+        self.voteless = None;
+        self.awaiting_terms = Some((id, shard));
+        self.heap.push(self.heap.now() + SURVEY_INTERVAL, Step::Readmit);
+        self.mark(Mark::Readmitted);
+        true
+    }
+
+    /// Applies `loss` to a node's disk, and returns the affected shard.
+    fn apply_loss(&mut self, id: NodeId, loss: Loss) -> u32 {
+        let any = self.rng.index_through(self.shards() - 1);
+        let shard = if let Loss::Log(group) = loss { self.shard_of(group) } else { any };
+        let shard = u32::try_from(shard).expect("few shards");
+        match loss {
+            Loss::OfSurvivor(shard) => {
+                // The replicas that knew these terms are gone.
+                for it in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
+                    if self.shard_of(it.group) == shard as usize {
+                        self.judge.fact(&Fact::TermForgotten { node: id, group: it.group });
+                    }
+                }
+                return shard;
+            }
+            Loss::Log(group) => self.lose_logs(id, shard, Some(group)),
+            Loss::Any if self.rng.coin() => self.lose_logs(id, shard, None),
+            Loss::Any => {}
+        }
+        shard
+    }
+
+    /// Surveys the peers for the terms that a running node still lacks. Repeats until the node's disk has them all.
+    pub(super) fn readmit_remaining(&mut self) {
+        let Some((id, shard)) = self.awaiting_terms else { return };
+        let node = &self.nodes[&id];
+        let (life, disk) = (node.life(), node.disk.durable());
+        let Ok(Some(unknown)) = Unknown::on_disk(&disk, &Node::data_dir(), shard) else {
+            return self.awaiting_terms = None;
+        };
+        self.heap.push(self.heap.now() + SURVEY_INTERVAL, Step::Readmit);
+        let out_of_reach = self.rng.pick(&self.ids()).copied();
+        let (Some(life), Some(survey)) = (life, self.survey(id, out_of_reach)) else { return };
+        let readmitted = self.readmitted(id, shard, &unknown, &survey);
+        self.note_readmitted(id, shard, &readmitted, &survey);
+        self.with_port(life, shard as usize, |unit, _, _| unit.executor.readmit(readmitted));
+        self.schedule_turn(life, shard as usize);
+        self.mark(Mark::ReadmittedLater);
+    }
+
+    fn readmitted(&self, node: NodeId, shard: u32, unknown: &Unknown, survey: &Survey) -> Readmitted {
+        let image = self.users.image();
+        let readmission = Readmission { node, shards: self.plan.shards, image, survey };
+        readmission.of_shard(shard, unknown, &self.nodes[&node].disk, &Node::data_dir())
+    }
+
+    fn note_readmitted(&mut self, id: NodeId, shard: u32, readmitted: &Readmitted, survey: &Survey) {
+        for partition in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
+            let Some(state) = readmitted.groups.get(&partition.group) else { continue };
+            if state.hard_state != GroupState::VOTES_UNKNOWN && !survey.covers(partition, id) {
+                self.judge.fact(&Fact::TermForgotten { node: id, group: partition.group });
+                self.judge.marks.hit(Mark::ReadmittedByFewer);
+            }
+        }
+        self.trace(Place::on(id), "readmitted", shard.into(), || {
+            format!("shard {shard}: {readmitted:?} after {survey:?}")
+        });
+    }
+
+    /// Deletes a shard's state and floors, its metadata log, its logs that have two other copies, and the log of
+    /// `more`.
+    fn lose_logs(&mut self, id: NodeId, shard: u32, more: Option<GroupId>) {
+        let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
+        self.with_node(id, |node| node.former_image = Some(disk.durable()));
+        for file in ["floors", "state"] {
+            disk.remove(&dir.join(format!("shard-{shard}/{file}"))).expect("it has run");
+        }
+        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let have_more =
+            partitions.filter(|it| it.replicas.len() > 2 && !it.is_moving() && it.witnesses().is_empty());
+        for group in have_more.map(|it| it.group).chain([GroupId::COORDINATOR]).chain(more) {
+            if self.shard_of(group) == shard as usize && disk.remove_dir_all(&log_dir(&dir, group)).is_ok() {
+                disk.sync_dir(&logs_dir(&dir)).expect("the disk is well");
+                self.judge.fact(&Fact::Left { node: id, group });
+            }
+        }
+    }
+
+    /// Collects the other nodes' terms. Returns `None` unless a majority of voters confirms the controller's term.
+    fn survey(&self, own: NodeId, out_of_reach: Option<NodeId>) -> Option<Survey> {
+        let (mut survey, mut answering) = (Survey::default(), Vec::new());
+        for node in self.nodes.values().filter(|node| node.id != own && Some(node.id) != out_of_reach) {
+            if let Some(told) = self.terms_of(node) {
+                answering.push((node.id, told.terms[0].1));
+                survey.add(node.id, told);
+            }
+        }
+        // If the node itself is running, it already has its vote in the metadata group and may be the controller.
+        let of_own = self.nodes[&own]
+            .process
+            .as_ref()
+            .and_then(|it| it.shards[0].shard.describe(GroupId::COORDINATOR));
+        answering.extend(
+            of_own.filter(|_| self.views.contains_key(&(own, GroupId::COORDINATOR))).map(|it| (own, it.term)),
+        );
+        let is_confirmed = answering.iter().any(|(node, term)| {
+            let view = &self.views[&(*node, GroupId::COORDINATOR)];
+            view.leads && view.memberships[0].is_majority(|voter| answering.contains(&(voter, *term)))
+        });
+        is_confirmed.then_some(survey)
+    }
+
+    /// Returns a node's terms, starting with the metadata group's, if its metadata is current and its replicas are
+    /// open.
+    fn terms_of(&self, node: &Node) -> Option<ReplicaTerms> {
+        let (image, mut told) = (self.users.image(), ReplicaTerms::default());
+        let here = image
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|it| it.replicas.contains(&node.id));
+        for group in [GroupId::COORDINATOR].into_iter().chain(here.map(|partition| partition.group)) {
+            let shard = &node.process.as_ref()?.shards[self.shard_of(group)].shard;
+            self.views.get(&(node.id, group)).filter(|_| shard.image().applied >= image.applied)?;
+            told.add(node.id, group, &shard.describe(group)?);
+        }
+        Some(told)
+    }
+}
+
+/// The interval between two surveys by a running node.
+const SURVEY_INTERVAL: Duration = Duration::from_millis(200);

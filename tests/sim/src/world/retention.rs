@@ -1,0 +1,156 @@
+//! Reports retention to the checkers: the trims that leaders propose, and the start of each log before and after a
+//! trim.
+
+use raftline_executor::payload::Payload;
+use raftline_proto::batch::BatchHeader;
+use raftline_proto::command::{Command, TrimReason};
+use raftline_proto::entry::{EntryBody, EntryHeader, EntryKind, HEADER_BYTES};
+use raftline_proto::ids::{EntryId, GroupId, Index, Offset};
+use raftline_proto::time::Timestamp;
+use raftline_shard::types::Effect;
+use raftline_storage::segment::{HEAD_BYTES_MAX, SEGMENT_HEADER_BYTES};
+use raftline_storage::{Log, SimDisk};
+
+use super::World;
+use crate::facts::{Fact, Life};
+use crate::marks::Mark;
+use crate::node::WALL_START;
+use crate::trace::Place;
+
+/// The entry before a log's first entry, and the log start offset.
+type Start = (EntryId, Offset);
+
+/// A leader's proposal to trim its log for retention.
+pub(super) struct TrimProposal {
+    group: GroupId,
+    below: Offset,
+    reason: TrimReason,
+}
+
+impl TrimProposal {
+    /// Returns the retention trim that `effect` appends, if any.
+    pub(super) fn of(effect: &Effect<Payload>) -> Option<Self> {
+        match effect {
+            Effect::Append { entry, .. } => match entry.body {
+                EntryBody::Command(Command::TrimTo { offset, reason }) if reason != TrimReason::Asked => {
+                    Some(Self { group: entry.header.group, below: offset, reason })
+                }
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+impl World {
+    /// Reports a proposed trim, with the size that would remain and the age of the newest deleted record.
+    pub(super) fn report_trim_proposal(&mut self, life: Life, shard: usize, decision: &TrimProposal) {
+        let TrimProposal { group, below, reason } = *decision;
+        let millis = i64::try_from(self.heap.now().0 / 1000).expect("virtual time is short");
+        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+            return;
+        };
+        let Some(log) = unit.executor.log(group) else { return };
+        let Some(held) = held(log) else { return };
+        let left = held.iter().filter(|entry| entry.header.base_offset >= below);
+        let left_bytes = header_bytes(log) + left.map(|entry| entry.header.entry_bytes()).sum::<u64>();
+        let gone = held.iter().filter(|entry| entry.header.base_offset < below);
+        let newest = gone.filter_map(|entry| entry.newest).max();
+        let newest_age_ms = newest.map(|newest| WALL_START + millis - newest.get());
+        self.trace(Place::at(life.node, group), "decides", below.0, || {
+            format!("to let go of what is below {below}, by {reason}; {left_bytes} bytes are left")
+        });
+        self.judge.fact(&Fact::TrimProposed { life, group, below, reason, left_bytes, newest_age_ms });
+        self.mark(if reason == TrimReason::Age { Mark::Outlived } else { Mark::Retained });
+    }
+
+    /// Returns the current start of each group's log.
+    pub(super) fn starts(&mut self, life: Life, shard: usize, groups: &[GroupId]) -> Vec<(GroupId, Start)> {
+        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+            return Vec::new();
+        };
+        let start = |group: &GroupId| Some((*group, unit.executor.log(*group)?.start()));
+        groups.iter().filter_map(start).collect()
+    }
+
+    /// Reports a trim if the log's start has advanced past `before`.
+    pub(super) fn report_trim(&mut self, life: Life, shard: usize, (group, before): (GroupId, Start)) {
+        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+            return;
+        };
+        let Some(log) = unit.executor.log(group) else { return };
+        let (start, start_offset) = log.start();
+        if start.index <= before.0.index || self.users.is_deleted(group) {
+            return;
+        }
+        self.trace(Place::at(life.node, group), "lets go", start.index.0, || {
+            format!("up to offset {start_offset}, entry {start}")
+        });
+        self.judge.fact(&Fact::Trimmed { life, group, start, start_offset });
+    }
+
+    /// Reports the start of a reopened log. It may be later than any reported so far, if the process died before the
+    /// trim was known to be durable.
+    pub(super) fn report_log_start(&mut self, life: Life, shard: usize, group: GroupId) {
+        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+            return;
+        };
+        let Some(log) = unit.executor.log(group) else { return };
+        let (start, start_offset) = log.start();
+        self.judge.fact(&Fact::OpenedAt { life, group, start, start_offset });
+    }
+
+    /// Reports a log's size and remaining offsets at the end of the run.
+    pub(super) fn report_final_size(&mut self, life: Life, shard: usize, group: GroupId) {
+        // Retention deletes whole segments, and a follower's segment boundaries differ from the leader's.
+        let unsettled_bytes_max = self.plan.segment_bytes * 3;
+        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+            return;
+        };
+        let Some(log) = unit.executor.log(group) else { return };
+        let bytes = log.bytes();
+        let left = log.next_offset().since(log.start().1);
+        self.judge.fact(&Fact::FinalBytes { life, group, bytes, unsettled_bytes_max });
+        // A single broker never trusts its clock again after a jump.
+        if self.plan.nodes > 1 {
+            self.judge.fact(&Fact::FinalAge { life, group, left });
+        }
+    }
+}
+
+/// Returns an upper bound for the size of all segment headers. A header also lists the voters if they have changed.
+fn header_bytes(log: &Log<SimDisk>) -> u64 {
+    let is_another =
+        |held: HeldEntry| held.header.kind == EntryKind::Membership && held.header.id.index > Index(1);
+    let says_more = log.start_membership().is_some() || held(log).into_iter().flatten().any(is_another);
+    log.segment_count() as u64 * if says_more { HEAD_BYTES_MAX } else { SEGMENT_HEADER_BYTES }
+}
+
+/// An entry's header, and the timestamp of its newest record.
+struct HeldEntry {
+    header: EntryHeader,
+    newest: Option<Timestamp>,
+}
+
+/// Reads all entries of a log. Returns `None` if one is unreadable, which is reported elsewhere.
+fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
+    let (mut from, up_to) = (log.start().0.index.next(), log.last().index.next());
+    let mut held = Vec::new();
+    while from < up_to {
+        let read = log.read_entries(from, up_to, u64::MAX).ok()?;
+        for part in &read.parts {
+            let mut rest = &part[..];
+            while let Ok(header) = EntryHeader::decode(rest) {
+                let size = usize::try_from(header.entry_bytes()).expect("entries are small");
+                let (entry, after) = rest.split_at_checked(size)?;
+                let batch =
+                    (header.kind == EntryKind::Data).then(|| BatchHeader::decode(&entry[HEADER_BYTES..]));
+                let newest = batch.and_then(Result::ok).map(|batch| batch.max_timestamp);
+                held.push(HeldEntry { header, newest });
+                rest = after;
+            }
+        }
+        from = read.up_to;
+    }
+    Some(held)
+}

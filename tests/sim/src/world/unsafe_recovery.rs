@@ -1,0 +1,123 @@
+//! The `LostMajority` fault. Two of a partition's three replicas are killed, and an operator recovers it from the
+//! third. The two then return with their old logs.
+//!
+//! The checkers allow no data loss. The survivor therefore holds all committed entries, and the old replicas never
+//! meet.
+
+use raftline_executor::readmission::WaitingLog;
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Position};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::image::TopicImage;
+use raftline_shard::types::ControllerCommand;
+
+use super::disk_replacement::POLL_INTERVAL;
+use super::{Step, World};
+use crate::marks::Mark;
+use crate::node::{CrashKind, Node};
+use crate::trace::Place;
+
+/// The state of an unsafe recovery in progress.
+#[derive(Clone)]
+pub(super) struct UnsafeRecovery {
+    group: GroupId,
+    command: ControllerCommand,
+    /// The partition's recovery epoch before this recovery.
+    epoch: u64,
+    /// The killed nodes. The first restarts at any time, and the second only after the first has a new replica.
+    away: [NodeId; 2],
+}
+
+impl World {
+    /// Kills the other replicas of one of `survivor`'s partitions, and starts the recovery.
+    pub(super) fn lose_majority(&mut self, survivor: NodeId) {
+        let Some(mut recovering) = self.recovery_by(survivor).filter(|_| self.recovering.is_none()) else {
+            return;
+        };
+        self.trace(Place::at(survivor, recovering.group), "survives", 0, || {
+            format!("{:?}", recovering.command)
+        });
+        if self.survivor_loses_votes(survivor, self.shard_of(recovering.group))
+            && let ControllerCommand::RecoverPartition { term, .. } = &mut recovering.command
+            && let Some(log) = WaitingLog::read(
+                &self.nodes[&survivor].disk,
+                &Node::data_dir(),
+                recovering.group,
+                Some(Position::ZERO),
+            )
+        {
+            // Without the votes, the operator sees only the term of the last entry.
+            *term = log.last.term;
+        }
+        for node in recovering.away {
+            self.die(node, CrashKind::Kill);
+        }
+        self.with_node(recovering.away[1], |node| node.is_barred = true);
+        self.send_operator_command(recovering.command.clone(), Step::Recover);
+        self.recovering = Some(recovering);
+    }
+
+    /// Starts the recovery of a partition without its founder, which is still running.
+    pub(super) fn recover_without(&mut self, founder: NodeId, group: GroupId, command: ControllerCommand) {
+        self.send_operator_command(command.clone(), Step::Recover);
+        self.recovering = Some(UnsafeRecovery { group, command, epoch: 0, away: [founder; 2] });
+    }
+
+    fn recovery_by(&mut self, survivor: NodeId) -> Option<UnsafeRecovery> {
+        let topic = self.users.image().topics.named("topic-1")?.clone();
+        let partition = topic.partitions.first().filter(|it| !it.is_moving() && it.replicas.len() == 3)?;
+        let group = partition.group;
+        let others: Vec<NodeId> =
+            partition.replicas.iter().copied().filter(|node| *node != survivor).collect();
+        let command = self.recovery_of(&topic, 0, survivor)?;
+        let recovering =
+            UnsafeRecovery { group, command, epoch: epoch_of(partition), away: others.try_into().ok()? };
+        self.holds_all_committed(survivor, group).then_some(recovering)
+    }
+
+    pub(super) fn holds_all_committed(&mut self, node: NodeId, group: GroupId) -> bool {
+        let committed = self.judge.checks.ledger().entries(group).last();
+        committed.is_some_and(|last| self.durable.log(&self.nodes[&node], group).has(last.digest.id()))
+    }
+
+    /// Builds the command that recovers a partition, or returns `None` if the survivor's replica is not open.
+    pub(super) fn recovery_of(
+        &mut self,
+        topic: &TopicImage,
+        index: u32,
+        survivor: NodeId,
+    ) -> Option<ControllerCommand> {
+        let PartitionRecord { group, changes, .. } = &topic.partitions[index as usize];
+        let life = self.views.get(&(survivor, *group))?.life;
+        Some(ControllerCommand::RecoverPartition {
+            name: topic.name.clone(),
+            index: PartitionIndex(index),
+            survivor,
+            term: self.describe(life, self.shard_of(*group), *group)?.term,
+            assignment_epoch: changes.as_ref().map_or(0, |changes| changes.wish),
+        })
+    }
+
+    /// Checks the recovery's progress, and retries or finishes it.
+    pub(super) fn recover(&mut self) {
+        let Some(UnsafeRecovery { group, command, epoch, away }) = self.recovering.clone() else { return };
+        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let decided = partitions.into_iter().find(|it| it.group == group && epoch_of(it) > epoch);
+        match decided.map(|it| !it.is_moving() && it.replicas.contains(&away[0])) {
+            Some(true) => {
+                self.recovering = None;
+                self.with_node(away[1], |node| node.is_barred = false);
+                self.heap.push(self.heap.now(), Step::Start(away[1]));
+                self.mark(Mark::Recovered);
+            }
+            // The command was rejected, perhaps because the survivor is briefly down, so retry.
+            None if self.users.operator().is_some_and(|it| it.take_answer().is_some()) => {
+                self.send_operator_command(command, Step::Recover)
+            }
+            Some(false) | None => self.heap.push(self.heap.now() + POLL_INTERVAL, Step::Recover),
+        }
+    }
+}
+
+pub(super) fn epoch_of(partition: &PartitionRecord) -> u64 {
+    partition.recovery().map_or(0, |recovery| recovery.epoch.into())
+}

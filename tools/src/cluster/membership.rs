@@ -1,0 +1,188 @@
+//! The subcommands that change a broker's membership: cordon, priority, remove, replace and voters.
+
+use super::ensure_formed;
+use super::reassign::{drain, find_broker};
+use super::recovery::confirm;
+use crate::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::global_options::GlobalOptions;
+use crate::output::{OutputFormat, print, print_json};
+use raftline_client::Removal;
+use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
+use raftline_proto::ids::NodeId;
+use serde_json::{Value, json};
+use std::io::{self, Write as _};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Cordons or uncordons a broker.
+///
+/// # Errors
+/// The request fails.
+pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> anyhow::Result<()> {
+    common.client().await?.admin().set_cordoned(NodeId(node), cordoned).await?;
+    let gets = if cordoned { "no new replicas" } else { "new replicas again" };
+    print_outcome(common, &json!({ "node": node, "cordoned": cordoned }), &format!("node {node} gets {gets}"))
+}
+
+/// Sets a broker's leader priority.
+///
+/// # Errors
+/// The request fails.
+pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> anyhow::Result<()> {
+    common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
+    let follows = if priority == 0 {
+        "it transfers leadership wherever another replica can lead"
+    } else {
+        "leaders will be rebalanced shortly"
+    };
+    print_outcome(
+        common,
+        &json!({ "node": node, "priority": priority }),
+        &format!("node {node} has priority {priority}: {follows}"),
+    )
+}
+
+/// Drains a broker, and then removes it from the cluster.
+///
+/// # Errors
+/// A request fails, or no other broker can take some partitions.
+pub async fn remove(common: &GlobalOptions, node: u32) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let metadata = admin.overview(Vec::new()).await?;
+    ensure_formed(&metadata)?;
+    let broker = find_broker(&metadata, node)?;
+    let moved = drain(&admin, &metadata, node).await?;
+    admin.remove_broker(broker, Removal::Drained).await?;
+    let said = format!(
+        "Removed node {node} from the cluster. Its process exits, and its data directory can \
+            be deleted (partitions moved: {moved})"
+    );
+    print_outcome(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
+}
+
+/// Abandons a broker's data directory, and waits until its replicas are rebuilt.
+///
+/// # Errors
+/// A request fails.
+pub async fn replace(
+    common: &GlobalOptions,
+    node: u32,
+    removal: Removal,
+    no_wait: bool,
+) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let metadata = admin.overview(Vec::new()).await?;
+    ensure_formed(&metadata)?;
+    let alone = only_copies(&metadata, node);
+    match find_broker(&metadata, node) {
+        // The directory was abandoned earlier and the broker is back, so only the wait remains.
+        Ok(broker) if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
+        // Ask for confirmation only if accepting the loss is the last unmet condition.
+        Ok(broker) => match admin.remove_broker(broker, Removal::Lost).await {
+            Err(refused)
+                if removal == Removal::LostWithRecords && refused.to_string().contains("--accept-loss") =>
+            {
+                confirm(&format!("ALL records of {} will be lost\n", alone.join(", "))).await?;
+                admin.remove_broker(broker, removal).await?;
+            }
+            answer => answer?,
+        },
+        // The directory was abandoned earlier, and the broker is not back yet.
+        Err(_) if partitions(&metadata).any(|found| found.replicas.contains(&node)) => {}
+        Err(unknown) => return Err(unknown),
+    }
+    let rest = match alone.len() {
+        0 => String::new(),
+        count => format!(
+            ". Partitions that had no other copy: {count}; `raftline partition recover --all` recreates them empty"
+        ),
+    };
+    if no_wait {
+        let said = format!(
+            "Abandoned the data directory of node {node}. To rebuild its replicas, start \
+                node {node} with an empty one, {JOIN}{rest}"
+        );
+        return print_outcome(common, &json!({ "node": node, "done": false }), &said);
+    }
+    let (mut said, mut asked) = (Instant::now(), false);
+    loop {
+        let metadata = admin.overview(Vec::new()).await?;
+        let is_up = metadata.brokers.iter().any(|broker| broker.node == node && broker.alive);
+        let left = partitions(&metadata).filter(|found| is_rebuilding(found, node)).count();
+        if is_up && left == 0 {
+            break;
+        }
+        if !is_up && !asked {
+            asked = true;
+            let _ = writeln!(
+                io::stderr(),
+                "waiting for node {node}: start it with an empty data directory, {JOIN}"
+            );
+        } else if is_up && said.elapsed() >= PROGRESS_INTERVAL {
+            said = Instant::now();
+            let held = partitions(&metadata).filter(|found| found.replicas.contains(&node)).count();
+            let backlog = backlog_suffix(Backlogs::fetch(&admin, &metadata).await.of_node(node));
+            let _ =
+                writeln!(io::stderr(), "node {node} has {} of {held} replicas again{backlog}", held - left);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    print_outcome(
+        common,
+        &json!({ "node": node, "done": true }),
+        &format!("node {node} has all its replicas again{rest}"),
+    )
+}
+
+/// Sets the number of voters in the metadata group.
+///
+/// # Errors
+/// The request fails.
+pub async fn count_voters(common: &GlobalOptions, count: u32) -> anyhow::Result<()> {
+    common.client().await?.admin().count_voters(count).await?;
+    print_outcome(
+        common,
+        &json!({ "voters": count }),
+        &format!(
+            "Set the number of metadata voters to {count}. This takes effect once that many \
+                brokers are up and not cordoned"
+        ),
+    )
+}
+
+fn partitions(metadata: &ClusterMetadata) -> impl Iterator<Item = &PartitionInfo> {
+    metadata.topics.iter().flat_map(|topic| &topic.partitions)
+}
+
+/// Returns the partitions whose only replica is on this node.
+fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
+    let is_alone =
+        |found: &&PartitionInfo| found.replicas.iter().filter(|on| !found.awaited.contains(on)).eq([&node]);
+    let mut names = Vec::new();
+    for topic in &metadata.topics {
+        let alone = topic.partitions.iter().filter(is_alone);
+        names.extend(alone.map(|found| format!("{}/{}", topic.name, found.partition)));
+    }
+    names
+}
+
+/// Returns true if the node's replica of this partition is still being rebuilt: it is not yet an in-sync voter.
+fn is_rebuilding(partition: &PartitionInfo, node: u32) -> bool {
+    let counts = partition.in_sync.contains(&node) && !partition.adding.contains(&node);
+    partition.replicas.contains(&node) && partition.replicas.len() > 1 && !counts
+}
+
+pub(super) fn print_outcome(common: &GlobalOptions, document: &Value, text: &str) -> anyhow::Result<()> {
+    match common.output {
+        OutputFormat::Json => print_json(document)?,
+        OutputFormat::Text => print(&format!("{}\n", text.trim_end()))?,
+    }
+    Ok(())
+}
+
+/// The advice for starting a replacement. Without `--join`, a broker that reaches no known peer starts a new cluster.
+const JOIN: &str = "with --join HOST:PORT of a running broker and no --peer";
+
+/// The intervals for polling the replicas and for printing progress.
+const POLL: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,0 +1,321 @@
+//! Reassigns many partitions, a few at a time, for `cluster add`, `drain` and `cancel` and for replication changes.
+
+use super::ensure_formed;
+use super::placement::{Assignment, Layout};
+use crate::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::global_options::GlobalOptions;
+use crate::output::{self, OutputFormat, print, print_json};
+use crate::partition::{StalledMoves, check_destination, has_arrived};
+use anyhow::{Context as _, bail, ensure};
+use raftline_client::ErrorCode;
+use raftline_client::Pinning;
+use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, TopicInfo};
+use raftline_client::{Admin, MoveOptions};
+use raftline_proto::ids::{NodeId, PartitionIndex};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The kind of reassignment for a broker.
+#[derive(Clone, Copy, Debug)]
+pub enum Reassignment {
+    /// Give the broker its share of the replicas.
+    Add,
+    /// Move all replicas off the broker.
+    Drain,
+    /// Cancel the moves to and from the broker.
+    Cancel,
+}
+
+/// Moves replicas to or from a broker.
+///
+/// # Errors
+/// A request fails, or no other broker can take some partitions.
+pub async fn run(
+    common: &GlobalOptions,
+    shift: Reassignment,
+    node: u32,
+    no_wait: bool,
+) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let metadata = admin.overview(Vec::new()).await?;
+    ensure_formed(&metadata)?;
+    // A broker whose disk was abandoned is no longer registered, but partitions may still list it.
+    let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    if !partitions.any(|found| found.replicas.contains(&node)) {
+        find_broker(&metadata, node)?;
+    }
+    let (moves, said) = match shift {
+        Reassignment::Add if !find_broker(&metadata, node)?.alive => {
+            bail!("node {node} does not answer: start it first, with --join if it is new")
+        }
+        Reassignment::Add => (Layout::of(&metadata).plan_add(node), format!("node {node} has its share")),
+        Reassignment::Drain => {
+            (checked_drain_plan(&metadata, node)?, format!("node {node} has no replicas of partitions"))
+        }
+        Reassignment::Cancel => return cancel(common, &admin, &metadata, node).await,
+    };
+    let mut moved = perform_moves(&admin, moves, no_wait).await?;
+    if matches!(shift, Reassignment::Drain) {
+        moved.extend(Assignment::leaving(&metadata, node));
+        if !no_wait {
+            until_empty(&admin, node).await?;
+        }
+    }
+    print_moves(common, json!({ "node": node }), &moved, no_wait, &said)
+}
+
+/// Returns the broker with this node id.
+///
+/// # Errors
+/// There is no such broker. The message lists the existing ones.
+pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&BrokerInfo> {
+    metadata.brokers.iter().find(|broker| broker.node == node).ok_or_else(|| {
+        let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
+        anyhow::anyhow!("the cluster has no node {node}: its nodes are {}", output::nodes(&known))
+    })
+}
+
+/// Moves all replicas off a broker, and returns the number of partitions moved.
+///
+/// # Errors
+/// A request fails, or no other broker can take some partitions.
+pub async fn drain(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyhow::Result<usize> {
+    let moved = perform_moves(admin, checked_drain_plan(metadata, node)?, false).await?;
+    until_empty(admin, node).await?;
+    Ok(moved.len() + Assignment::leaving(metadata, node).count())
+}
+
+/// Waits until the broker has no replicas. Some may belong to an earlier move, or remain because their replacement was
+/// lost.
+async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
+    let mut said = Instant::now();
+    loop {
+        let metadata = admin.overview(Vec::new()).await?;
+        let mut leaving = Assignment::leaving(&metadata, node);
+        let Some(Assignment { topic, partition, replicas, .. }) = leaving.next() else {
+            let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+            ensure!(
+                !partitions.any(|found| found.replicas.contains(&node)),
+                "node {node} received new replicas in the meantime: run `raftline cluster cordon {node}`, then retry"
+            );
+            return Ok(());
+        };
+        if said.elapsed() >= PROGRESS_INTERVAL {
+            said = Instant::now();
+            let (left, to) = (1 + leaving.count(), output::nodes(&replicas));
+            let _ = writeln!(
+                io::stderr(),
+                "replicas left on node {node}: {left}; {topic}/{partition} waits for its copies on {to}"
+            );
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<Vec<Assignment>> {
+    let stuck = without_majority(metadata, node);
+    ensure!(
+        stuck.is_empty(),
+        "nothing was moved: {} lacks a reachable majority, or a reachable replica with all \
+            records. Start the missing brokers. If node {node}'s disk is lost, see `raftline cluster \
+            replace {node}` and `raftline partition recover`",
+        abbreviate(&stuck)
+    );
+    Layout::of(metadata).plan_drain(node).map_err(|stuck| {
+        anyhow::anyhow!(
+            "nothing was moved: no other reachable, uncordoned broker can take the replicas \
+                of {}. Add a broker (raftlined --join), or lower the replication factor (raftline topic \
+                alter TOPIC --replication N)",
+            abbreviate(&stuck)
+        )
+    })
+}
+
+/// Returns the partitions on this broker that cannot commit a move, for lack of a leader and a usable majority.
+fn without_majority(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
+    let answers = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
+    let is_stuck = |found: &&PartitionInfo| {
+        let voters = found.replicas.iter().filter(|node| !found.adding.contains(node));
+        let is_led = found.leader_node.as_ref().is_some_and(answers);
+        let has_no_copy = found.in_sync.iter().all(|node| found.witnesses.contains(node));
+        let are_too_few = voters.clone().filter(|node| answers(node)).count() * 2 <= voters.count();
+        found.replicas.contains(&node) && !is_led && (are_too_few || has_no_copy)
+    };
+    let of_topic = |topic: &TopicInfo| {
+        let stuck = topic.partitions.iter().filter(is_stuck);
+        stuck.map(|found| format!("{}/{}", topic.name, found.partition)).collect::<Vec<_>>()
+    };
+    metadata.topics.iter().flat_map(of_topic).collect()
+}
+
+fn abbreviate(names: &[String]) -> String {
+    match names.split_at_checked(PARTITIONS_NAMED_MAX) {
+        Some((first, more @ [_, ..])) => format!("{} and {} more", first.join(", "), more.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Changes a topic's replication factor to `count`.
+///
+/// # Errors
+/// A request fails, or there are too few brokers.
+pub async fn replicate(
+    common: &GlobalOptions,
+    admin: &Admin,
+    topic: &str,
+    count: u32,
+    no_wait: bool,
+) -> anyhow::Result<()> {
+    let metadata = admin.overview(Vec::new()).await?;
+    ensure_formed(&metadata)?;
+    if metadata.topics.iter().all(|known| known.name != topic) {
+        bail!("topic `{topic}` does not exist: see `raftline topic list`");
+    }
+    let mut moves = Layout::of(&metadata).plan_replication(topic, count as usize).map_err(|most| {
+        anyhow::anyhow!("{count} replicas need as many reachable brokers, but there are only {most}")
+    })?;
+    // The layout counts an unfinished move as done. A repeated command has to wait for it.
+    let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect();
+    moves.extend(
+        Assignment::unfinished(&metadata, topic).filter(|placed| !planned.contains(&placed.partition)),
+    );
+    let moved = perform_moves(admin, moves, no_wait).await?;
+    let said = format!("each partition of {topic} has {count} replicas");
+    print_moves(common, json!({ "topic": topic, "replication": count }), &moved, no_wait, &said)
+}
+
+async fn cancel(
+    common: &GlobalOptions,
+    admin: &Admin,
+    metadata: &ClusterMetadata,
+    node: u32,
+) -> anyhow::Result<()> {
+    let (mut taken_back, mut refused) = (Vec::new(), Vec::new());
+    for topic in &metadata.topics {
+        let of_node = |found: &&PartitionInfo| {
+            [&found.adding, &found.removing, &found.awaited].iter().any(|nodes| nodes.contains(&node))
+        };
+        for found in topic.partitions.iter().filter(of_node) {
+            match admin.move_partition(&topic.name, PartitionIndex(found.partition), &[]).await {
+                Ok(()) => taken_back.push(format!("{}/{}", topic.name, found.partition)),
+                Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
+                    refused.push(error.to_string())
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+    match common.output {
+        OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
+        OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
+        OutputFormat::Text if taken_back.is_empty() => {
+            print(&format!("No replicas are moving to or from node {node}\n"))?;
+        }
+        OutputFormat::Text => print(&format!("Cancelled moves: {}\n", taken_back.join(", ")))?,
+    }
+    ensure!(refused.is_empty(), "{}", refused.join("\n"));
+    Ok(())
+}
+
+/// Performs the moves, and returns them once they are complete. With `no_wait`, returns once all have started.
+async fn perform_moves(
+    admin: &Admin,
+    moves: Vec<Assignment>,
+    no_wait: bool,
+) -> anyhow::Result<Vec<Assignment>> {
+    let mut waiting = moves.iter();
+    let (mut under_way, mut done): (Vec<&Assignment>, usize) = (Vec::new(), 0);
+    let (mut said, mut stalled) = (Instant::now(), StalledMoves::default());
+    loop {
+        while no_wait || under_way.len() < CONCURRENT_MOVES_MAX {
+            let Some(next) = waiting.next() else { break };
+            let Assignment { topic, partition, replicas, .. } = next;
+            let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
+            let options = MoveOptions::default().witness(None).pinning(Pinning::Unchanged);
+            let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
+            asked.with_context(|| {
+                format!(
+                    "{topic}/{partition} was not moved; {done} of {} are moved and {} in \
+                        progress: run the command again to continue",
+                    moves.len(),
+                    under_way.len()
+                )
+            })?;
+            under_way.push(next);
+        }
+        if no_wait || under_way.is_empty() {
+            return Ok(moves);
+        }
+        tokio::time::sleep(POLL).await;
+        let mut topics: Vec<String> = under_way.iter().map(|placed| placed.topic.clone()).collect();
+        topics.dedup();
+        let metadata = admin.overview(topics).await?;
+        let find = |placed: &Assignment| {
+            let topic = metadata.topics.iter().find(|topic| topic.name == placed.topic)?;
+            topic.partitions.iter().find(|found| found.partition == placed.partition)
+        };
+        for placed in &under_way {
+            find(placed).map_or(Ok(()), |found| check_destination(&placed.topic, found, &placed.replicas))?;
+        }
+        let before = under_way.len();
+        // A partition that was deleted meanwhile counts as done.
+        under_way.retain(|placed| find(placed).is_some_and(|found| !has_arrived(found)));
+        done += before - under_way.len();
+        if said.elapsed() >= PROGRESS_INTERVAL && !under_way.is_empty() {
+            for (placed, found) in under_way.iter().filter_map(|placed| Some((placed, find(placed)?))) {
+                stalled.check(admin, &placed.topic, found).await?;
+            }
+            let backlog = backlog_suffix(
+                Backlogs::fetch(admin, &metadata)
+                    .await
+                    .of_partitions(metadata.topics.iter().flat_map(|topic| &topic.partitions)),
+            );
+            said = Instant::now();
+            let _ = writeln!(
+                io::stderr(),
+                "{done} of {} partitions are moved, {} in progress{backlog}",
+                moves.len(),
+                under_way.len()
+            );
+        }
+    }
+}
+
+fn print_moves(
+    common: &GlobalOptions,
+    mut about: Value,
+    moved: &[Assignment],
+    no_wait: bool,
+    said: &str,
+) -> anyhow::Result<()> {
+    match common.output {
+        OutputFormat::Json => {
+            let moves = moved.iter().map(|placed| {
+                json!({ "topic": placed.topic, "partition": placed.partition, "replicas": placed.replicas })
+            });
+            about["moved"] = moves.collect();
+            about["done"] = Value::from(!no_wait || moved.is_empty());
+            print_json(&about)?;
+        }
+        OutputFormat::Text if moved.is_empty() => print(&format!("{said} already: nothing moves\n"))?,
+        OutputFormat::Text if no_wait => print(&format!(
+            "Moving {} partitions: follow the progress with `raftline partition list`\n",
+            moved.len()
+        ))?,
+        OutputFormat::Text => print(&format!("{said} now; partitions moved: {}\n", moved.len()))?,
+    }
+    Ok(())
+}
+
+/// The number of concurrent partition moves.
+const CONCURRENT_MOVES_MAX: usize = 8;
+
+/// The maximum number of stuck partitions named in an error.
+const PARTITIONS_NAMED_MAX: usize = 5;
+
+/// The intervals for polling the moves and for printing progress.
+const POLL: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

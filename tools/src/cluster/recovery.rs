@@ -1,0 +1,407 @@
+//! `raftline partition recover` and `raftline cluster recover`: unsafe recovery after the permanent loss of a majority
+//! (docs/decisions/0026).
+
+use super::membership::print_outcome;
+use super::{ClusterSnapshot, ensure_formed, take_snapshot};
+use crate::global_options::GlobalOptions;
+use crate::output;
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use raftline_client::ErrorCode;
+use raftline_client::descriptions::{BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus};
+use raftline_proto::ids::NodeId;
+use serde_json::{Value, json};
+use std::io::{self, Write as _};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The options that both recovery commands share.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct RecoverArgs {
+    /// Broker whose copy to keep [default: the most complete copy].
+    #[arg(long, value_name = "NODE")]
+    to: Option<u32>,
+    /// Show what may be lost, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A group's reachable replicas that are open or have lost only their votes, sorted with the most complete last.
+struct Survivors<'s>(Vec<(u32, &'s ReplicaStatus)>);
+
+impl<'s> Survivors<'s> {
+    fn of(sight: &'s ClusterSnapshot, group: u64) -> Self {
+        let of_node = |node: &u32| Some((*node, super::health::replica(sight, *node, group)?));
+        let is_open = |(_, replica): &(u32, &ReplicaStatus)| {
+            replica.role == "voteless" || replica.failure.is_empty() && !replica.voters.is_empty()
+        };
+        let mut open: Vec<_> = sight.nodes.keys().filter_map(of_node).filter(is_open).collect();
+        open.sort_by_key(|(_, replica)| (replica.last_term, replica.last_index));
+        Self(open)
+    }
+
+    /// Returns true if a survivor knows a leader. Counting survivors is not enough, since they may be barred from
+    /// voting, so a leaderless group is left to the operator.
+    fn has_leader(&self) -> bool {
+        self.0.iter().any(|(_, replica)| replica.leader_node.is_some())
+    }
+
+    /// Chooses the replica on `to`, or else the most complete one. Rejects a less complete replica, which would lose
+    /// more data than necessary.
+    fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
+        let (most, best) = *self.0.last().with_context(|| {
+            format!(
+                "no open copy of {what} is reachable: start a broker that has one. If all \
+                    copies are damaged, restore the damaged file, or salvage the intact data into a new \
+                    cluster (`raftline cluster restore`)"
+            )
+        })?;
+        let node = to.unwrap_or(most);
+        let is_as_good = |replica: &ReplicaStatus| {
+            (replica.last_term, replica.last_index) == (best.last_term, best.last_index)
+        };
+        let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
+        chosen.copied().with_context(|| {
+            format!(
+                "node {node} has no open copy of {what} as complete as that on node {most}: use --to {most}"
+            )
+        })
+    }
+}
+
+/// The selection of partitions to recover, and the recovery options.
+#[derive(Clone, Copy, Debug, Default)]
+struct Scope {
+    /// Restricts the recovery to this Raft group.
+    only: Option<u64>,
+    to: Option<u32>,
+    /// Whether to recreate, empty, the partitions that have no surviving copy.
+    may_be_empty: bool,
+}
+
+/// The recovery request for one partition, and the description shown to the operator.
+#[derive(Clone, Debug)]
+struct PlannedRecovery {
+    request: PartitionRecovery,
+    line: String,
+}
+
+impl PlannedRecovery {
+    /// Returns true if confirming one recovery also covers the other. Terms are ignored, since failed elections keep
+    /// raising them.
+    fn has_same_loss(&self, other: &Self) -> bool {
+        self.line == other.line && self.request.change == other.request.change
+    }
+}
+
+/// The data that a recovery may lose in one partition.
+struct Loss<'s> {
+    topic: &'s str,
+    partition: &'s PartitionInfo,
+    survivor: anyhow::Result<(u32, &'s ReplicaStatus)>,
+    /// The reachable brokers whose copy is closed and cannot be used.
+    closed: Vec<u32>,
+    /// Whether any usable copy exists.
+    has_copy: bool,
+    /// The broker on which the partition restarts empty, if there is no survivor.
+    recreate_on: Option<u32>,
+}
+
+impl<'s> Loss<'s> {
+    /// Returns the loss for each leaderless partition in the scope.
+    fn all(sight: &'s ClusterSnapshot, Scope { only, to, may_be_empty }: Scope) -> Vec<Self> {
+        let mut losses = Vec::new();
+        for topic in &sight.metadata.topics {
+            for partition in
+                topic.partitions.iter().filter(|partition| only.is_none_or(|group| group == partition.group))
+            {
+                let mut survivors = Survivors::of(sight, partition.group);
+                survivors.0.retain(|(node, _)| !partition.witnesses.contains(node));
+                if !survivors.has_leader() {
+                    let is_closed = |node: &u32| {
+                        let replica = super::health::replica(sight, *node, partition.group);
+                        replica.is_some_and(|it| {
+                            it.role == "opening" || !it.failure.is_empty() && it.role != "voteless"
+                        })
+                    };
+                    let closed = partition.replicas.iter().copied().filter(is_closed).collect();
+                    let has_copy = !survivors.0.is_empty();
+                    losses.push(Self {
+                        recreate_on: pick_empty_broker(sight, partition, to)
+                            .filter(|_| may_be_empty && !has_copy),
+                        has_copy,
+                        topic: &topic.name,
+                        partition,
+                        survivor: survivors.choose(to, "it"),
+                        closed,
+                    });
+                }
+            }
+        }
+        losses
+    }
+
+    fn line(&self) -> String {
+        let place = format!("{}/{}", self.topic, self.partition.partition);
+        let closed = match self.closed.as_slice() {
+            [] => String::new(),
+            nodes => format!(
+                ". THE CLOSED COPY ON NODE {} MAY HOLD MORE: `raftline cluster health` says why it is closed",
+                output::nodes(nodes)
+            ),
+        };
+        match &self.survivor {
+            Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
+                "{place}: node {node} has the offsets from {start_offset} up to \
+                    {end_offset}; acknowledged records from {} on may be lost{closed}\n",
+                self.unsure_from().unwrap_or_default()
+            ),
+            Err(why) => match self.recreate_on {
+                Some(node) => format!(
+                    "{place}: ALL its records are lost, including any on node {}: it \
+                        restarts empty on node {node}{closed}\n",
+                    output::nodes(&self.partition.replicas)
+                ),
+                None if self.has_copy => format!("{place}: {why}{closed}\n"),
+                None => format!("{place}: ALL its records may be lost: {why}{closed}\n"),
+            },
+        }
+    }
+
+    /// Returns the survivor's high watermark. The lost replicas may have committed different records from there on.
+    fn unsure_from(&self) -> Option<u64> {
+        self.survivor.as_ref().ok().map(|(_, replica)| replica.high_watermark)
+    }
+
+    fn json(&self) -> Value {
+        let (node, end) =
+            self.survivor.as_ref().ok().map(|(node, replica)| (node, replica.end_offset)).unzip();
+        json!({
+            "topic": self.topic, "partition": self.partition.partition, "to": node.or(self.recreate_on.as_ref()), "end_offset": end,
+            "may_be_lost_from": self.unsure_from(), "closed_on": self.closed,
+        })
+    }
+
+    fn plan(&self) -> Option<PlannedRecovery> {
+        let survivor = self.survivor.as_ref().ok().map(|(node, replica)| (*node, replica.term));
+        let (node, term) = survivor.or(self.recreate_on.map(|node| (node, 0)))?;
+        let PartitionInfo { partition, change, .. } = *self.partition;
+        let request = PartitionRecovery::default()
+            .topic(self.topic.to_owned())
+            .partition(partition)
+            .node(node)
+            .term(term)
+            .change(change);
+        Some(PlannedRecovery { request, line: self.line() })
+    }
+}
+
+/// Picks a broker on which to recreate a partition: `to`, or one that awaits a replica of it, or any other. The broker
+/// must have none of its files.
+fn pick_empty_broker(sight: &ClusterSnapshot, partition: &PartitionInfo, to: Option<u32>) -> Option<u32> {
+    let answering = sight.nodes.iter().filter(|(_, status)| status.is_ok()).map(|(node, _)| *node);
+    let is_free = |node: &u32| {
+        super::health::replica(sight, *node, partition.group).is_none() && !partition.witnesses.contains(node)
+    };
+    let free: Vec<u32> = answering.filter(is_free).filter(|node| to.is_none_or(|to| to == *node)).collect();
+    let awaited = free.iter().find(|node| partition.awaited.contains(node));
+    awaited.or(free.get(usize::try_from(partition.group).ok()?.checked_rem(free.len())?)).copied()
+}
+
+/// Recovers the partition with Raft group `only`, or all leaderless partitions. With `may_be_empty`, also recreates
+/// those that have no surviving copy.
+///
+/// # Errors
+/// A request fails, or the operator does not confirm.
+pub async fn partitions(
+    common: &GlobalOptions,
+    only: Option<u64>,
+    args: RecoverArgs,
+    may_be_empty: bool,
+) -> anyhow::Result<()> {
+    let sight = fresh_snapshot(common).await?;
+    ensure!(
+        Survivors::of(&sight, 0).has_leader(),
+        "the metadata group has no leader: start more brokers, or run `raftline cluster recover` first"
+    );
+    let scope = Scope { only, to: args.to, may_be_empty };
+    let losses = Loss::all(&sight, scope);
+    ensure!(
+        !losses.is_empty(),
+        "nothing to recover: only leaderless partitions need recovery. For a lost broker, \
+            run `raftline cluster replace NODE`"
+    );
+    let orders: Vec<PlannedRecovery> = losses.iter().filter_map(Loss::plan).collect();
+    let plan: String = losses.iter().map(Loss::line).collect();
+    let lacks_a_copy = losses.iter().any(|loss| !loss.has_copy && loss.recreate_on.is_none());
+    let without_copy = match (lacks_a_copy, may_be_empty) {
+        (false, _) => "",
+        (true, false) => "If no copy will return, add --empty to recreate the partition without records",
+        (true, true) => {
+            "Recreating a partition requires a reachable broker that has none of its files \
+                and was never its witness: choose one with --to, add one, or delete the topic"
+        }
+    };
+    ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
+    let plan = plan + "The other replicas are deleted and rebuilt when their brokers return.\n";
+    let document =
+        json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
+    if args.dry_run {
+        return print_outcome(common, &document, &plan);
+    }
+    confirm(&plan).await?;
+    submit_recoveries(common, &orders, scope).await?;
+    let until = Instant::now() + LEADERS_WAIT;
+    while Loss::all(&fresh_snapshot(common).await?, scope).len() > losses.len() - orders.len() {
+        ensure!(
+            Instant::now() < until,
+            "the recovery is committed but has not finished: see `raftline cluster health`"
+        );
+        tokio::time::sleep(POLL).await;
+    }
+    let done = format!(
+        "partitions recovered: {} of {}. Each has one copy until other brokers are back\n",
+        orders.len(),
+        losses.len()
+    );
+    print_outcome(common, &document, &done)?;
+    ensure!(
+        orders.len() == losses.len(),
+        "the other partitions remain leaderless unless their brokers return. {without_copy}"
+    );
+    Ok(())
+}
+
+/// Submits each confirmed recovery after checking that it is still accurate. Brokers may return or an election may end,
+/// both during the confirmation and between requests.
+async fn submit_recoveries(
+    common: &GlobalOptions,
+    accepted: &[PlannedRecovery],
+    scope: Scope,
+) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let (mut current, mut looked) = (Vec::<PlannedRecovery>::new(), Instant::now());
+    for (done, order) in accepted.iter().enumerate() {
+        let PartitionRecovery { topic, partition, .. } = &order.request;
+        let so_far = format!("{done} of {} partitions are recovered", accepted.len());
+        let mut looks = 0;
+        let request = loop {
+            if let Some(same) =
+                current.iter().find(|it| looked.elapsed() < SNAPSHOT_AGE_MAX && it.has_same_loss(order))
+            {
+                break &same.request;
+            }
+            // Look several times: a replica abandoned by an unfinished recovery leads briefly after each election.
+            ensure!(
+                looks < RECHECKS_MAX,
+                "{so_far}: the replicas of {topic}/{partition} have changed meanwhile. Run the command again"
+            );
+            tokio::time::sleep(POLL * looks).await;
+            current =
+                Loss::all(&fresh_snapshot(common).await?, scope).iter().filter_map(Loss::plan).collect();
+            (looked, looks) = (Instant::now(), looks + 1);
+        };
+        match admin.recover_partition(request).await {
+            Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => bail!("{so_far}: {refusal}"),
+            outcome => outcome.with_context(|| {
+                format!("{so_far}, and perhaps {topic}/{partition}: run the command again for the rest")
+            })?,
+        }
+    }
+    Ok(())
+}
+
+/// Recovers the metadata group.
+///
+/// # Errors
+/// As [`partitions`].
+pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Result<()> {
+    let sight = fresh_snapshot(common).await?;
+    let is_silent = |broker: &&BrokerInfo| sight.nodes.get(&broker.node).is_none_or(Result::is_err);
+    let lost: Vec<BrokerInfo> = sight.metadata.brokers.iter().filter(is_silent).cloned().collect();
+    let survivors = Survivors::of(&sight, 0);
+    let (node, replica) = survivors.choose(args.to.filter(|_| !survivors.has_leader()), "the metadata")?;
+    if lost.is_empty() || survivors.has_leader() {
+        bail!(
+            "nothing to recover: a majority is reachable. For a lost broker, run `raftline cluster replace NODE`"
+        );
+    }
+    let (nodes, losses): (Vec<u32>, _) =
+        (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, Scope::default()));
+    let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
+        0 => String::new(),
+        count => format!(
+            "Metadata entries on node {node} that may be uncommitted: {count}. They are \
+                kept. Afterwards, `raftline partition recover --all` lists the partitions that they \
+                create or move. A broker that they add is also abandoned unless it is reachable.\n"
+        ),
+    };
+    let plan = format!(
+        "The metadata will be recovered from node {node}. Topics, configs and schemas that \
+            it has not received are lost.\nUser and ACL changes may be lost too: a revoked password or \
+            permission may become valid again.\nThe data directories of node {} are permanently \
+            abandoned, with all their replicas. Partitions without a leader: {}\n{}{unsure}",
+        output::nodes(&nodes),
+        losses.len(),
+        losses.iter().map(Loss::line).collect::<String>()
+    );
+    let partitions: Vec<Value> = losses.iter().map(Loss::json).collect();
+    let document = json!({ "to": node, "given_up": nodes, "partitions": partitions, "done": !args.dry_run });
+    if args.dry_run {
+        return print_outcome(common, &document, &plan);
+    }
+    confirm(&plan).await?;
+    common.client().await?.admin().recover_metadata(NodeId(node), &lost).await?;
+    let next = "Recovered the metadata. Next: `raftline partition recover --all`; then start the lost \
+        brokers with empty data directories, --join and no --peer\n";
+    print_outcome(common, &document, next)
+}
+
+/// Takes a snapshot of the cluster with a fresh timeout, regardless of how long the command has run.
+async fn fresh_snapshot(common: &GlobalOptions) -> anyhow::Result<ClusterSnapshot> {
+    let sight = take_snapshot(&common.client().await?.admin(), Instant::now() + LEADERS_WAIT).await?;
+    ensure_formed(&sight.metadata)?;
+    Ok(sight)
+}
+
+/// Prints what will be lost, and requires the operator to type the confirmation phrase.
+pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
+    writeln!(
+        io::stderr(),
+        "{plan}Do not let the lost brokers start: they could accept records and then lose \
+            them.\nThis cannot be undone. To continue, type `{CONFIRMATION}`:"
+    )?;
+    let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
+    ensure!(
+        typed.as_deref().map(str::trim) == Some(CONFIRMATION),
+        "nothing was recovered: `{CONFIRMATION}` was not typed"
+    );
+    Ok(())
+}
+
+const CONFIRMATION: &str = "accept data loss";
+const LEADERS_WAIT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(100);
+
+/// How long one snapshot of the cluster may be used to submit recoveries.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(500);
+
+/// The number of snapshots taken before a confirmed recovery counts as outdated.
+const RECHECKS_MAX: u32 = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn confirmation_survives_elections_but_no_other_change() {
+        let order = |term, change, line: &str| PlannedRecovery {
+            request: PartitionRecovery::default().term(term).change(change),
+            line: line.to_owned(),
+        };
+        let accepted = order(5, 1, "up to 10");
+        assert!(accepted.has_same_loss(&order(9, 1, "up to 10")));
+        assert!(!accepted.has_same_loss(&order(5, 2, "up to 10")));
+        assert!(!accepted.has_same_loss(&order(5, 1, "up to 7")));
+    }
+}

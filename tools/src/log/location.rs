@@ -1,0 +1,190 @@
+//! Finds the logs in a broker's data directory, or in one group's directory of segment files.
+
+use super::disk::ReadOnlyDisk;
+use anyhow::{Context as _, bail};
+use raftline_executor::shard_dirs::{self, check_promised, current_dir, is_staged};
+use raftline_identity::{CopyPolicy, Identity};
+use raftline_proto::ids::{GroupId, Position};
+use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
+use raftline_storage::{Disk, DiskFile, Log, OpenError, Overlay, StateFile, log_dir};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// A read-only disk with the journals overlaid, which shows the logs as the broker's next start would recover them.
+pub type OfflineDisk = Overlay<ReadOnlyDisk>;
+
+/// The location and durable floor of one group's log.
+#[derive(Clone, Debug)]
+pub struct LogLocation {
+    pub group: GroupId,
+    /// The directory that holds the segments.
+    pub dir: PathBuf,
+    /// The durable floor, or `None` without a state file. A log that lost its tail then looks like one that was always
+    /// shorter.
+    pub floor: Option<Position>,
+    /// Includes the journals, which may hold the only copy of the last entries.
+    disk: OfflineDisk,
+}
+
+impl LogLocation {
+    /// Opens the log for reading.
+    ///
+    /// # Errors
+    /// The log is corrupt below its durable floor, or cannot be read.
+    pub fn open(&self) -> Result<Log<OfflineDisk>, OpenError> {
+        Log::inspect(self.disk.clone(), &self.dir, self.group, self.floor.unwrap_or_default())
+    }
+}
+
+/// Returns the logs in `path`, sorted by group. With `wanted`, returns only that group's log.
+///
+/// # Errors
+/// No matching log exists.
+pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocation>> {
+    let groups = path.join("groups");
+    let mut places = if groups.is_dir() { of_broker(path, &groups)? } else { vec![of_group(path)?] };
+    if let Some(wanted) = wanted {
+        let all: Vec<String> = places.iter().map(|place| place.group.to_string()).collect();
+        places.retain(|place| place.group == wanted);
+        if places.is_empty() {
+            bail!("{} holds no group {wanted}, but groups {}", path.display(), all.join(", "));
+        }
+    }
+    places.sort_unstable_by_key(|place| place.group);
+    Ok(places)
+}
+
+fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogLocation>> {
+    let (mut vouched, disk) = (DurableFloors::read(path)?, journals(path)?);
+    let mut places = Vec::new();
+    for name in ReadOnlyDisk.list(groups).with_context(|| format!("cannot list {}", groups.display()))? {
+        // Other names belong to groups that are being deleted.
+        if let Ok(group) = name.parse().map(GroupId) {
+            let floor = vouched.take(group);
+            places.push(LogLocation { group, dir: groups.join(name), floor, disk: disk.clone() });
+        }
+    }
+    // A floor without a directory means that all durable data was lost. Deleted groups leave no floor behind.
+    let gone = vouched.floors.into_iter().filter(|(_, floor)| *floor > Position::ZERO);
+    places.extend(gone.map(|(group, floor)| {
+        let dir = groups.join(group.to_string());
+        LogLocation { group, dir, floor: Some(floor), disk: disk.clone() }
+    }));
+    Ok(places)
+}
+
+fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
+    Overlay::of(ReadOnlyDisk, data_dir, Identity::incarnation_of(data_dir))
+        .with_context(|| format!("the journals in {} cannot be read", data_dir.display()))
+}
+
+/// The durable floors recorded in a broker's state files.
+struct DurableFloors {
+    floors: BTreeMap<GroupId, Position>,
+    /// True if every shard's state file exists. Otherwise an unlisted group's floor may be in a missing file.
+    complete: bool,
+}
+
+impl DurableFloors {
+    /// Reads the state file of each shard.
+    fn read(path: &Path) -> anyhow::Result<Self> {
+        let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
+        let number = |name: &String| name.strip_prefix("shard-").and_then(|number| number.parse().ok());
+        let shards: Vec<u32> = names.iter().filter_map(number).collect();
+        let promised = shard_dirs::count(&Identity::shards_of(path).unwrap_or_default());
+        let is_changing =
+            (0..promised).any(|shard| is_staged(&ReadOnlyDisk, path, shard, promised).unwrap_or(false));
+        let count = if is_changing { promised } else { shards.iter().max().map_or(0, |last| last + 1) };
+        let mut vouched = Self { floors: BTreeMap::new(), complete: count > 0 };
+        for shard in 0..count {
+            let dir = current_dir(&ReadOnlyDisk, path, shard, promised);
+            let unreadable = || format!("the state file in {} cannot be read", dir.display());
+            let there = StateFile::generation_of(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
+            vouched.complete &= there.is_some();
+            let states = StateFile::inspect(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
+            vouched.floors.extend(states.into_iter().map(|(group, state)| (group, state.floor)));
+        }
+        Ok(vouched)
+    }
+
+    /// Removes and returns a group's floor. It is zero if all state files exist and none lists the group.
+    fn take(&mut self, group: GroupId) -> Option<Position> {
+        self.floors.remove(&group).or_else(|| self.complete.then_some(Position::ZERO))
+    }
+}
+
+/// Checks the parts of the enclosing data directory other than the logs, and returns the directory and its damage, if
+/// any. Such damage may stop the broker from starting, or make a truncated log look complete. Returns `None` outside a
+/// data directory.
+///
+/// # Errors
+/// The directory's identity or a journal cannot be read.
+pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>> {
+    let data_dir = match enclosing_data_dir(path) {
+        _ if path.join("groups").is_dir() => path.to_owned(),
+        Some((data_dir, _)) => data_dir,
+        None => return Ok(None),
+    };
+    let promised = Identity::shards_of(&data_dir)?;
+    let checked = check_promised(&ReadOnlyDisk, &data_dir, &promised, CopyPolicy::Adopted);
+    let of_journal =
+        |file: &PathBuf| format!("{} is corrupt: logs may be missing their last entries", file.display());
+    let damaged = journals(&data_dir)?.damaged().first().map(of_journal);
+    Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
+}
+
+/// Locates the log in one group's directory. Inside a data directory, the group comes from the directory's name and the
+/// floor from the state file, so that even the loss of all segments is detected.
+fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
+    let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
+    let segments: Vec<String> = names.into_iter().filter(|name| sequence_of(name).is_some()).collect();
+    if let Some((data_dir, group)) = enclosing_data_dir(path) {
+        let mut vouched = DurableFloors::read(&data_dir)?;
+        // With neither segments nor a floor, there is nothing to check.
+        if let Some(floor) =
+            vouched.take(group).filter(|floor| !segments.is_empty() || *floor > Position::ZERO)
+        {
+            return Ok(LogLocation {
+                group,
+                dir: log_dir(&data_dir, group),
+                floor: Some(floor),
+                disk: journals(&data_dir)?,
+            });
+        }
+    }
+    if segments.is_empty() {
+        bail!(
+            "{} holds no logs: specify a broker's data directory, or one group's directory under `groups`",
+            path.display()
+        );
+    }
+    for name in &segments {
+        if let Ok(Ok(header)) = head(&path.join(name)).map(|head| SegmentHeader::decode(&head)) {
+            return Ok(LogLocation {
+                group: header.group,
+                dir: path.to_owned(),
+                floor: None,
+                disk: Overlay::bare(ReadOnlyDisk),
+            });
+        }
+    }
+    bail!("{}: no segment file has a readable header", path.display())
+}
+
+/// Returns the enclosing data directory and the group id, if the path has the form `DATA_DIR/groups/ID`.
+fn enclosing_data_dir(path: &Path) -> Option<(PathBuf, GroupId)> {
+    let path = path.canonicalize().ok()?;
+    let group = path.file_name()?.to_str()?.parse().map(GroupId).ok()?;
+    let groups = path.parent()?;
+    (groups.file_name()? == "groups").then_some((groups.parent()?.to_owned(), group))
+}
+
+/// Reads the start of a file, where a segment's header is.
+fn head(path: &Path) -> io::Result<Vec<u8>> {
+    let file = ReadOnlyDisk.open(path)?;
+    let length = file.len()?.min(HEAD_BYTES_MAX);
+    let mut head = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+    file.read_at(&mut head, 0)?;
+    Ok(head)
+}

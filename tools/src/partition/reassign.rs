@@ -1,0 +1,174 @@
+//! `raftline partition move` and `partition change`: reassign one partition's replicas, and report the progress.
+
+use super::{PartitionArg, lookup};
+use crate::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::global_options::GlobalOptions;
+use crate::output::{self, OutputFormat, print, print_json};
+use clap::Args;
+use raftline_client::Pinning;
+use raftline_client::descriptions::PartitionInfo;
+use raftline_client::{Admin, MoveOptions};
+use raftline_proto::ids::NodeId;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The options of `raftline partition move`.
+#[derive(Debug, Args)]
+pub struct MoveArgs {
+    /// TOPIC/PARTITION.
+    partition: PartitionArg,
+    /// Target brokers, preferred leader first, for example 4,1,2.
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', required_unless_present = "cancel")]
+    replicas: Vec<u32>,
+    /// Add a witness: a broker that votes, but stores no records and never leads. It can never hold a full replica of
+    /// this partition, before or after.
+    #[arg(long, value_name = "NODE", conflicts_with = "cancel")]
+    witness: Option<u32>,
+    /// Let the cluster choose the preferred leader for balance. By default, the first replica stays preferred.
+    #[arg(long, conflicts_with = "cancel")]
+    unpinned: bool,
+    /// Cancel the move in progress.
+    #[arg(long, conflicts_with = "replicas")]
+    cancel: bool,
+    /// Do not wait for the replicas to move.
+    #[arg(long)]
+    no_wait: bool,
+}
+
+pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) -> anyhow::Result<()> {
+    let PartitionArg { topic, partition } = &args.partition;
+    let replicas: Vec<NodeId> = args.replicas.iter().copied().map(NodeId).collect();
+    let pinning = if args.unpinned { Pinning::Unpinned } else { Pinning::Pinned };
+    admin
+        .move_with(
+            topic,
+            *partition,
+            &replicas,
+            MoveOptions::default().witness(args.witness.map(NodeId)).pinning(pinning),
+        )
+        .await?;
+    let (mut say_at, mut stalled) = (Instant::now(), super::StalledMoves::default());
+    let mut info = lookup(admin, &args.partition).await?;
+    let change = info.change;
+    while !has_arrived(&info) && !args.no_wait {
+        if Instant::now() >= say_at {
+            say_at = Instant::now() + PROGRESS_INTERVAL;
+            stalled.check(admin, topic, &info).await?;
+            let backlog = backlog_suffix(
+                Backlogs::fetch(admin, &admin.overview(vec![topic.clone()]).await?)
+                    .await
+                    .of_partitions([&info]),
+            );
+            let adding = if info.adding.is_empty() { &info.awaited } else { &info.adding };
+            let (adding, removing) = (output::nodes(adding), output::nodes(&info.removing));
+            let _ =
+                writeln!(io::stderr(), "{topic}/{partition}: adding {adding}, removing {removing}{backlog}");
+        }
+        tokio::time::sleep(POLL).await;
+        info = lookup(admin, &args.partition).await?;
+    }
+    if !args.replicas.is_empty() {
+        let asked: Vec<u32> = args.replicas.iter().copied().chain(args.witness).collect();
+        check_destination(topic, &info, &asked)?;
+    }
+    let is_there = has_arrived(&info);
+    let wanted = destination(&info);
+    match common.output {
+        OutputFormat::Json => print_json(&json!({
+            "topic": topic, "partition": partition.get(), "replicas": wanted, "adding": info.adding,
+            "removing": info.removing, "done": is_there, "change": change,
+        }))?,
+        OutputFormat::Text if is_there => {
+            print(&format!("the replicas of {topic}/{partition} are on {} now\n", output::nodes(&wanted)))?;
+        }
+        OutputFormat::Text => print(&format!(
+            "Moving the replicas of {topic}/{partition} to {}: follow the progress with \
+                `raftline partition change {topic}/{partition} {change}`\n",
+            output::nodes(&wanted)
+        ))?,
+    }
+    Ok(())
+}
+
+/// Returns the partition's target replicas.
+pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
+    match &partition.destination[..] {
+        [] => partition.replicas.iter().copied().filter(|node| !partition.removing.contains(node)).collect(),
+        told => told.to_vec(),
+    }
+}
+
+/// Checks that a partition is still moving, or has reached the `asked` replicas.
+///
+/// # Errors
+/// The move was replaced by another request, or cancelled for a rebuild.
+pub(crate) fn check_destination(topic: &str, partition: &PartitionInfo, asked: &[u32]) -> anyhow::Result<()> {
+    let aim = destination(partition);
+    let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
+    anyhow::ensure!(
+        is_there || is_moving(partition),
+        "the move of {topic}/{} was cancelled, by an operator or to rebuild a damaged \
+            replica. Its replicas are on {}. Run the command again to retry",
+        partition.partition,
+        output::nodes(&aim)
+    );
+    Ok(())
+}
+
+/// Returns true if exactly the target brokers have replicas.
+pub(crate) fn has_arrived(partition: &PartitionInfo) -> bool {
+    !is_moving(partition) && partition.awaited.is_empty()
+}
+
+/// Returns true if replicas are being added or removed.
+pub(crate) fn is_moving(partition: &PartitionInfo) -> bool {
+    !(partition.adding.is_empty() && partition.removing.is_empty())
+}
+
+pub(super) async fn outcome(
+    common: &GlobalOptions,
+    admin: &Admin,
+    wanted: &PartitionArg,
+    id: u64,
+) -> anyhow::Result<()> {
+    let (PartitionArg { topic, partition }, info) = (wanted, lookup(admin, wanted).await?);
+    let last = info.change;
+    anyhow::ensure!(
+        (1..=last).contains(&id),
+        "{topic}/{partition} has no change {id}: it has had {last}, counted from 1"
+    );
+    let outcome = match (id < last, has_arrived(&info)) {
+        (true, _) => "superseded",
+        (false, false) => "under way",
+        (false, true) => "done",
+    };
+    Ok(match common.output {
+        OutputFormat::Json => {
+            print_json(&json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }))
+        }
+        OutputFormat::Text => print(&format!(
+            "change {id} of {topic}/{partition} is {outcome}; replicas: {}\n",
+            output::nodes(&info.replicas)
+        )),
+    }?)
+}
+
+/// The intervals for polling the move and for printing progress.
+const POLL: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn move_is_not_done_while_a_broker_is_awaited_or_if_it_ended_elsewhere() {
+        let there = PartitionInfo::default().replicas(vec![1, 2]).destination(vec![1, 2]);
+        assert!(has_arrived(&there) && check_destination("t", &there, &[2, 1]).is_ok());
+        assert!(check_destination("t", &there, &[1, 3]).is_err());
+        assert!(!has_arrived(&there.awaited(vec![2])));
+    }
+}

@@ -1,0 +1,113 @@
+//! Builds a record from an input line. Flags supply the fields that the line lacks.
+
+use super::input::InputArgs;
+use super::json::JsonRecord;
+use crate::schema::codec::Codec;
+use crate::time;
+use crate::topic::parse_config;
+use anyhow::Context as _;
+use bytes::Bytes;
+use clap::Args;
+use raftline_client::Record;
+use raftline_proto::ids::PartitionIndex;
+use raftline_proto::time::Timestamp;
+use std::sync::Arc;
+
+#[derive(Debug, Args)]
+pub(super) struct RecordArgs {
+    /// Send all records to this partition [default: by key, or round-robin without a key].
+    #[arg(long, short, value_name = "P")]
+    partition: Option<u32>,
+    /// Key for lines that have none.
+    #[arg(long, short, value_name = "KEY")]
+    key: Option<String>,
+    /// Split each line into key and value at the first SEPARATOR. Accepts the same escapes as --delimiter.
+    #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = crate::format::parse_delimiter)]
+    key_separator: Option<Bytes>,
+    /// Each line is an object with `value` (null: a tombstone) and any of `key`, `headers`, `timestamp` and
+    /// `partition`, as `consume -o json` prints them. Headers may be an object, too; a key or value that is not a
+    /// string is sent as its JSON.
+    #[arg(long, conflicts_with = "key_separator")]
+    pub(super) json: bool,
+    /// With --json: partition by key, ignoring the `partition` field.
+    #[arg(long, requires = "json")]
+    repartition: bool,
+    /// Send empty values as tombstones, which delete their keys from a compacted topic.
+    #[arg(long, short = 'Z')]
+    tombstone: bool,
+    /// Add this header to every record. May be repeated.
+    #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = parse_config)]
+    headers: Vec<(String, String)>,
+    /// Timestamp for lines that have none: 2026-11-22T08:30+01:00, '2 hours ago' [default: the send time].
+    #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
+    timestamp: Option<i64>,
+}
+
+impl RecordArgs {
+    /// Returns true for a blank line where JSON is expected, unless `--tombstone` gives it a meaning.
+    pub(super) fn skips(&self, line: &[u8], codec: Option<&Codec>) -> bool {
+        let is_tombstone = self.tombstone && self.key_separator.is_none();
+        (self.json || (codec.is_some() && !is_tombstone)) && line.trim_ascii().is_empty()
+    }
+
+    /// Returns true for a blank line among `KEY:VALUE` lines, which is probably not meant as a record.
+    pub(super) fn is_stray_blank(&self, line: &[u8]) -> bool {
+        let is_blank = line.trim_ascii().is_empty();
+        is_blank && self.key_separator.as_ref().is_some_and(|it| memchr::memmem::find(line, it).is_none())
+    }
+
+    /// Explains a timestamp from `--json` that was probably written in the wrong unit.
+    ///
+    /// A bare number stays milliseconds however small it is, so that the output of `consume -o json` is copied exactly.
+    pub(super) fn timestamp_warning(&self, record: &Record) -> Option<String> {
+        let ms = record.timestamp.map(Timestamp::get).filter(|ms| Some(*ms) != self.timestamp)?;
+        let advice = match ms {
+            1..time::MILLISECONDS_FROM => {
+                "so retention may delete the record at once. If it is in seconds, put it in quotes or multiply it by 1000"
+            }
+            MICROSECONDS_FROM.. => "far in the future. If it is in microseconds or nanoseconds, convert it",
+            _ => return None,
+        };
+        Some(format!("the timestamp {ms} is read as milliseconds ({}), {advice}", time::format_time(ms)))
+    }
+
+    pub(super) fn record(
+        &self,
+        topic: &Arc<str>,
+        line: Bytes,
+        input: &InputArgs,
+        codec: Option<&Codec>,
+    ) -> anyhow::Result<Record> {
+        let blank = self
+            .headers
+            .iter()
+            .fold(Record::to(topic.clone()), |record, (name, value)| record.header(name, value.clone()));
+        let mut record = match (self.json, codec) {
+            (true, Some(_)) => JsonRecord::parse(&line)?.fill_for_schema(blank)?,
+            (true, None) => JsonRecord::parse(&line)?.fill(blank)?,
+            (false, _) => self.split(line, blank),
+        };
+        record.partition =
+            self.partition.map(PartitionIndex).or(record.partition.filter(|_| !self.repartition));
+        record.key = record.key.or_else(|| self.key.clone().map(Bytes::from));
+        record.timestamp = record.timestamp.or(self.timestamp.map(Timestamp));
+        let is_only_cr = |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
+        record.value.take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
+        if let (Some(codec), Some(value)) = (codec, &mut record.value) {
+            *value = codec.encode(value).context("it does not match the schema")?.into();
+        }
+        Ok(record)
+    }
+
+    fn split(&self, line: Bytes, record: Record) -> Record {
+        if let Some(separator) = &self.key_separator
+            && let Some(found) = memchr::memmem::find(&line, separator)
+        {
+            return record.key(line.slice(..found)).value(line.slice(found + separator.len()..));
+        }
+        record.value(line)
+    }
+}
+
+/// As milliseconds this is the year 5138, and as microseconds 1973.
+const MICROSECONDS_FROM: i64 = time::MILLISECONDS_FROM * 1000;
