@@ -1,8 +1,7 @@
-//! Test infrastructure that uses real broker processes. The simulator is in the `raftline-sim` crate.
+//! Support for tests with real broker processes.
 //!
-//! - [`cluster`] and [`inputs`] provide broker processes and input files for the end-to-end tests.
-//! - [`idle`] measures the cost of idle brokers, and [`hostile`] sends them malformed requests.
-//! - [`mutations`] checks that the tests catch deliberate bugs.
+//! [`cluster`] starts the processes, and [`inputs`] provides data for them. The other modules are measurements and checks that the
+//! `raftline-tests` binary runs. The simulator is the crate `raftline-sim`.
 #![forbid(unsafe_code)]
 
 pub mod cluster;

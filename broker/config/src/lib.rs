@@ -1,7 +1,7 @@
 //! Resolves flags, environment variables, the config file and defaults into one validated [`Config`].
 //!
-//! In reading order: this file (the typed result and its rules), `keys` (the table of keys), `sources` (reading and
-//! precedence), `listeners` (the Kafka listeners), `security`.
+//! `keys` is the table of options, and `sources` reads them. [`security`] loads certificates and token keys, and [`logging`] sets up
+//! the log.
 
 mod kafka_settings;
 mod keys;

@@ -1,15 +1,9 @@
-//! The engine of one broker: its shard threads and the background threads that serve them, started and stopped
-//! together.
+//! The engine of one broker: its shard threads and the background threads that serve them, started and stopped together.
 //!
-//! Read the modules in this order:
-//! - Turns: `shard_thread` runs them, `relay` passes a shard between its two threads, and [`executor`] performs the
-//!   effects.
-//! - Requests and responses: [`handle`], [`inbox`], [`seat`], [`payload`], `completion`, `sinks`, `window`,
-//!   [`fetch_budget`], [`coordinator`] and [`machine_log`].
-//! - Background I/O: [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer` and `disk_probe`.
-//! - Startup: [`shard_dirs`], `resharding`, [`readmission`] and `clock_file`.
-//! - Published state: [`view`], `leaderships` and `leader_broadcast`. [`pulse`] sends the heartbeats.
-//! - Telemetry: `metrics`, `refusals`, `latency`, `tracer` and `leader_lines`.
+//! - [`threads`] runs the shards and the heartbeats, and carries requests to them.
+//! - [`background`] does the disk work that must not block a shard.
+//! - [`view`] is the state that the shards publish to the rest of the broker.
+//! - [`telemetry`] has counters, latency histograms and traces.
 
 pub mod background;
 pub mod capacity;

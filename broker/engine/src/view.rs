@@ -497,7 +497,7 @@ impl NodeView {
 /// Returns the name of a group that is not a partition of any current topic.
 fn unnamed(group: GroupId) -> String {
     match group {
-        GroupId::COORDINATOR => "the coordinator's log".to_owned(),
+        GroupId::COORDINATOR => "the metadata log".to_owned(),
         group => format!("group {group}"),
     }
 }

@@ -1,8 +1,7 @@
-//! The broker's APIs, and the listeners that serve them.
+//! The connection handling that the Kafka, gRPC and HTTP APIs share.
 //!
-//! In reading order: [`acceptor`] (accepting connections), [`connection_security`] (TLS), [`client_identity`] (the client's identity),
-//! [`protocol_mismatch`] (clients that speak another listener's protocol), [`frames`] (peer connections on the gRPC port),
-//! [`grpc`] (the native API), [`kafka`], [`http`], [`brokers`] (requests that other brokers forward).
+//! [`acceptor`] accepts connections, [`connection_security`] negotiates TLS, and [`client_identity`] records who the client is.
+//! [`protocol_mismatch`] explains the mistake to a client that dialled another API's port.
 
 pub mod acceptor;
 pub mod client_identity;

@@ -54,7 +54,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
     // One leader may report the missing replica before this broker notices that the node is down.
-    let told = until_body_contains(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1")
+    let told = until_body_contains(&door, "/health/safe-to-stop", 503, "the metadata log, t/0, t/1")
         .await
         .json();
     assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");

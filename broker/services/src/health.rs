@@ -168,7 +168,7 @@ impl Health {
         }
         for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
             let record = PartitionRecord { group: GroupId::COORDINATOR, replicas, changes: None };
-            judge(&record, &|| "the coordinator's log".into());
+            judge(&record, &|| "the metadata log".into());
         }
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {

@@ -1,4 +1,4 @@
-//! Queues from the shard threads to the services that talk to other brokers for them: `services/reporting.rs` and `services/copy_checks.rs`.
+//! Queues from the shard threads to the services that talk to other brokers for them: `services/src/partition_reports.rs` and `services/src/copy_checks.rs`.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -151,7 +151,7 @@ fn conditions_alarms_and_slow_fsyncs_are_recorded() {
 fn a_group_has_the_name_of_its_partition() {
     let (view, _) = with_topic();
     assert_eq!(view.name_of(GROUP), "t/0");
-    assert_eq!(view.name_of(GroupId::COORDINATOR), "the coordinator's log");
+    assert_eq!(view.name_of(GroupId::COORDINATOR), "the metadata log");
     assert_eq!(view.name_of(GroupId(9)), "group 9");
 }
 

@@ -1,5 +1,5 @@
 //! Balances preferred leaders across brokers, per topic and overall (docs/decisions/0018). The controller reorders a
-//! partition's replicas, and the current leader then transfers leadership (`shard/preferred.rs`).
+//! partition's replicas, and the current leader then transfers leadership (`shard/preferred_leaders.rs`).
 //!
 //! Balancing uses only the metadata, not the current leaders. Each change lowers the sum of the squared counts, so no
 //! change is reverted unless topics, brokers or operator settings change.
