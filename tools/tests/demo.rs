@@ -28,3 +28,20 @@ fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
     let left = std::fs::read_dir(folder.path()).expect("the folder").count();
     assert_eq!(left, 0, "nothing is left behind");
 }
+
+#[test]
+fn keeping_the_data_does_not_change_the_verdict() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let input = folder.path().join("input");
+    std::fs::write(&input, "a line\n".repeat(3000)).expect("written");
+    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+        .args(["demo", "--spread", "2", "--keep", "--input"])
+        .arg(input)
+        .env("TMPDIR", folder.path())
+        .output()
+        .expect("the binary runs");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(report.contains("Verdict: everything") && !report.contains("BROKEN"), "{report}");
+    assert!(report.contains(&format!("kept in {}", folder.path().display())), "{report}");
+}

@@ -54,9 +54,8 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
     // One leader may report the missing replica before this broker notices that the node is down.
-    let told = until_body_contains(&door, "/health/safe-to-stop", 503, "the metadata log, t/0, t/1")
-        .await
-        .json();
+    let told =
+        until_body_contains(&door, "/health/safe-to-stop", 503, "the metadata log, t/0, t/1").await.json();
     assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");
     // `raftline cluster health` gets the same reasons.
     let status = client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();

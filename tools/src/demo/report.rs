@@ -158,14 +158,13 @@ impl Report {
         for example in &findings.examples {
             text += &format!("  - {example}\n");
         }
-        match &self.folder {
-            None => {
-                text +=
-                    "\nVerdict: everything that was acknowledged is there, once, in order, byte for byte.\n"
-            }
-            Some(folder) => {
-                text += &format!("\nVerdict: BROKEN. Data and logs of all nodes are kept in {folder}\n");
-            }
+        text += if self.verdict == "held" {
+            "\nVerdict: everything that was acknowledged is there, once, in order, byte for byte.\n"
+        } else {
+            "\nVerdict: BROKEN.\n"
+        };
+        if let Some(folder) = &self.folder {
+            text += &format!("The data and logs of all nodes are kept in {folder}\n");
         }
         text
     }
