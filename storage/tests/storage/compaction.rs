@@ -382,13 +382,13 @@ fn a_full_disk_leaves_the_log_as_it_was() {
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     let rule = CompactionRule { through: Index(90), ..NONE };
-    let job = log.compaction(rule).unwrap().unwrap();
     for room in [0, 100, 1000] {
+        let job = log.compaction(rule).unwrap().unwrap();
         disk.set_capacity(Some(disk.used_bytes() + room));
+        assert!(matches!(job.run().map(drop), Err(CompactionError::Io { .. })));
+        disk.set_capacity(None);
+        assert_eq!((seen(&log), leftovers(&disk)), (raw.seen(), 0));
     }
-    assert!(matches!(job.run().map(drop), Err(CompactionError::Io { .. })));
-    disk.set_capacity(None);
-    assert_eq!((seen(&log), leftovers(&disk)), (raw.seen(), 0));
     compact(&mut log, rule);
     assert_eq!(seen(&log), raw.compacted(&rule));
 }
