@@ -96,7 +96,7 @@ impl Group {
         self.process_outputs(at);
     }
 
-    /// Reports one fsync for all of the turn's appends, then flushes the replica.
+    /// Ends one iteration of replica `at`: reports one fsync for all of its new appends, then flushes the replica.
     fn end_turn(&mut self, at: usize) {
         let last = self.replicas[at].last();
         if self.replicas[at].durable() < last.index {

@@ -46,7 +46,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
 }
 
 // ANCHOR: pattern
-/// Stands for a database.
+/// An in-memory stand-in for a database.
 #[derive(Default)]
 struct Store {
     booked: u64,
@@ -54,7 +54,7 @@ struct Store {
 }
 
 impl Store {
-    /// One transaction there.
+    /// Applies a payment and stores its offset, as one database transaction would.
     fn apply(&mut self, payment: &ConsumedRecord) {
         let next = self.next.entry(payment.topic_partition()).or_default();
         if payment.offset >= *next {

@@ -85,7 +85,7 @@ enum Recipient<'a> {
     Controller,
     /// Any broker, which forwards the request if necessary.
     AnyBroker,
-    /// Only this broker.
+    /// The request goes only to this broker.
     Node(NodeId),
     Leader {
         topic: &'a str,
@@ -417,8 +417,9 @@ impl Admin {
         }
     }
 
-    /// Chooses the broker for the next attempt: the hinted one, or else the one in the cached metadata. Requests that
-    /// any broker can forward or redirect fall back to a random broker, with the `silent` one last.
+    /// Chooses the broker for the next attempt: the one named in the last error, or else the one in the cached
+    /// metadata. If any broker can forward or redirect the request, falls back to a random broker, and to the
+    /// unresponsive (`silent`) one only as a last resort.
     fn target(
         &self,
         whom: &Recipient<'_>,

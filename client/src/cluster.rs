@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A snapshot of the cluster's metadata. It is copied on write, so a holder never sees it change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
-    /// The number of refreshes. Callers that saw the same stale version share one refresh.
+    /// The number of metadata refreshes so far. Callers that found the same version outdated share one refresh.
     pub(crate) version: u64,
     pub(crate) brokers: BTreeMap<NodeId, String>,
     /// The addresses of the brokers that the responding broker reported as down.
@@ -96,15 +96,15 @@ impl Cluster {
         self.view.read().clone()
     }
 
-    /// Includes `topic` in all later refreshes.
+    /// Includes `topic` in all later metadata refreshes.
     pub(crate) fn track_topic(&self, topic: &str) {
         if !self.topics_in_use.read().contains(topic) {
             self.topics_in_use.write().insert(topic.to_owned());
         }
     }
 
-    /// Refreshes the view from the first broker that responds. Returns immediately if the view is newer than version
-    /// `seen`.
+    /// Refreshes the cached metadata from the first broker that responds. Returns immediately if the cache is already
+    /// newer than version `seen`.
     pub(crate) async fn refresh(
         self: &Arc<Self>,
         seen: u64,
@@ -131,7 +131,7 @@ impl Cluster {
         Ok(next)
     }
 
-    /// Fetches the brokers and the named topics (all if empty) without updating the view.
+    /// Fetches the brokers and the named topics (all if empty) without updating the cached metadata.
     pub(crate) async fn fetch_metadata(
         self: &Arc<Self>,
         topics: Vec<String>,
@@ -165,10 +165,12 @@ impl Cluster {
 pub(crate) const NO_TOPIC: &str = "!";
 
 /// The failure reason for a partition whose leader no broker knows.
-pub(crate) const NO_LEADER: &str =
-    "no leader is known: most of the partition's replicas are down or closed; run `raftline cluster health`";
+pub(crate) const NO_LEADER: &str = "no leader is known: most of the partition's replicas are down or closed \
+    after a storage error; run `raftline \
+     cluster health`";
 
-/// Builds the next view from a response. A lagging broker may report an old leader, so the higher term wins.
+/// Merges a metadata response into the cached metadata. A lagging broker may report an old leader, so the higher term
+/// wins.
 fn merge(old: &View, reply: api::MetadataReply) -> View {
     let count = reply.brokers.len();
     let down = reply.brokers.iter().filter(|broker| !broker.alive).map(|broker| broker.grpc_address.clone());

@@ -101,18 +101,19 @@ pub struct ProducerConfig {
     pub compression_level: Option<i32>,
     /// A batch is closed at this size (before compression). Never over the topic's `max.message.bytes`.
     pub batch_bytes: usize,
-    /// How long a batch waits for more records. With zero, a batch is sent as soon as its partition has a free in-flight
-    /// slot.
+    /// How long a batch waits for more records. With zero, a batch is sent as soon as its partition has fewer than
+    /// `in_flight_batches` batches in flight.
     ///
-    /// While a broker has more than 128 unacknowledged batches from this producer, a partial batch waits longer: until its
-    /// partition has none in flight, and at least 0.2 ms per excess batch, up to 250 ms.
+    /// While a broker has more than 128 unacknowledged batches from this producer, a partial batch waits longer: until
+    /// its partition has none in flight, and at least 0.2 ms for each batch over 128, up to 250 ms.
     pub linger: Duration,
     /// The limit on the bytes of queued and unacknowledged records. Sending waits at this limit.
     pub in_flight_bytes: usize,
     /// The maximum number of unacknowledged batches per partition, from 1 to 5.
     pub in_flight_batches: usize,
-    /// The time allowed to deliver a record, including retries. After it, the ticket fails and reports whether the record
-    /// may have been stored. The timer restarts whenever the partition's broker acknowledges a throttled batch.
+    /// The time allowed to deliver a record, including retries. After it, the delivery fails with an error that says
+    /// whether the record may have been stored. The timer restarts whenever the partition's broker acknowledges a batch
+    /// that a quota throttled.
     pub delivery_timeout: Duration,
     /// Whether brokers deduplicate retried batches.
     pub idempotence: Idempotence,
@@ -223,10 +224,12 @@ impl ConsumerConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Processed {
-    /// When the caller requests more records or commits. Suits a loop that finishes each record before it takes the next.
+    /// A record counts as processed when the caller requests more records or commits. This suits a loop that finishes
+    /// each record before it takes the next.
     #[default]
     WhenNextIsAsked,
-    /// Once [`crate::Acknowledger::acknowledge`] was called for it and for all before it in its partition, in any order.
+    /// A record counts as processed once [`crate::Acknowledger::acknowledge`] was called for it and for all earlier
+    /// records of its partition, in any order.
     WhenAcknowledged,
 }
 
@@ -246,7 +249,7 @@ pub enum AutoCommit {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Assignor {
-    /// Evenly over all topics, moving as few partitions as possible.
+    /// Spreads the partitions of all topics evenly over the members, and moves as few as possible.
     #[default]
     Uniform,
     /// Assigns contiguous ranges per topic, so equally numbered partitions of several topics go to the same member.
@@ -270,9 +273,9 @@ pub struct GroupConsumerConfig {
     /// Also subscribes to all current and future topics whose full name matches this regular expression (RE2 syntax).
     /// Internal topics such as `__audit` can match too.
     pub pattern: Option<String>,
-    /// Enables static membership (KIP-345). After a close, the partitions stay reserved for this id until the session times
-    /// out. A second consumer with the id is rejected while the first is a member, which after a crash lasts until that
-    /// timeout.
+    /// Enables static membership (KIP-345). After a close, the partitions stay reserved for this id until the session
+    /// times out. A second consumer with the same id is rejected while the first is still a member. A crashed consumer
+    /// remains a member until its session times out.
     pub instance_id: Option<String>,
     #[doc(hidden)]
     pub on_rebalance: Option<Hook<RebalanceListener>>,

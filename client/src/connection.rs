@@ -23,14 +23,16 @@ pub(crate) type Stub = BrokerClient<Session>;
 /// The purpose of a connection, which determines its flow-control windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// Produce and admin requests. The windows are large, because their responses never accumulate.
+    /// The connection carries produce and admin requests. Its HTTP/2 flow-control windows are large, because the
+    /// responses are always read at once.
     Requests,
-    /// The nth connection for subscriptions. The windows are small, because brokers fill them even if the consumer does
-    /// not read.
+    /// The nth connection for consumer subscriptions. Its HTTP/2 flow-control windows are small, because brokers fill
+    /// them even if the consumer does not read.
     Subscriptions(usize),
 }
 
-/// A subscription's reserved slot on a connection. Dropping it frees the slot.
+/// A reservation for one subscription stream on a connection, which carries a limited number of streams. Dropping it
+/// releases the reservation.
 #[derive(Debug)]
 pub(crate) struct SubscriptionSlot {
     _taken: Arc<()>,
@@ -41,7 +43,8 @@ pub(crate) struct SubscriptionSlot {
 pub(crate) struct Connections {
     config: ClientConfig,
     channels: Mutex<HashMap<(Purpose, String), Session>>,
-    /// For each address, one `Arc` per connection. Its reference count tracks the connection's [`SubscriptionSlot`]s.
+    /// For each broker address, one `Arc` per connection. Each [`SubscriptionSlot`] holds a clone, so the reference
+    /// count gives the connection's number of subscriptions.
     slots: Mutex<HashMap<String, Vec<Arc<()>>>>,
 }
 
@@ -67,8 +70,8 @@ impl Connections {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Reserves a subscription slot, on a new connection if the others are full. A stream beyond a connection's limit
-    /// would wait forever without an error.
+    /// Reserves a stream for one subscription, on a new connection if the others are full. A stream beyond a
+    /// connection's limit would wait forever without an error.
     pub(crate) fn reserve_subscription(
         &self,
         address: &str,

@@ -52,7 +52,7 @@ pub struct Consumer {
     assigned: HashMap<(Arc<str>, PartitionIndex), Assigned>,
     generation: u64,
     messages: mpsc::Receiver<Message>,
-    /// Cloned for each subscription task.
+    /// The sending end of the consumer's channel, which is cloned for each subscription task.
     sender: mpsc::Sender<Message>,
     budget: Arc<Semaphore>,
     chunk: Option<Chunk>,
@@ -63,7 +63,7 @@ pub struct Consumer {
 
 #[derive(Debug)]
 struct Assigned {
-    /// Changes with every seek or pause. Messages from an earlier generation are discarded.
+    /// A counter that changes with every seek or pause, so that records prefetched before the change are discarded.
     generation: u64,
     /// The subscription task, or `None` while the partition is paused.
     task: Option<AbortHandle>,
@@ -72,7 +72,8 @@ struct Assigned {
     /// The offset after the last returned record, or after the batch that is being returned.
     position: Option<Offset>,
     high_watermark: Option<Offset>,
-    /// The Raft group whose log the position refers to. A pause keeps it, and a seek clears it.
+    /// The Raft group whose log the position refers to, which reveals a deleted and recreated topic. A pause keeps it,
+    /// and a seek clears it.
     raft_group: Option<u64>,
 }
 
@@ -106,7 +107,7 @@ struct Chunk {
     high_watermark: Offset,
     raft_group: Option<u64>,
     batches: VecDeque<BatchView>,
-    /// The chunk's share of the prefetch budget.
+    /// The permit for these batches' bytes under the prefetch limit, which is released on drop.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -229,8 +230,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Pauses a partition. Its prefetched records are discarded, and fetched again on resume. A partition that starts at the
-    /// end and has received nothing yet resumes at the end as of the resume.
+    /// Pauses a partition. Its prefetched records are discarded, and fetched again on resume. If the partition was
+    /// assigned with `StartAt::End` and has received nothing yet, its end is looked up again on resume.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].

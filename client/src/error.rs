@@ -23,7 +23,7 @@ pub struct Refusal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempt {
-    /// `host:port`.
+    /// The broker's address, as `host:port`.
     pub address: String,
     /// What went wrong.
     pub reason: String,
@@ -47,7 +47,7 @@ impl fmt::Display for Attempts {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// An empty list was given.
+    /// The list of bootstrap brokers was empty.
     #[error("no broker address was given: name at least one as HOST:GRPC_PORT")]
     NoBrokers,
     /// An address is malformed.
@@ -144,9 +144,9 @@ pub enum SendError {
 /// Whether an unacknowledged record may have been stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is not in the log, and will not be.
+    /// The record is not in the log, and never will be.
     NotStored,
-    /// It may be in the log, or may still get there.
+    /// The record may be in the log, or may still get there.
     Unknown,
 }
 
@@ -159,7 +159,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Why a [`crate::Ticket`] failed.
+/// Why a record's delivery failed, as its [`crate::Ticket`] reports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DeliveryError {
@@ -200,7 +200,8 @@ pub enum DeliveryError {
     },
     /// The producer's runtime shut down before the delivery completed.
     #[error(
-        "the producer stopped before the record was acknowledged, {outcome}: close the producer before the runtime"
+        "the producer stopped before the record was acknowledged, {outcome}: close the producer before the Tokio \
+         runtime shuts down"
     )]
     Stopped {
         /// Whether the record may have been stored.
@@ -227,8 +228,8 @@ impl DeliveryError {
 pub enum ConsumeError {
     /// The requested offset is out of range.
     #[error(
-        "topic `{topic}` partition {partition} has no offset {asked}: it has {start} up to {high_watermark} (exclusive); \
-         start within that range"
+        "topic `{topic}` partition {partition} has no offset {asked}: it has offsets {start} up to \
+         {high_watermark} (exclusive); start within that range"
     )]
     OffsetOutOfRange {
         topic: String,
@@ -313,7 +314,9 @@ pub enum GroupConsumeError {
         error: AdminError,
     },
     /// The consumer's runtime was shut down.
-    #[error("the consumer of group `{group}` stopped: close it before the runtime")]
+    #[error(
+        "the consumer of group `{group}` stopped because its Tokio runtime shut down: close the consumer first"
+    )]
     Stopped { group: String },
 }
 
@@ -323,15 +326,17 @@ pub enum GroupConsumeError {
 pub enum CommitError {
     /// The consumer is not in the group at the moment: it has lost its partitions, perhaps to others.
     #[error(
-        "group `{group}` removed this consumer (session or rebalance timeout), so nothing was \
-         committed: what was read since the last commit will be read again; call `next` to rejoin"
+        "group `{group}` removed this consumer (session or rebalance timeout), so nothing was committed: the \
+         records read since the last commit will be read again; call `next` to rejoin"
     )]
     NotAMember { group: String },
     /// The coordinator refused, or did not answer in time.
     #[error(transparent)]
     Failed(#[from] AdminError),
     /// The consumer's runtime was shut down.
-    #[error("the consumer of group `{group}` stopped: close it before the runtime")]
+    #[error(
+        "the consumer of group `{group}` stopped because its Tokio runtime shut down: close the consumer first"
+    )]
     Stopped { group: String },
 }
 

@@ -59,13 +59,14 @@ pub struct GroupConsumer {
     updates: watch::Receiver<MembershipUpdate>,
     commands: mpsc::Sender<MemberCommand>,
     membership: JoinHandle<()>,
-    /// The round of the last membership update that was applied.
+    /// The sequence number of the last membership update that was applied.
     round: u64,
     /// True after the first assignment, even an empty one.
     has_joined: bool,
     /// The partitions that this member owns.
     reading: BTreeSet<TopicPartition>,
-    /// The offset after each record of the last call, in order. They count as processed at the next call.
+    /// The offset after each record that the last call returned, in order. Those records count as processed at the next
+    /// call.
     returned: Vec<(TopicPartition, Offset)>,
     /// Keeps commits below the first unacknowledged record. Empty unless `Processed::WhenAcknowledged` is set.
     acknowledger: Acknowledger,
@@ -240,7 +241,9 @@ impl GroupConsumer {
                 return Ok(None);
             }
             if let Err(error) = self.finish_rebalance().await {
-                tracing::warn!(group = self.group, %error, "partitions were released without committing their offsets");
+                tracing::warn!(group = self.group, %error, "partitions were released without committing their \
+                    offsets: their next owner reads the \
+                 uncommitted records again");
             }
             self.apply_update().await?;
             if self.rebalance.is_some() {
@@ -419,8 +422,8 @@ impl GroupConsumer {
         committed
     }
 
-    /// Starts reading new partitions at their committed offsets, or else at the configured start. That start is
-    /// committed too, so `StartAt::End` means the end at the time when the group first got the partition.
+    /// Starts reading new partitions at their committed offsets, or else at the configured start. That start offset is
+    /// committed too, so that a later owner of the partition does not resolve `StartAt::End` again and skip records.
     async fn start_reading(&mut self, added: BTreeSet<TopicPartition>) -> Result<(), GroupConsumeError> {
         if added.is_empty() {
             return Ok(());
@@ -478,7 +481,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Reports the owned partitions to the membership task, in response to `round`.
+    /// Tells the membership task which partitions this consumer owns after applying the update numbered `round`.
     async fn report_owned(&mut self, round: u64) {
         let command = MemberCommand::ReportOwned { round, partitions: self.reading.clone() };
         // If the task has ended, `next` reports that.

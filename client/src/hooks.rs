@@ -25,8 +25,8 @@ pub trait ProducerInterceptor: Send + Sync + 'static {
     /// Called once per record, before partitioning and the size check. Retries do not call it again.
     fn on_send(&self, _record: &mut Record) {}
 
-    /// Called once per batch, before its tickets resolve. The delivery describes the first record; the others have
-    /// consecutive offsets.
+    /// Called once per batch, before its records' delivery futures resolve. The delivery describes the first record;
+    /// the others have consecutive offsets.
     fn on_acknowledgement(
         &self,
         _partition: &TopicPartition,

@@ -14,7 +14,8 @@ pub(crate) const SUBSCRIPTION_WINDOW_BYTES: u32 = 1 << 20;
 /// HTTP/2 window of a connection that carries subscriptions.
 pub(crate) const CONSUMER_WINDOW_BYTES: u32 = 8 << 20;
 
-/// A broker allows 256 concurrent streams per connection. The margin covers streams that are still closing.
+/// The most subscription streams on one connection. A broker allows 256, and the margin covers streams that are still
+/// closing.
 pub(crate) const SUBSCRIPTIONS_PER_CONNECTION: usize = 200;
 
 /// The maximum size requested for one subscription response.
@@ -78,6 +79,6 @@ pub(crate) const MESSAGE_BYTES_DEFAULT: usize = 1 << 20;
 /// The longest that a rebalance waits for the application, regardless of the configuration.
 pub(crate) const REVOKE_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The delay between a heartbeat and the long poll after it. It prevents a busy loop if the coordinator always has a
-/// change.
+/// The delay between a group heartbeat and the next long poll for assignment changes. It prevents a busy loop if the
+/// coordinator answers every long poll at once.
 pub(crate) const HOLD_PAUSE: Duration = Duration::from_millis(20);

@@ -1,6 +1,6 @@
-//! The producer. This file has the handle, which returns a [`ticket`] per record. Records accumulate in a [`queue`] as
-//! a [`batch`]. A [`lane`] orders and retries one partition's batches, and the [`sender`] task writes them to a
-//! [`stream`].
+//! The producer. This file has the public type, whose `send` returns a [`ticket`]: a future for the record's result.
+//! Records accumulate in a [`queue`] as a [`batch`]. One [`lane`] per partition orders and retries the batches, and the
+//! [`sender`] task writes them to a [`stream`].
 
 mod backlog;
 mod batch;
@@ -78,11 +78,11 @@ struct Handle {
 pub(crate) struct Shared {
     config: ProducerConfig,
     in_flight_batches: usize,
-    /// The remaining in-flight budget, in bytes.
+    /// The bytes that may still be queued before `send` waits for acknowledgements.
     budget: Arc<Semaphore>,
     budget_bytes: usize,
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
-    /// Every partition's queue. A queue's index is the number of its lane.
+    /// Every partition's queue. The sender task keeps its state for the partition (its lane) at the same index.
     queues: Mutex<Vec<Arc<Queue>>>,
     closed: AtomicBool,
 }
@@ -252,7 +252,7 @@ impl Drop for Handle {
 }
 
 impl Shared {
-    /// Applies added partitions and new size limits from `view` to the topics in use.
+    /// Applies added partitions and new size limits from the cached metadata to the topics in use.
     pub(crate) fn adopt(&self, view: &View) {
         let known: Vec<Arc<str>> = self.topics.read().keys().cloned().collect();
         for name in known {

@@ -123,13 +123,13 @@ impl Record {
 /// The location and durability of an acknowledged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// The partition it went to.
+    /// The partition that stores the record.
     pub partition: PartitionIndex,
     /// The record's offset.
     pub offset: Offset,
     /// The leader's term.
     pub term: Term,
-    /// The replicas known to have it on stable storage when it was acknowledged.
+    /// The replicas known to have fsynced the record when it was acknowledged.
     pub durable_on: Arc<[NodeId]>,
     /// True if an earlier attempt, whose response was lost, had already stored the record.
     pub duplicate: bool,

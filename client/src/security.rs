@@ -60,7 +60,8 @@ impl From<rustls::ClientConfig> for TlsConfig {
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Credentials {
-    /// The password never leaves this process, and each broker proves that it knows the user.
+    /// SCRAM credentials. The password never leaves this process, and each broker must prove that it holds the user's
+    /// credentials.
     Scram { user: String, password: Secret, mechanism: ScramMechanism },
     /// A callback that returns a valid JWT or an error message. It runs before each request, so it must be fast.
     Token(Arc<dyn Fn() -> Result<Secret, String> + Send + Sync>),
@@ -177,7 +178,8 @@ async fn connect(
     address: &str,
     config: Arc<rustls::ClientConfig>,
 ) -> io::Result<BufReader<Box<dyn tls::Duplex>>> {
-    /// Only a proxy that waits for the client to speak first takes this long.
+    /// The longest wait for the broker's first HTTP/2 frame. Only a proxy that waits for the client to speak first
+    /// takes this long.
     const FIRST_FRAME_WAIT: Duration = Duration::from_millis(200);
     // Later reads are larger than this buffer, and bypass it.
     let mut stream = BufReader::with_capacity(1, tls::connect(address, Some(config)).await?);

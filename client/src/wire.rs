@@ -164,7 +164,7 @@ mirrored! {
         /// The topic is internal, and clients may only read it.
         InternalTopic,
         /// The client lacks a permission. If that rejects a whole call, the gRPC status is PERMISSION_DENIED instead.
-        /// Since feature level 4.
+        /// Brokers return this code from feature level 4 on.
         NotAuthorized,
         /// No such subject, version or schema.
         SchemaNotFound,

@@ -7,7 +7,8 @@ use raftline_client::PartitionIndex;
 use raftline_client::{Client, ClientConfig, NewTopic, ProducerConfig, Record};
 use std::time::Duration;
 
-/// Well above the expected duration, and well below the final request and connection timeouts.
+/// The time within which a client must switch brokers: well above the expected duration, and well below the request and
+/// connection timeouts.
 const SOON: Duration = Duration::from_secs(5);
 
 /// The number of repetitions. Each one picks the frozen broker with a probability of one half.

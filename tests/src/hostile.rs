@@ -421,10 +421,11 @@ fn wall_clock() -> Instant {
 /// The maximum number of frames sent on one connection.
 const FRAMES_MAX: usize = 8;
 
-/// The most frames of each kind in one round. Alternating every few seconds gives both kinds the same conditions.
+/// The most valid requests, and the most corrupted ones, sent in one round. Alternating every few seconds gives both
+/// kinds the same conditions.
 const ROUND_FRAMES_MAX: u64 = 50_000;
 
-/// The time in each round during which the well-behaved connection is measured alone.
+/// The time in each round during which latency is measured without any other traffic.
 const QUIET: Duration = Duration::from_secs(5);
 
 /// The allowed growth of peak memory: the budget for requests (`KAFKA_FRAME_KIBIBYTES_MAX`), and as much again for

@@ -144,8 +144,8 @@ impl ClusterSnapshot {
         self.metadata.brokers.iter().filter(|broker| broker.voter).map(|broker| broker.node).collect()
     }
 
-    /// Returns the actual voters, according to the open replica with the highest commit index. Returns the previous
-    /// voters while a change is uncommitted.
+    /// Returns the metadata group's actual voters, according to the open replica with the highest commit index. Returns
+    /// the previous voters while a change is uncommitted.
     fn voters(&self) -> Vec<u32> {
         let replicas = self.nodes.values().flatten().flat_map(|status| &status.replicas);
         let open = replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
@@ -262,7 +262,11 @@ async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<Exi
 
 async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
     common.client().await?.admin().snapshot_metadata().await?;
-    membership::print_outcome(common, &json!({ "done": true }), "a snapshot of the metadata is committed")
+    membership::print_outcome(
+        common,
+        &json!({ "done": true }),
+        "a snapshot of the cluster metadata was taken and is committed",
+    )
 }
 
 /// Returns the display name of a replica's group: `topic/partition`, the metadata log, or its group id.
@@ -332,7 +336,7 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
             let notes = [
                 (sight.metadata.coordinator_node == Some(broker.node)).then(|| "coordinator".to_owned()),
                 (voters.contains(&broker.node) && !all_vote).then(|| "voter".to_owned()),
-                (broker.voter && !voters.contains(&broker.node)).then(|| "to be a voter".to_owned()),
+                (broker.voter && !voters.contains(&broker.node)).then(|| "becoming a voter".to_owned()),
                 broker.leader_priority.filter(|_| !are_alike).map(|priority| format!("priority {priority}")),
                 broker.rack.as_ref().map(|rack| format!("rack {rack}")),
                 broker.cordoned.then(|| "cordoned".to_owned()),

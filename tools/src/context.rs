@@ -85,10 +85,10 @@ pub fn run(common: &GlobalOptions, command: ContextCommand, matches: &ArgMatches
     let done = match command {
         ContextCommand::List => return file.list(common),
         ContextCommand::Describe { name } => {
-            let name = name
-                .or(named(common))
-                .or(file.current.clone())
-                .context("there is no current context: name one")?;
+            let name = name.or(named(common)).or(file.current.clone()).context(
+                "there is no current context: give a context name, or select one with `raftline \
+                    context use NAME`",
+            )?;
             let flags = file.find(&name)?;
             let text: String = flags.iter().map(|(flag, value)| format!("--{flag} {value}\n")).collect();
             return common.print(&text, &json!({ "context": name, "flags": flags }));
@@ -147,7 +147,7 @@ pub fn run(common: &GlobalOptions, command: ContextCommand, matches: &ArgMatches
 }
 
 /// Returns the clap command with the selected context's values as defaults. Returns `None` if no context applies, or if
-/// brokers are given with higher precedence, so that they never receive the context's credentials.
+/// a flag or variable names other brokers, which must never receive the context's credentials.
 ///
 /// # Errors
 /// The context does not exist, or the file cannot be read.

@@ -24,7 +24,7 @@ pub enum DebugCommand {
     },
 }
 
-/// The collected files, and the parts that could not be fetched, which are evidence too.
+/// The collected files, and a list of the parts that could not be fetched, which also helps a diagnosis.
 #[derive(Default)]
 struct Bundle {
     files: Vec<(String, String)>,
@@ -46,7 +46,12 @@ pub async fn run(common: &GlobalOptions, DebugCommand::Bundle { out }: DebugComm
     let (admin, mut bundle) = (common.client().await?.admin(), Bundle::default());
     bundle.add_brokers(common, &admin).await?;
     if timeout_at(Instant::now() + common.timeout(), bundle.add_clients(&admin)).await.is_err() {
-        bundle.missing.push("some of the ACLs, quotas and groups: no answer within --timeout".to_owned());
+        bundle.missing.push(
+            "some ACLs, quotas and consumer groups were not collected, because the brokers \
+            did not answer within \
+         --timeout"
+                .to_owned(),
+        );
     }
     let missing: String = bundle.missing.iter().map(|line| format!("missing: {line}\n")).collect();
     bundle.files.push((

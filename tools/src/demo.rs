@@ -51,7 +51,7 @@ pub struct DemoArgs {
 const TOPIC: &str = "access-log";
 const PARTITIONS: u32 = 6;
 
-/// The replication factor, even with more nodes.
+/// The demo topic's replication factor, even if there are more brokers.
 const REPLICATION_MAX: u32 = 3;
 
 /// Exit code after Ctrl-C, as shells show it (128 + SIGINT).
@@ -171,7 +171,7 @@ impl Scenario<'_> {
         client.admin().create_topic(&topic).await?;
         let total_bytes = lines.iter().map(|line| line.len() as u64).sum();
         self.narrator.say(&format!(
-            "all up; writing {} lines ({}) into {PARTITIONS} partitions, each on {} brokers",
+            "all brokers are up; writing {} lines ({}) into {PARTITIONS} partitions, each on {} brokers",
             count(lines.len() as u64),
             size(total_bytes),
             topic.replication
@@ -225,7 +225,7 @@ impl Scenario<'_> {
         self.processes.kill(node)?;
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();
         let text = format!(
-            "kill -9 of node {node}, which leads partition {busiest}, the busiest (it led {})",
+            "kill -9 of node {node}, which leads partition {busiest}, the busiest one (partitions that it led: {})",
             names.join(", ")
         );
         progress.say(self.narrator, &text);
@@ -276,7 +276,7 @@ impl Scenario<'_> {
             }
             if since.elapsed() > CATCH_UP_MAX {
                 bail!(
-                    "the cluster has not recovered {CATCH_UP_MAX:?} after the restart: {}",
+                    "the cluster has not recovered within {CATCH_UP_MAX:?} of the restart: {}",
                     problems.join("; ")
                 );
             }

@@ -127,9 +127,10 @@ async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Proce
                 _ => continue,
             };
             let pid = processes.pid(node);
-            let more = pid.map_or(format!("see node-{node}.log if you did not stop it"), |pid| {
-                format!("process {pid}")
-            });
+            let more = pid
+                .map_or(format!("if you did not stop the broker yourself, see node-{node}.log"), |pid| {
+                    format!("process {pid}")
+                });
             common.print(
                 &format!("node {node} has {event}: {more}\n"),
                 &json!({ "event": event, "node": node, "pid": pid }),

@@ -57,7 +57,8 @@ impl GlobalOptions {
         self.began + self.timeout()
     }
 
-    /// Returns the remaining timeout, but at least half of it. Long-running commands use it after their setup.
+    /// Returns the remaining part of `--timeout`, but at least half of the whole timeout. Long-running commands use it
+    /// after their setup.
     pub fn time_left(&self) -> Duration {
         self.deadline().saturating_duration_since(Instant::now()).max(self.timeout() / 2)
     }
@@ -128,5 +129,6 @@ fn request_timeout(timeout: Duration) -> Duration {
     timeout - (timeout / 5).min(TIMEOUT_MARGIN_MAX)
 }
 
-/// The most time held back from a request, so that it fails first and can report its own cause.
+/// The most by which a request's timeout is shorter than the command's, so that the request fails first and can report
+/// its own cause.
 const TIMEOUT_MARGIN_MAX: Duration = Duration::from_millis(500);

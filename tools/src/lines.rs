@@ -11,7 +11,7 @@ pub const LINE_BYTES_MAX: usize = raftline_proto::limits::BATCH_BYTES_MAX as usi
 #[derive(Debug)]
 pub struct Lines<R> {
     source: R,
-    /// Invariant: never empty.
+    /// The bytes that end a line. Never empty.
     delimiter: Bytes,
     buffer: BytesMut,
     /// The number of bytes at the start of the buffer that are known not to begin a delimiter.

@@ -346,8 +346,8 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
     }
 }
 
-/// The time after which another leader in a later term means that the transfer failed. Earlier, that leader may come
-/// from a previous election.
+/// The time after which a transfer counts as failed if a different broker leads in a later term. Before then, that
+/// broker may be the winner of an earlier election.
 const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 
 /// The interval for polling the partition's leader.

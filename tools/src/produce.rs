@@ -213,7 +213,7 @@ async fn send_all(
     Ok(())
 }
 
-/// Waits for the oldest ticket and removes it. Cancel safe.
+/// Waits for the delivery result of the oldest pending record, and removes that record. Cancel safe.
 async fn oldest(tickets: &mut VecDeque<(u64, Ticket)>) -> Option<(u64, Result<Delivery, DeliveryError>)> {
     let outcome = (&mut tickets.front_mut()?.1).await;
     Some((tickets.pop_front()?.0, outcome))
@@ -274,7 +274,9 @@ impl DeliveryTotals {
         let Some((line, error)) = self.failure.take() else { return Ok(()) };
         let (records, failed) = (self.records, self.failed);
         Err(error).with_context(|| {
-            format!("{records} records stored, {failed} not acknowledged; first line {line}")
+            format!(
+                "{records} records stored, {failed} not acknowledged; the first failure is at line {line}"
+            )
         })
     }
 }

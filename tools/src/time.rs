@@ -34,7 +34,8 @@ pub fn parse_flag(text: &str) -> Result<i64, String> {
     parse(text.strip_prefix('@').unwrap_or(text), crate::clock::wall_ms())
 }
 
-/// As seconds this is the year 5138, and as milliseconds 1973.
+/// The smallest number that is read as milliseconds rather than seconds. As seconds it is the year 5138, and as
+/// milliseconds 1973.
 pub(crate) const MILLISECONDS_FROM: i64 = 100_000_000_000;
 
 /// Parses a Unix time, treating ten digits as seconds and thirteen as milliseconds.

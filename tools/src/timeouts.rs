@@ -94,8 +94,8 @@ pub async fn wait_until_unreachable(
         if let (true, Source::Existing(partitions)) = (answered, source()) {
             let places: Vec<String> = partitions.iter().map(ToString::to_string).collect();
             return anyhow!(
-                "no record arrived within --timeout {} s, although {} should have more: \
-                    check `raftline cluster health`",
+                "no record arrived within --timeout {} s, although {} should have more records: check `raftline \
+                 cluster health`",
                 common.timeout,
                 places.join(", ")
             );

@@ -76,7 +76,8 @@ pub async fn run(
     }))
 }
 
-/// Warns that the record is real. Asks only if a person is reading: a script inherits the terminal as stdin, but captures the result.
+/// Warns that the traced record is really written. Asks for confirmation only if the output also goes to a terminal,
+/// since a script may inherit the terminal as stdin while it captures the output.
 async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
     let is_json = common.output == OutputFormat::Json;
     // Existing scripts merge stderr into stdout and parse the result.

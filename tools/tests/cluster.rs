@@ -218,12 +218,12 @@ fn consume_from_an_offset_that_only_some_partitions_have() {
     for more in [&["--until-end"][..], &["-n", "2"], &["--until-end", "-g", "g"]] {
         let (code, out, said) = from("18", more);
         assert_eq!((code, out.as_str()), (Some(0), "0/18 0/19 "), "{more:?}: {said}");
-        assert!(said.contains("t/1 ends before offset 18: it has 0 up to 5"), "{more:?}: {said}");
+        assert!(said.contains("t/1 ends before offset 18: it has offsets 0 up to 5"), "{more:?}: {said}");
     }
     let (code, out, said) = from("20", &["--until-end"]);
     assert_eq!((code, out.as_str()), (Some(0), ""), "nothing yet, and no mistake: {said}");
     let (code, _, said) = from("21", &["--until-end"]);
-    assert!(code == Some(1) && said.contains("has no offset 21: it has 0 up to 20"), "{said}");
+    assert!(code == Some(1) && said.contains("has no offset 21: it has offsets 0 up to 20"), "{said}");
     let (code, _, said) = from("21", &["--until-end", "-g", "h"]);
     assert!(code == Some(1) && said.contains("has no offset 21"), "{said}");
 }

@@ -17,7 +17,8 @@ fn a_broker_recovers_from_a_flipped_bit_in_any_file_after_a_power_cut() {
     flip_a_bit_in_each_file(Outage::PowerCut);
 }
 
-/// Above the durable floor, damage looks like an unfinished write. Only the leader knows that the entry was acknowledged.
+/// Damage after the last position known to be fsynced looks like an unfinished write. Only the leader knows that the
+/// entry was acknowledged.
 #[test]
 fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
     let mut three = ThreeBrokers::start_all_with(1, &["--shards", "1"]);
@@ -47,7 +48,8 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
     Crash,
-    /// The file `floors` loses what was written to it since the start, because that is never synced.
+    /// A power cut: the file `floors` loses everything written to it since the broker started, because those writes are
+    /// never fsynced.
     PowerCut,
 }
 

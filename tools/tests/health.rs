@@ -103,7 +103,10 @@ fn health_reports_each_problem_of_a_broker() {
         assert!(began.elapsed() < WAIT_MAX, "{}", three.log(1));
     }
     limit(own.maximum);
-    three.until_named(&["node 2 has closed t/4", "node 1: logs waited for a file descriptor"], &others);
+    three.until_named(
+        &["node 2 has closed t/4", "node 1: partitions had to wait for a free file descriptor"],
+        &others,
+    );
 }
 
 #[test]

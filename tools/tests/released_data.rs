@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The archives were copied here, and their committed offsets are older than the default retention.
+/// Flags that the old data needs: the archives are copies of data directories, and their committed offsets are older
+/// than the default retention.
 const FLAGS: [&str; 3] = ["--adopt-copy", "--offsets-retention-minutes", "100000000"];
 
 fn unpack(release: &str, into: &Path) {

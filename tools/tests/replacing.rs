@@ -26,7 +26,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
             break said;
         }
     };
-    assert!(given_up.contains("start node 3 with an empty one"), "{given_up}");
+    assert!(given_up.contains("start node 3 with an empty data directory"), "{given_up}");
     let health = three.text(&["cluster", "health"]);
     assert!(health.contains("was lost with node 3"), "{health}");
 
@@ -110,7 +110,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
-    assert!(first.contains("t/0 waits for its copies on 1,2,4"), "{first}");
+    assert!(first.contains("waiting for t/0 to be copied to nodes 1,2,4"), "{first}");
     kill_process(pid, Signal::CONT).expect("it runs");
     assert!(drain.wait().expect("ours").success());
     assert_eq!(three.run(&["partition", "list"]).1[0]["replicas"], serde_json::json!([1, 2, 4]));
@@ -374,7 +374,8 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     until_said("CLOSED COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
 }
 
-/// Leaves w/0 running on one copy and a witness. Returns the killed, stale node, the current one and the witness.
+/// Leaves partition w/0 running on one full replica and a witness, by killing the other full replica. Returns the
+/// killed node, the up-to-date node and the witness.
 fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
     three.run(&["topic", "create", "w", "--partitions", "1", "--replication", "2"]);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;

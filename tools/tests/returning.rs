@@ -124,7 +124,8 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     until_said("Some(0)", || format!("{:?}", cluster.run(&create)));
 }
 
-/// The partitions are idle and the voteless broker has all their records, so their leaders see no problem.
+/// The partitions are idle, and the broker that lost its Raft votes has all their records, so their leaders see no
+/// problem.
 #[test]
 fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
     let mut cluster = ThreeBrokers::start(30);

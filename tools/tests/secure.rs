@@ -78,7 +78,8 @@ impl SecuredCluster {
         });
     }
 
-    /// Restarts the brokers one at a time. Records must be acknowledged while each is down, which needs both others.
+    /// Restarts the brokers one at a time. Records must be acknowledged while each is down, which proves that the other
+    /// two can still talk to each other.
     fn roll(&mut self, load: &Load, (scheme, more): (&str, &str), asking: &str) {
         for node in 1..=3 {
             self.signal(node, Signal::TERM);

@@ -62,7 +62,8 @@ fn short(text: &str) -> Vec<u8> {
     [&i16::try_from(text.len()).expect("short").to_be_bytes()[..], text.as_bytes()].concat()
 }
 
-/// The log must explain it, since such clients may show their users only an error code.
+/// The broker's log must explain that transactions are unsupported, since such clients may show their users only an
+/// error code.
 #[test]
 fn clients_that_request_transactions_are_named_in_the_log() {
     let broker = Broker::start_with_log("warn");

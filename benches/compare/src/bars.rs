@@ -1,4 +1,5 @@
-//! Raftline's performance targets, called bars. Each is a ratio within one run: the median of the per-turn ratios.
+//! Raftline's performance targets, called bars. Each target is a ratio between figures of one run. The run measures
+//! each system several times (turns), and the median of those ratios counts.
 
 use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, PACED};
 use crate::limits::Limits;
@@ -14,7 +15,7 @@ pub struct Bar {
     pub measure: String,
     pub bound: Bound,
     pub value: Option<f64>,
-    /// The smallest and largest ratio of a single turn.
+    /// The smallest and largest ratio among the repeated measurements.
     pub range: Option<(f64, f64)>,
     pub verdict: Verdict,
     /// True if every cluster involved finished warming up and no JIT compiler became busy again. Otherwise the verdict
@@ -22,7 +23,7 @@ pub struct Bar {
     pub is_warm: bool,
 }
 
-/// The inclusive limit of a bar.
+/// The limit that a ratio must meet to reach a performance target. The limit itself passes.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Bound {
@@ -32,7 +33,8 @@ pub enum Bound {
     Stated,
 }
 
-/// The outcome of a bar. It is `NotMeasured` if the bar's systems or case were not selected, or failed.
+/// The outcome of a performance target. It is `NotMeasured` if the systems or workload that it needs were not selected,
+/// or failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
@@ -42,7 +44,7 @@ pub enum Verdict {
     NotMeasured,
 }
 
-/// Evaluates all bars. The list and its order do not depend on which cases were measured.
+/// Evaluates all performance targets. The list and its order do not depend on which workloads were measured.
 pub fn bars(results: &Results) -> Vec<Bar> {
     let mut judge = Judge { results, bars: Vec::new() };
     judge.small_loads();
@@ -57,7 +59,7 @@ struct Judge<'a> {
     bars: Vec<Bar>,
 }
 
-/// A label, and the function that reads the value from a turn.
+/// A figure's label, and the function that reads its value from one measurement.
 type Figure = (&'static str, fn(&Turn) -> Option<f64>);
 /// A label, and the function that reads the value from the machine's limits.
 type Limit = (&'static str, fn(&Limits) -> f64);

@@ -23,7 +23,7 @@ pub enum Scenario {
     Consume,
 }
 
-/// One table of the report.
+/// One workload applied to several systems, which becomes one table of the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Case {
@@ -34,7 +34,7 @@ pub enum Case {
     Consume { batch_records: u32 },
 }
 
-/// The workload of one turn.
+/// The load that one measurement applies to one system.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Work {
@@ -70,7 +70,8 @@ impl Case {
         cases
     }
 
-    /// Returns the systems in `chosen` that run this case, in turn order. Throughput cases end with librdkafka alone.
+    /// Returns the systems in `chosen` that run this case, in the order of measurement. Throughput cases end with
+    /// librdkafka against fake brokers, which shows the client's own limit.
     pub fn systems(self, chosen: &[System]) -> Vec<System> {
         let takes_part = |system: &System| {
             let is_raftline = matches!(system, System::Raftline | System::RaftlineNative);

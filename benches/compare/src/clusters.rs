@@ -57,8 +57,8 @@ impl Cluster {
         self.processes.iter().try_for_each(Process::check_alive)
     }
 
-    /// Pauses Kafka unless it is Kafka's turn, because idle JVMs use a tenth of a core or more. The other systems keep
-    /// running: they use little CPU, and a pause would trigger elections.
+    /// Pauses the Kafka brokers unless Kafka is being measured, because idle JVMs use a tenth of a core or more. The
+    /// other systems keep running: they use little CPU, and a pause would trigger elections.
     pub fn note_turn_of(&self, kind: Option<ClusterKind>) {
         if self.kind == ClusterKind::Kafka {
             let signal = if kind == Some(self.kind) { Signal::CONT } else { Signal::STOP };

@@ -20,14 +20,14 @@ pub struct Limits {
     /// The median time to overwrite 4 KiB with `pwrite` and `fdatasync`.
     pub sync_ms_p50: f64,
     pub syncs_per_second: f64,
-    /// The throughput of the same operation with 8 MiB writes.
+    /// The throughput of overwriting a file with 8 MiB `pwrite` calls, each followed by `fdatasync`.
     pub disk_mb_per_second: f64,
     /// The median time to send a record to another thread over loopback and receive a one-byte reply.
     pub round_trip_ms_p50: f64,
     pub loopback_mb_per_second: f64,
     /// Megabytes sent from the page cache per CPU-second of the sender, at 64 KiB per call.
     pub sendfile_mb_per_cpu_second: f64,
-    /// The same measurement at 1 MiB per call.
+    /// Megabytes sent from the page cache per CPU-second of the sender, at 1 MiB per call.
     pub sendfile_large_mb_per_cpu_second: f64,
     pub memcpy_mb_per_second: f64,
     pub crc32c_mb_per_second: f64,
@@ -145,6 +145,7 @@ fn mb_per_second(times: &[f64], step_bytes: usize) -> f64 {
     (times.len() * step_bytes) as f64 / 1e6 / times.iter().sum::<f64>()
 }
 
-/// The same amount that a consumer reads, so that neither measurement benefits more from CPU caches.
+/// The size of the file for the `sendfile` measurement. It equals the amount that a consumer reads, so that both
+/// benefit equally from CPU caches.
 const FILE_BYTES: usize = crate::turn::CONSUMED_RECORDS as usize * crate::load::RECORD_BYTES;
 const SPAN: Duration = Duration::from_millis(300);

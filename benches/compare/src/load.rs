@@ -30,13 +30,14 @@ pub struct Load {
 pub enum Pace {
     /// A fixed number of records per second.
     Rate(f64),
-    /// When the previous record is acknowledged.
+    /// The next record is due when the previous one is acknowledged.
     OneAtATime,
-    /// As soon as the in-flight window allows. Latency is then mostly queueing time in that window.
+    /// Each record is sent as soon as the limit on records in flight allows. Latency is then mostly time spent queueing
+    /// in the client.
     FlatOut,
 }
 
-/// The unmeasured lead-in and the measured period of a turn. The load does not pause between them.
+/// The unmeasured lead-in and the measured period of one measurement. The load does not pause between them.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     pub lead_in: Duration,
@@ -114,7 +115,8 @@ impl Tally {
         Due(usize::try_from((moment - self.origin).as_nanos()).expect("a load is shorter than 500 years"))
     }
 
-    /// Counts one more record in flight. A full window must first drain by a sixteenth, to avoid a wake-up per record.
+    /// Counts one more record in flight. If `window` records are in flight already, first waits until a sixteenth of
+    /// them are acknowledged, to avoid a wake-up per record.
     fn enter(&self, window: usize) -> anyhow::Result<()> {
         let mut counts = self.counts.lock();
         if counts.under_way >= window || counts.failure.is_some() {
@@ -231,7 +233,8 @@ const POOL_RECORDS: usize = 4099;
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 /// The time after the end of the load during which overdue records are still sent.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// At high rates, waking for each record would take a core from the brokers. The added delay counts as latency.
+/// The shortest time that the sender sleeps. At high rates, waking for each record would take a core from the brokers.
+/// The added delay counts as latency.
 const SLEEP_MIN: Duration = Duration::from_micros(200);
 
 #[cfg(test)]

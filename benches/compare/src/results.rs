@@ -34,7 +34,7 @@ pub struct Comparison {
     pub rows: Vec<Row>,
 }
 
-/// The turns of one system in one case. A system gets no further turns after a failed one.
+/// The repeated measurements of one system under one workload. A system is not measured again after a failure.
 #[derive(Serialize)]
 pub struct Row {
     pub system: System,
@@ -43,7 +43,7 @@ pub struct Row {
     pub turns: Vec<Turn>,
 }
 
-/// The figures for the measured period of one turn.
+/// The figures from one measurement (a turn) of one system.
 #[derive(Serialize)]
 pub struct Turn {
     pub seconds: f64,

@@ -17,7 +17,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Runs the comparison. A missed bar is not an error. A failed turn is, but only after all other turns are reported.
+/// Runs the comparison. A missed performance target is not an error. A failed measurement is, but only after all others
+/// are reported.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let start = clock::now();
     let cases = Case::all_of(&options.scenarios(), &options.partitions);

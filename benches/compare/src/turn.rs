@@ -17,12 +17,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// All clusters of a run. They keep running so that they stay warm, and each turn reports the idle ones' CPU usage.
+/// All clusters of a run. They keep running so that they stay warm, and each measurement reports the CPU usage of the
+/// idle clusters.
 pub struct Testbed<'a> {
     pub clusters: Vec<Cluster>,
     pub runtime: &'a Runtime,
-    /// The longest wait for a cluster to become idle after its turn. Any remaining work shows in the next turn's
-    /// figures.
+    /// The longest wait for a cluster to become idle after it was measured. Any remaining work shows in the next
+    /// measurement's figures.
     pub quiet_wait_max: Duration,
     pub topics_made: Cell<u32>,
 }

@@ -175,12 +175,14 @@ impl Admin {
         .await
     }
 
-    /// Waits until the member's next heartbeat would return a change. Never returns if the request fails.
+    /// Long-polls the group coordinator until it has a change for this member, which the next heartbeat then fetches.
+    /// Never returns if the request fails.
     pub(crate) async fn hold_heartbeat(&self, request: &api::HoldHeartbeatRequest) {
         loop {
-            let held = self.request("hold a heartbeat", Recipient::AnyBroker, |mut stub| async move {
-                stub.hold_heartbeat(request.clone()).await
-            });
+            let held =
+                self.request("wait for an assignment change", Recipient::AnyBroker, |mut stub| async move {
+                    stub.hold_heartbeat(request.clone()).await
+                });
             match held.await {
                 Ok(reply) if reply.has_news => return,
                 Ok(_) => {}

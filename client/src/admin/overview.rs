@@ -88,12 +88,12 @@ fn is_from_controller(answer: &ClusterMetadata) -> bool {
 
 struct BestReport<'a> {
     info: &'a PartitionInfo,
-    /// True if the report comes from the partition's leader.
+    /// True if this information about the partition comes from its leader.
     by_leader: bool,
 }
 
-/// Picks the most reliable report for each Raft group: the highest term, then the leader's own report, then one that
-/// names a leader.
+/// Picks the most reliable of the brokers' responses about each Raft group: the highest term, then the leader's own
+/// response, then one that names a leader.
 fn best_reports(answers: &[ClusterMetadata]) -> BTreeMap<u64, BestReport<'_>> {
     let mut best: BTreeMap<u64, BestReport<'_>> = BTreeMap::new();
     for answer in answers {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// A topic to create. A partition or replica count of zero selects the cluster's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Letters, digits, `.`, `_` and `-`; at most 249.
+    /// The topic name: at most 249 letters, digits, `.`, `_` and `-`.
     pub name: String,
     /// The number of partitions.
     pub partitions: u32,

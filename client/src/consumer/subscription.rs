@@ -80,8 +80,8 @@ impl Subscription {
         tracing::debug!(topic = %self.topic, partition = %self.partition, reason, "subscription interrupted");
     }
 
-    /// Connects to the leader. Refreshes the metadata first, unless the view is newer than version `stale` and names a
-    /// leader.
+    /// Connects to the partition's leader. Refreshes the metadata first, unless the cached metadata is newer than
+    /// version `stale` and names a leader.
     async fn find_leader(&mut self, stale: Option<u64>) -> Result<(Stub, SubscriptionSlot), StreamEnd> {
         let mut view = self.cluster.view();
         let fresh = stale.is_none_or(|stale| view.version > stale);
@@ -144,8 +144,8 @@ impl Subscription {
         Ok(())
     }
 
-    /// Classifies a failed call. Only an authorisation failure is final: a server that does not know the call may hold
-    /// the broker's address only briefly.
+    /// Decides whether to retry a failed call. Only an authorisation failure is final. Even an unimplemented call is
+    /// retried, because another program may be using the broker's address only briefly.
     fn handle_call_failure(&self, status: &tonic::Status) -> StreamEnd {
         match final_refusal(status) {
             Some(refusal) if refusal.code == ErrorCode::NotAuthorized => {

@@ -28,9 +28,9 @@ pub struct AclVerdict {
     pub allowed: bool,
     /// A human-readable explanation.
     pub reason: String,
-    /// The rule that decides, if one does.
+    /// The ACL that allows or denies the operation, if any.
     pub acl: Option<Acl>,
-    /// As in [`AclListing`].
+    /// Whether the responding broker enforces ACLs.
     pub enforced: bool,
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 received! {
     /// Brokers and topics at one moment.
     ClusterMetadata = MetadataReply {
-        /// Hex; empty until the cluster's first metadata entry is committed.
+        /// The cluster id in hex. It is empty until the cluster's first metadata entry is committed.
         cluster_id: String,
         cluster_name: String,
         brokers: Vec<BrokerInfo>,
@@ -46,7 +46,7 @@ received! {
         term: u64,
         /// The replicas that are online and caught up, as last seen by the leader.
         in_sync: Vec<u32>,
-        /// The replicas that a reassignment is adding. The next field lists those that it will then remove.
+        /// The replicas that a reassignment is adding. `removing` lists the replicas that it will then remove.
         adding: Vec<u32>,
         removing: Vec<u32>,
         /// The assignment epoch, which counts replica changes. 0 if there was none.
@@ -55,9 +55,10 @@ received! {
         witnesses: Vec<u32>,
         /// True if an operator chose the preferred leader, so the controller does not change it.
         pinned: bool,
-        /// The target replicas, including any that are being rebuilt. Empty from older brokers.
+        /// The replicas that the partition should end up with, including any that are being rebuilt. Older brokers
+        /// leave it empty.
         destination: Vec<u32>,
-        /// The brokers that lost their replica and get a new one when they return. Empty from older brokers.
+        /// The brokers that lost their replica and get a new one when they return. Older brokers leave it empty.
         awaited: Vec<u32>,
     }
 
@@ -105,11 +106,12 @@ exchanged! {
     PartitionRecovery = RecoverPartitionRequest {
         topic: String,
         partition: u32,
-        /// The broker to recover from. The next field is its term from NodeStatus. With term 0 the broker needs no replica,
-        /// and the partition restarts there empty.
+        /// The broker whose replica to recover from. `term` is that replica's term from NodeStatus. With term 0 the
+        /// broker needs no replica, and the partition restarts there empty.
         node: u32,
         term: u64,
-        /// The assignment epoch from PartitionInfo. The request is rejected if it has changed since.
+        /// The partition's count of replica changes (`PartitionInfo::change`). The request is rejected if the count has
+        /// changed since.
         change: u64,
     }
 }

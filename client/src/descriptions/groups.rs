@@ -12,7 +12,7 @@ received! {
         r#type: String,
         /// The members' protocol type, such as "consumer" or "connect". Empty if the group never had members.
         protocol_type: String,
-        /// The broker that coordinates it.
+        /// The broker that is the group's coordinator.
         coordinator_node: u32,
     }
 
@@ -29,14 +29,14 @@ received! {
     /// A group member, with its subscription and assignment.
     ConsumerGroupMember = ConsumerGroupMember {
         member_id: String,
-        /// Set for a static member.
+        /// The `group.instance.id` of a static member.
         instance_id: Option<String>,
         client_id: String,
         /// The address that the member connects from.
         client_host: String,
-        /// Always 0 in a classic group.
+        /// The member epoch (KIP-848). Always 0 in a classic group.
         member_epoch: i32,
-        /// Sorted by name. Not available for a classic group.
+        /// The topics that the member subscribes to, sorted by name. Not available for a classic group.
         subscribed_topics: Vec<String>,
         /// The member's current assignment.
         assignment: Vec<TopicPartitions>,

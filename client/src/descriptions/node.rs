@@ -18,11 +18,11 @@ received! {
         peers: Vec<PeerStatus>,
         /// The broker's own report of its condition.
         condition: Option<Condition>,
-        /// The number of invariant violations since startup, followed by the most recent ones. They indicate a bug, or a
-        /// faulty peer or disk.
+        /// The number of invariant violations since startup. They indicate a bug, or a faulty peer or disk. `alarms`
+        /// has the most recent ones.
         alarm_count: u64,
         alarms: Vec<AlarmStatus>,
-        /// The number of open file descriptors, followed by the limit.
+        /// The number of open file descriptors. `descriptors_max` is the limit.
         descriptors_open: u64,
         descriptors_max: u64,
         /// The longest fsync of the last minute in milliseconds, or 0 if none took over a second.
@@ -34,8 +34,8 @@ received! {
         files_max: u64,
         /// True if a log had to wait for a file descriptor within the last minute.
         descriptors_short: bool,
-        /// The cluster's feature level as known to this broker, followed by the highest level that it supports. Since level
-        /// 2.
+        /// The cluster's feature level as known to this broker. `feature_level_max` is the highest level that the
+        /// broker supports. Brokers that support only level 1 report neither.
         feature_level: u32,
         feature_level_max: u32,
         dropped: Option<Dropped>,
@@ -84,7 +84,8 @@ received! {
 
     /// The health state that a broker reports to its peers.
     Condition = Condition {
-        /// The shards that make no progress because their thread or disk hangs.
+        /// The shards (sets of partitions that one thread processes) that make no progress because their thread or disk
+        /// hangs.
         stuck_shards: Vec<u32>,
         /// The disk is full, so produce requests are rejected.
         disk_full: bool,
@@ -97,7 +98,7 @@ received! {
     /// An invariant violation, which indicates a bug, or a faulty peer or disk.
     AlarmStatus = AlarmStatus {
         group: u64,
-        /// Empty for the metadata group and for deleted topics.
+        /// The affected topic. Empty for the metadata group and for deleted topics.
         topic: String,
         partition: u32,
         text: String,
@@ -106,7 +107,7 @@ received! {
     /// The Raft state of one replica.
     ReplicaStatus = ReplicaStatus {
         group: u64,
-        /// Empty for the metadata group.
+        /// The replica's topic. Empty for the metadata group.
         topic: String,
         partition: u32,
         /// One of "leader", "follower", "candidate" and "pre-candidate", or a special state. With "stuck" (the shard hangs),
@@ -117,15 +118,16 @@ received! {
         term: u64,
         /// The leader known to this replica.
         leader_node: Option<u32>,
-        /// The voters of the current membership. The next field lists the learners.
+        /// The voters of the current Raft membership. `learners` lists the non-voting replicas.
         voters: Vec<u32>,
         learners: Vec<u32>,
-        /// The indexes of the last entry, the last entry known to be committed, and the last entry fsynced on this
-        /// broker.
+        /// The index of the last log entry. `commit_index` is the last entry known to be committed, and `durable_index`
+        /// the last one fsynced on this broker.
         last_index: u64,
         commit_index: u64,
         durable_index: u64,
-        /// The first record's offset, and the offsets after the last committed and the last appended record.
+        /// The first record's offset. `high_watermark` follows the last committed record, and `end_offset` the last
+        /// appended one.
         start_offset: u64,
         high_watermark: u64,
         end_offset: u64,
@@ -138,8 +140,8 @@ received! {
         /// The previous voters, until this replica knows that a membership change is committed. Their majority may still be
         /// required.
         voters_before: Vec<u32>,
-        /// The milliseconds since this replica last knew a leader, followed by the last leader that it has seen since
-        /// startup.
+        /// The milliseconds since this replica last knew a leader. `last_leader_node` is the last leader that it has
+        /// seen since startup.
         leaderless_ms: Option<u64>,
         last_leader_node: Option<u32>,
     }
@@ -167,18 +169,18 @@ received! {
 
     /// The latency breakdown of one produce request on the leader.
     ProduceTrace = TraceProduceReply {
-        /// 32 hex digits, as in the broker's log, in exemplars and in OTLP.
+        /// The trace id: 32 hex digits, as in the broker's log, in metric exemplars and in OTLP.
         trace_id: String,
         leader_node: u32,
         base_offset: u64,
-        /// Sorted by start time. Fsyncs overlap each other and the commit.
+        /// The request's stages, sorted by start time. Fsyncs overlap each other and the commit.
         stages: Vec<TraceStage>,
     }
 
     /// One stage of a produce request. See docs/tracing.md for the stages.
     TraceStage = TraceStage {
         name: String,
-        /// The follower, for a "sync there" stage.
+        /// The follower that performed the fsync, if this is a follower's fsync stage ("sync there").
         node: Option<u32>,
         /// The start, in microseconds since the request was admitted.
         from_us: u64,

@@ -3,9 +3,9 @@
 exchanged! {
     /// A schema's source text and references.
     SchemaText = SchemaText {
-        /// AVRO, JSON or PROTOBUF; empty: AVRO.
+        /// The schema type: AVRO, JSON or PROTOBUF. Empty means AVRO.
         language: String,
-        /// At most 1 MiB.
+        /// The schema's source text, at most 1 MiB.
         text: String,
         references: Vec<SchemaReference>,
     }
@@ -37,9 +37,9 @@ exchanged! {
 received! {
     /// A registered schema, with its id, subject and version.
     RegisteredSchema = RegisteredSchema {
-        /// Empty after a lookup by id.
+        /// The schema's subject. Empty after a lookup by id.
         subject: String,
-        /// Starts at 1, and is 0 after a lookup by id.
+        /// The version within the subject, from 1. It is 0 after a lookup by id.
         version: u32,
         /// The id that prefixes serialized records. Starts at 1.
         id: u32,

@@ -12,7 +12,8 @@ pub struct Acknowledger(watch::Sender<Unacknowledged>);
 
 #[derive(Debug, Default)]
 struct Unacknowledged {
-    /// Individual offsets rather than ranges, because compaction leaves gaps.
+    /// The unacknowledged offsets of each partition. They are stored individually rather than as ranges, because
+    /// compaction leaves gaps.
     offsets: BTreeMap<TopicPartition, BTreeSet<Offset>>,
     /// Invariant: the total number of offsets in `offsets`.
     count: usize,

@@ -20,14 +20,14 @@ use tokio::time::Instant;
 /// The Raft group from whose log each committed offset was read, if known.
 type RaftGroups = BTreeMap<TopicPartition, u64>;
 
-/// An update from the task to the handle. Each update has a new round number, starting at 1.
+/// An update from the heartbeat task to the group consumer. Updates are numbered from 1, in `round`.
 #[derive(Clone, Debug)]
 pub(super) enum MembershipUpdate {
     /// No update has arrived yet.
     Nothing,
-    /// The new assignment. The handle must release all other partitions.
+    /// The member's new assignment. The consumer must release all other partitions.
     Assigned { round: u64, partitions: Arc<BTreeSet<TopicPartition>> },
-    /// The member was removed from the group. The handle must drop all partitions without committing.
+    /// The member was removed from the group. The consumer must drop all partitions without committing.
     Lost { round: u64 },
     /// The join timeout expired. The task keeps trying.
     NotJoined { round: u64, waited: Duration, last_failure: String },
@@ -35,10 +35,10 @@ pub(super) enum MembershipUpdate {
     Refused(Refusal),
 }
 
-/// A command from the handle to the task.
+/// A command from the group consumer to its heartbeat task.
 #[derive(Debug)]
 pub(super) enum MemberCommand {
-    /// Reports the partitions that the handle owns, in response to a round.
+    /// Reports the partitions that the consumer owns after applying the update numbered `round`.
     ReportOwned { round: u64, partitions: BTreeSet<TopicPartition> },
     /// Commits these offsets.
     Commit { offsets: Positions, raft_groups: RaftGroups, done: oneshot::Sender<Result<(), CommitError>> },
@@ -51,7 +51,8 @@ enum MemberState {
     Joining,
     /// A current member of the group.
     Joined { epoch: i32 },
-    /// Removed from the group. The member rejoins once the handle has dropped its partitions in response to this round.
+    /// Removed from the group. The member rejoins once the consumer has applied the update numbered `round` and dropped
+    /// its partitions.
     Lost { round: u64 },
     /// Permanently rejected by the group.
     Refused,
@@ -73,19 +74,19 @@ pub(super) struct Membership {
     session_timeout: Option<Duration>,
     /// When the last successful heartbeat was sent.
     last_heartbeat: Instant,
-    /// How long joining may fail before the handle is notified. With `None`, it is never notified.
+    /// How long joining may fail before the consumer gets an error. With `None`, it never does.
     join_timeout: Option<Duration>,
-    /// When joining began, or when the handle was last notified that it is failing.
+    /// When joining began, or when the consumer was last told that joining is failing.
     joining_since: Instant,
     state: MemberState,
     round: u64,
-    /// The last assignment sent to the handle.
+    /// The last assignment passed to the consumer.
     assigned: Option<Arc<BTreeSet<TopicPartition>>>,
-    /// The partitions that the handle last reported, plus any assigned since, which it may already be reading. Without
-    /// those:
-    /// 1. This member is assigned partition 0, and the handle looks up the committed offset.
+    /// The partitions that heartbeats report as owned: those that the consumer last reported, plus any assigned since,
+    /// which it may already be reading. Omitting the newly assigned ones would allow this race:
+    /// 1. This member is assigned partition 0, and the consumer looks up the committed offset.
     /// 2. The next heartbeat reports no owned partitions, so partition 0 can move to another member at once.
-    /// 3. The handle starts reading, and two members own the partition.
+    /// 3. The consumer starts reading, and two members own the partition.
     owned: BTreeSet<TopicPartition>,
     updates: watch::Sender<MembershipUpdate>,
     commands: mpsc::Receiver<MemberCommand>,
@@ -248,7 +249,7 @@ impl Membership {
         }
     }
 
-    /// Sends the reason to the handle if joining has failed for longer than the join timeout.
+    /// Reports the error to the consumer if joining has failed for longer than the join timeout.
     fn report_join_timeout(&mut self, error: AdminError) {
         let Some(waited) = self.join_timeout.filter(|limit| self.joining_since.elapsed() >= *limit) else {
             return;

@@ -53,7 +53,9 @@ impl PendingRebalance {
             }
         };
         if timeout_at(self.deadline, done).await.is_err() {
-            tracing::warn!(kind = ?self.kind, "the rebalance hook or acknowledgements timed out: continuing");
+            tracing::warn!(kind = ?self.kind, "the rebalance hook or the outstanding acknowledgements did not \
+                finish in time: the rebalance \
+             continues without them");
             self.hook.abort_all();
         }
     }

@@ -7,16 +7,16 @@ use raftline_proto::ids::NodeId;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-/// The number of requests at one broker up to which there is no extra linger.
+/// The number of unanswered requests at one broker up to which batches get no extra linger.
 const BACKLOG_THRESHOLD: u32 = 128;
 
-/// The extra linger for each request above that number.
+/// The extra linger for each unanswered request above `BACKLOG_THRESHOLD`.
 const WAIT_PER_REQUEST: Duration = Duration::from_micros(200);
 
 /// The limit on the extra linger.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The interval at which a waiting lane checks whether the backlog has cleared.
+/// The interval at which a partition with a lingering batch checks whether the broker's backlog has cleared.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A produce request in flight.
@@ -24,7 +24,7 @@ pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) struct Request {
     pub(super) node: NodeId,
     pub(super) lane: usize,
-    /// The batch's number within its lane.
+    /// The batch's number among the batches of its partition.
     pub(super) number: u64,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Backlog {
     requests: HashMap<u64, Request>,
     /// Invariant: the number of `requests` at each node.
     counts: HashMap<NodeId, u32>,
-    /// Invariant: the lane and correlation id of every entry in `requests`.
+    /// The lane (partition) and correlation id of every entry in `requests`, for lookups by partition.
     by_lane: BTreeSet<(usize, u64)>,
 }
 
@@ -53,7 +53,8 @@ impl Backlog {
         Some(request)
     }
 
-    /// Removes a lane's requests without scanning the others, since thousands of lanes may leave a broker at once.
+    /// Removes the requests of one lane (partition) without scanning the others, since thousands of partitions may
+    /// change leader at once.
     pub(super) fn remove_lane(&mut self, lane: usize) {
         while let Some(&(_, id)) = self.by_lane.range((lane, 0)..=(lane, u64::MAX)).next() {
             self.remove(id);

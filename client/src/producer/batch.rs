@@ -24,8 +24,9 @@ impl ProducerIdentity {
         if let Some(error) = &reply.error {
             return Err(error.message.clone());
         }
-        let epoch = u16::try_from(reply.producer_epoch)
-            .map_err(|_| format!("producer epoch {} is out of range", reply.producer_epoch))?;
+        let epoch = u16::try_from(reply.producer_epoch).map_err(|_| {
+            format!("the broker returned producer epoch {}, which is out of range", reply.producer_epoch)
+        })?;
         Ok(Self { id: ProducerId(reply.producer_id), epoch })
     }
 }
@@ -97,12 +98,13 @@ fn with_headers<T>(record: &Record, use_them: impl FnOnce(&[Header<'_>]) -> T) -
     use_them(&headers.collect::<Vec<_>>())
 }
 
-/// A closed batch. It is compressed and checksummed when first sent, once its stamp is known.
+/// A batch that accepts no more records. It is compressed and checksummed when first sent, once its producer id and
+/// sequence number are known.
 #[derive(Debug)]
 pub(crate) struct SealedBatch {
     /// The records, until the batch is first encoded.
     builder: Option<Builder>,
-    /// The encoded batch, after that.
+    /// The encoded batch, once it has been encoded.
     bytes: Bytes,
     compression: Compression,
     level: Option<i32>,
@@ -123,13 +125,13 @@ impl SealedBatch {
         self.identity.is_some()
     }
 
-    /// Clears the stamp, so that the batch gets a new one before it is sent again.
+    /// Clears the producer id and sequence number, so that the batch gets new ones before it is sent again.
     pub(crate) fn unstamp(&mut self) {
         self.identity = None;
     }
 
-    /// Sets the producer id and base sequence, and encodes the batch. A new stamp requires re-encoding, because the
-    /// checksum covers it.
+    /// Sets the producer id and base sequence, and encodes the batch. Changing them requires re-encoding, because the
+    /// checksum covers them.
     pub(crate) fn stamp(&mut self, identity: ProducerIdentity, base_sequence: u32) {
         let gathered = self.builder.take();
         let mut builder = gathered.unwrap_or_else(|| to_builder(&self.bytes, self.compression));

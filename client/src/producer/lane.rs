@@ -26,7 +26,7 @@ use tokio::time::Instant;
 /// A sealed batch that has not yet been acknowledged or failed.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    /// The batch's number within its lane, from 0.
+    /// The batch's number among the batches of its partition, from 0.
     number: u64,
     sealed: SealedBatch,
     settler: Settler,
@@ -69,7 +69,7 @@ pub(crate) enum RetryAction {
     Pause,
 }
 
-/// The fixed settings of a lane.
+/// The fixed settings for sending one partition's batches.
 #[derive(Clone, Debug)]
 pub(crate) struct LaneConfig {
     pub(crate) topic: Arc<str>,
@@ -89,7 +89,7 @@ pub(crate) struct Lane {
     /// The producer id in use. `None` before the first one arrives, and after a sequence gap has invalidated it.
     identity: Option<ProducerIdentity>,
     next_sequence: u32,
-    /// True once a batch was acknowledged under this identity, which allows pipelining.
+    /// True once a batch was acknowledged under the current producer id. Only then may several batches be in flight.
     established: bool,
     /// True after a failure. Nothing is sent until no batch is in flight.
     recovering: bool,
@@ -141,8 +141,8 @@ impl Lane {
         self.unsettled.is_empty()
     }
 
-    /// Returns true if the lane needs a new identity for its pending batches. Batches in flight must finish first,
-    /// since their outcomes decide which batches can be restamped.
+    /// Returns true if the partition needs a new producer id for its pending batches. Batches in flight must finish
+    /// first, since only a batch that was certainly not stored may be resent under a new id.
     pub(crate) fn wants_identity(&self) -> bool {
         self.config.idempotent
             && self.identity.is_none()
@@ -150,7 +150,7 @@ impl Lane {
             && self.in_flight() == 0
     }
 
-    /// Sets a new identity, which this lane must not have used before.
+    /// Sets a new producer id and epoch, which this partition must not have used before.
     pub(crate) fn set_identity(&mut self, identity: ProducerIdentity) {
         self.identity = Some(identity);
         self.next_sequence = 0;
@@ -163,7 +163,7 @@ impl Lane {
         }
     }
 
-    /// Returns one ticket per pending batch, for a flush.
+    /// Returns one delivery future per pending batch, which a flush waits for.
     pub(crate) fn watch(&self) -> impl Iterator<Item = super::Ticket> + '_ {
         self.unsettled.iter().map(|batch| batch.settler.watch())
     }
@@ -187,7 +187,8 @@ impl Lane {
         window_open && under_way < self.unsettled.len()
     }
 
-    /// Stamps the next batch, marks it as in flight and returns it, if one may be sent now.
+    /// Assigns the next batch its producer id and sequence number, marks it as in flight and returns it, if one may be
+    /// sent now.
     pub(crate) fn send_next(&mut self, stream: StreamId, now: Instant) -> Option<Outgoing> {
         if !self.may_send(now) {
             return None;
@@ -330,7 +331,8 @@ impl Lane {
         });
     }
 
-    /// Returns when the lane next needs attention: at the end of the backoff or the earliest deadline.
+    /// Returns when the sender must next look at this partition: at the end of the backoff or the earliest delivery
+    /// deadline.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let deadline = self.unsettled.iter().map(|batch| batch.deadline).min();
         [deadline, self.resume_at.filter(|_| !self.unsettled.is_empty())].into_iter().flatten().min()
@@ -392,14 +394,15 @@ impl Lane {
         });
     }
 
-    /// Fails a batch. If it was stamped, this leaves a sequence gap before the later batches.
+    /// Fails a batch. If it already had a sequence number, this leaves a sequence gap before the later batches.
     fn give_up(&mut self, position: usize, error: impl FnOnce(&LaneConfig) -> DeliveryError) {
         self.forget_identity_of(position);
         let Some(batch) = self.unsettled.remove(position) else { return };
         batch.settler.settle(Err(error(&self.config)));
     }
 
-    /// Discards the current identity if this batch used it, because its sequence now has a gap.
+    /// Discards the current producer id if this failed batch used it, because that id's sequence numbers now have a
+    /// gap.
     fn forget_identity_of(&mut self, position: usize) {
         if self.unsettled[position].sealed.identity() == self.identity {
             self.identity = None;

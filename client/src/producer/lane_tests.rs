@@ -32,7 +32,8 @@ impl Fixture {
         Self { lane: Lane::new(config), now: clock::monotonic(), tickets: Vec::new(), identities: 0 }
     }
 
-    /// Creates a lane whose batch `a` is acknowledged, so that it pipelines.
+    /// Creates a lane (one partition's send state) whose first batch `a` is acknowledged, so that several batches may
+    /// be in flight.
     fn established() -> Self {
         let mut bench = Self::new(true);
         bench.accept("a");

@@ -33,7 +33,7 @@ pub(crate) struct QueuedBatch {
 pub(crate) struct Queue {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: PartitionIndex,
-    /// The index of the partition's lane in the sender's list.
+    /// The index of this partition's send state (its lane) in the sender task's list.
     pub(crate) lane: usize,
     /// True while a leader is known, so that keyless records may go to this partition.
     pub(crate) usable: AtomicBool,
@@ -57,7 +57,7 @@ pub(crate) struct PushParams<'a> {
     pub(crate) batch_bytes: usize,
     /// An upper bound on the record's encoded size.
     pub(crate) record_bytes: usize,
-    /// The record's share of the in-flight budget.
+    /// The bytes that the record counts against the producer's limit on in-flight bytes.
     pub(crate) charged_bytes: usize,
     pub(crate) budget: &'a Arc<Semaphore>,
     pub(crate) timestamp: Timestamp,

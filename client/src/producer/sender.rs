@@ -45,7 +45,7 @@ pub(crate) enum Event {
     Identified(ProducerIdentity),
     /// The producer id was denied, because this client may not write to any topic.
     IdentityDenied(crate::error::Refusal),
-    /// Close the open batches, and return a ticket for every pending batch.
+    /// Close the open batches, and return a delivery future for every pending batch.
     Flush(oneshot::Sender<Vec<Ticket>>),
     /// The last handle was dropped. The task ends once no batch is pending.
     Close,
@@ -61,14 +61,14 @@ struct LaneEntry {
     lane: Lane,
     queue: Arc<Queue>,
     backoff: Backoff,
-    /// The last identity that the lane had.
+    /// The last producer id and epoch that this partition used.
     identity: Option<ProducerIdentity>,
-    /// Views up to this version have a wrong leader for this partition.
+    /// Cached metadata up to this version names a wrong leader for this partition.
     stale_view: Option<u64>,
-    /// The broker that received the lane's last batch.
+    /// The broker that received this partition's last batch.
     sent_to: Option<NodeId>,
     stall_check_at: Option<Instant>,
-    /// The lane's deadline in `Sender::timers`.
+    /// This partition's deadline in `Sender::timers`.
     timer: Option<Instant>,
     dirty: bool,
 }
@@ -85,7 +85,7 @@ pub(crate) struct Sender {
     shared: Arc<Shared>,
     cluster: Arc<Cluster>,
     events: mpsc::UnboundedReceiver<Event>,
-    /// Cloned for the tasks that the sender spawns.
+    /// The sending end of the event channel, which is cloned for each task that the sender spawns.
     answers: mpsc::UnboundedSender<Event>,
     lanes: Vec<LaneEntry>,
     streams: HashMap<NodeId, Stream>,
@@ -186,7 +186,7 @@ impl Sender {
         }
     }
 
-    /// Creates a lane for each new queue.
+    /// Creates the send state (a lane) for each partition that has a new queue.
     fn adopt_queues(&mut self) {
         let queues = self.shared.queues.lock();
         for queue in &queues[self.lanes.len()..] {
@@ -217,7 +217,7 @@ impl Sender {
         }
     }
 
-    /// Marks every lane with pending batches as dirty.
+    /// Schedules every partition with pending batches for the next pass of sending.
     fn mark_waiting(&mut self) {
         for lane in 0..self.lanes.len() {
             if !self.lanes[lane].lane.is_empty() {
@@ -264,7 +264,7 @@ impl Sender {
                     number,
                     crate::Refusal {
                         code: crate::ErrorCode::StorageError,
-                        message: "the broker's answer has neither result nor error".into(),
+                        message: "the broker's produce response has neither a result nor an error".into(),
                     },
                 );
                 self.apply_retry(index, advice);
@@ -362,7 +362,8 @@ impl Sender {
         }
     }
 
-    /// Advances one lane: takes its queued batches, expires old ones, sends what it can, and sets its timer.
+    /// Advances one partition: takes its queued batches, expires old ones, sends those that may be sent, and sets its
+    /// timer.
     fn advance(&mut self, index: usize, now: Instant) {
         let gathering_since = self.take_queued(index, now);
         let LaneEntry { lane, queue, .. } = &mut self.lanes[index];
@@ -390,7 +391,8 @@ impl Sender {
         self.set_timer(index, gathering_since, now);
     }
 
-    /// Moves ready batches from the queue to the lane. Returns the start time of the batch that stays open, if any.
+    /// Moves a partition's ready batches from its queue to its pending batches. Returns the start time of the batch
+    /// that stays open, if any.
     fn take_queued(&mut self, index: usize, now: Instant) -> Option<Instant> {
         let linger = self.linger(index);
         let entry = &mut self.lanes[index];
@@ -427,7 +429,7 @@ impl Sender {
         }
     }
 
-    /// Returns the node for the lane's next batch, or `None` if the lane must wait for metadata or a stream.
+    /// Returns the broker for a partition's next batch, or `None` if the partition must wait for metadata or a stream.
     fn route(&mut self, index: usize) -> Option<NodeId> {
         let entry = &mut self.lanes[index];
         if let Some(id) = entry.lane.stream() {
@@ -493,7 +495,8 @@ impl Sender {
         let _ = self.streams[&node].requests.send(request);
     }
 
-    /// Checks whether an unresponsive broker has lost its leadership, and if so reroutes the lane.
+    /// Checks whether an unresponsive broker has lost a partition's leadership, and if so sends the partition's batches
+    /// to the new leader.
     fn check_stall(&mut self, index: usize, now: Instant) {
         let Some((node, since)) = self.silent_since(index) else {
             self.lanes[index].stall_check_at = None;
@@ -523,7 +526,7 @@ impl Sender {
         }
     }
 
-    /// Returns the broker on whose response or connection this lane waits, and since when.
+    /// Returns the broker on whose response or connection this partition waits, and since when.
     fn silent_since(&self, index: usize) -> Option<(NodeId, Instant)> {
         let entry = &self.lanes[index];
         if self.shared.config.idempotence == Idempotence::Off || entry.lane.is_empty() {

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 /// interval.
 pub(super) const STALL: Duration = Duration::from_millis(500);
 
-/// The interval between checks while the broker answers other requests. Such a broker can report lost leadership
-/// itself.
+/// The interval between leadership checks while a broker answers other requests. It is long because a responsive broker
+/// reports lost leadership itself.
 const BUSY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The response and refresh times, shared by all lanes of a producer.
+/// The times of the last broker responses and metadata refreshes, shared by all partitions of a producer.
 #[derive(Debug, Default)]
 pub(super) struct Stalls {
     answered_at: HashMap<NodeId, Instant>,

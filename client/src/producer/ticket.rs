@@ -1,5 +1,5 @@
-//! Tickets, which report the result of each record. A batch's tickets share one result, so a record needs no allocation
-//! of its own.
+//! Tickets: futures that report the delivery result of each record. A batch's tickets share one result, so a record
+//! needs no allocation of its own.
 
 use crate::error::{DeliveryError, Outcome};
 use crate::hooks::{Hook, ProducerInterceptor};
@@ -20,7 +20,7 @@ pub struct Ticket {
     settlement: Arc<Settlement>,
     /// The record's index in its batch.
     index: u32,
-    /// The index of this ticket's waker in the settlement.
+    /// The index of this future's waker in the result that its batch shares.
     waker: Option<usize>,
 }
 
@@ -72,7 +72,7 @@ impl Future for Ticket {
     }
 }
 
-/// The result that all tickets of one batch share.
+/// The delivery result that the futures (tickets) of one batch's records share.
 #[derive(Debug)]
 pub(crate) struct Settlement {
     partition: PartitionIndex,
@@ -94,7 +94,8 @@ pub(crate) struct BatchDelivery {
     pub(crate) duplicate: bool,
 }
 
-/// The handle that resolves a batch's tickets. Dropping it resolves them as stopped, so that no ticket waits forever.
+/// The handle that resolves the delivery futures of a batch's records. Dropping it fails them as stopped, so that none
+/// waits forever.
 #[derive(Debug)]
 pub(crate) struct Settler {
     settlement: Arc<Settlement>,
@@ -136,14 +137,14 @@ impl Settler {
         self
     }
 
-    /// Creates the ticket for the record at `index`, which took `charged_bytes` of the budget.
+    /// Creates the delivery future for the record at `index`, which counts `charged_bytes` against the in-flight limit.
     pub(crate) fn ticket(&mut self, index: u32, charged_bytes: usize) -> Ticket {
         self.charged_bytes += charged_bytes;
         self.records += 1;
         Ticket { settlement: self.settlement.clone(), index, waker: None }
     }
 
-    /// Creates a ticket that stands for the whole batch, for a flush.
+    /// Creates a delivery future for the whole batch, which a flush waits for.
     pub(crate) fn watch(&self) -> Ticket {
         Ticket { settlement: self.settlement.clone(), index: 0, waker: None }
     }

@@ -13,19 +13,19 @@ use super::world::Counts;
 /// The totals of a campaign.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// The number of seeds that passed with enough activity to count.
+    /// The number of seeds that passed, and had enough activity for the pass to be meaningful.
     pub good: u64,
-    /// The seeds that passed with too little activity to count.
+    /// The seeds that passed, but had too little activity for the pass to be meaningful.
     pub void: Vec<u64>,
     /// The seeds that violated a property, each with its violation.
     pub bad: Vec<(u64, String)>,
     /// The activity counters, summed over all runs.
     pub counts: Counts,
-    /// The coverage marks reached.
+    /// How often the runs reached each situation that a campaign must cover.
     pub marks: Marks,
     /// The number of trace events in all runs.
     pub events: u64,
-    /// The number of facts checked.
+    /// The number of observations passed to the checkers.
     pub facts: u64,
     /// The total virtual time.
     pub elapsed: Duration,
@@ -76,13 +76,14 @@ impl Summary {
         self.good + self.void.len() as u64 + self.bad.len() as u64
     }
 
-    /// Returns the coverage marks that no seed reached.
+    /// Returns the required situations (coverage marks) that no seed reached.
     #[must_use]
     pub fn missed(&self) -> Vec<Mark> {
         self.marks.missed()
     }
 
-    /// Returns why the campaign fails: a violation, too many void seeds, or a missed mark. Returns `None` if it passes.
+    /// Returns why the campaign fails: a violated property, too many seeds with too little activity, or a required
+    /// situation that no seed reached. Returns `None` if it passes.
     #[must_use]
     pub fn failure_reason(&self) -> Option<String> {
         if let Some((seed, text)) = self.bad.iter().min() {

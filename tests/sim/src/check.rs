@@ -1,4 +1,5 @@
-//! The checkers, one per property and file. They see only facts, and are tested with small invalid histories.
+//! The checkers, one per property and file. They see only observations of the cluster (`Fact`), so each is tested with
+//! small invalid histories.
 
 mod acked;
 mod append_durable;
@@ -59,7 +60,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// All checkers, and the ledger that they share.
+/// All checkers, and the record of committed entries that they share.
 #[derive(Debug)]
 pub struct Checks {
     checks: Vec<Box<dyn Check>>,
@@ -104,7 +105,7 @@ impl Default for Checks {
 }
 
 impl Checks {
-    /// Passes a fact to every checker, then records it in the ledger.
+    /// Passes an observation to every checker, then adds it to the record of committed entries.
     ///
     /// # Errors
     /// Returns the first violation found.
@@ -125,7 +126,7 @@ impl Checks {
         &self.ledger
     }
 
-    /// Returns the number of facts checked so far.
+    /// Returns the number of observations checked so far.
     #[must_use]
     pub fn facts(&self) -> u64 {
         self.facts

@@ -72,7 +72,7 @@ pub struct Call {
 /// A node's reply to a client.
 #[derive(Clone, Debug)]
 pub enum Response {
-    /// A reply from a shard.
+    /// A reply about a partition or the metadata, from the broker's state machine (its shard).
     Shard(OutReply),
     /// A reply from a group coordinator.
     Group(Answer),

@@ -41,9 +41,9 @@ pub struct Digest {
     pub producer: Option<ProducerBatch>,
     /// The number of records present, which is below `header.record_count` if compaction removed some.
     pub records: u32,
-    /// The compaction rule, if the entry is a compaction command.
+    /// The command's parameters, if the entry is a compaction command.
     pub rule: Option<Rule>,
-    /// The meaning of any other command that the checkers track.
+    /// The entry's meaning, if it is a record deletion or a producer state snapshot.
     pub told: Option<CommandFact>,
 }
 
@@ -162,7 +162,8 @@ pub enum Fact<'a> {
         log: &'a [Digest],
         /// The entry before the first of `log`.
         log_start: EntryId,
-        /// The memberships before and after the turn of the election. A majority of either one suffices.
+        /// The memberships before and after the batch of events in which the replica was elected. A majority of either
+        /// one suffices.
         memberships: &'a [Membership],
     },
     /// A replica appended an entry, which is not yet durable.
@@ -184,9 +185,10 @@ pub enum Fact<'a> {
     },
     /// A node published a new metadata image.
     Published { life: Life, image: &'a Arc<MetadataImage> },
-    /// A replica was deleted or lost, so its earlier claims no longer apply.
+    /// A replica was deleted or lost, so its earlier acknowledgements no longer need to be on disk.
     Left { node: NodeId, group: GroupId },
-    /// A node was readmitted without hearing from every replica, so its term may be lower than before.
+    /// A node that lost its Raft terms and votes rejoined without hearing from every replica, so its term may be lower
+    /// than before.
     TermForgotten { node: NodeId, group: GroupId },
     /// A replica discarded its log and restarted at the start of its leader's log.
     Reset {
@@ -207,14 +209,15 @@ pub enum Fact<'a> {
     /// Entries were committed for the first time. This is always observed at a leader.
     FirstCommitted {
         group: GroupId,
-        /// The term of that leader.
+        /// The term of the leader that committed the entries.
         term: Term,
-        /// Whether the last entry is at the leader's commit index. It may not be if the leader has since seen another
-        /// term, or if the simulator has not read its log that far.
+        /// Whether the last of these entries is at the leader's commit index. That may be false if the leader has since
+        /// seen another term, or if the simulator has not read its log that far.
         is_commit_index: bool,
         /// The newly committed entries, in order.
         entries: &'a [Digest],
-        /// The memberships before and after the turn of the commit. A majority of either one suffices.
+        /// The memberships before and after the batch of events in which the entries were committed. A majority of
+        /// either one suffices.
         memberships: &'a [Membership],
         /// For each entry, the voters that have exactly this entry on disk now.
         holders: &'a [Vec<NodeId>],
@@ -277,7 +280,7 @@ pub enum Fact<'a> {
     SequenceRefused {
         life: Life,
         group: GroupId,
-        /// The term in which the replica led at its last turn.
+        /// The term in which the replica was leader when it last processed events.
         term: Term,
         producer: ProducerBatch,
         /// The sequence number that the leader expects next.
@@ -313,7 +316,7 @@ pub enum Fact<'a> {
     Alarmed { life: Life, group: GroupId, alarm: &'a str },
     /// A request for a consumer group's committed offsets arrived.
     GroupFetchAsked { request: RequestId, group: &'a str },
-    /// That request was answered with these partitions and offsets.
+    /// A request for a consumer group's committed offsets was answered with these partitions and offsets.
     GroupFetched { life: Life, request: RequestId, offsets: &'a [(i32, i64)] },
     /// A member's offset commit arrived.
     GroupCommitAsked {
@@ -376,7 +379,7 @@ pub enum Fact<'a> {
         group: GroupId,
         /// The log start offset.
         start: Offset,
-        /// The rule that the replica claims to have applied.
+        /// The parameters of the last compaction that the replica claims to have applied.
         clean: Rule,
         /// The last index known to be committed.
         committed: Index,
@@ -394,7 +397,7 @@ pub enum Fact<'a> {
     /// A partition's retention settings, reported once if its topic has any.
     RetentionSet {
         group: GroupId,
-        /// The `retention.bytes`: segments are deleted only while this much remains.
+        /// The topic's `retention.bytes`: a segment is deleted only if at least this many bytes remain.
         bytes: Option<u64>,
         /// The `retention.ms`: older records are deleted.
         age_ms: Option<i64>,
@@ -441,7 +444,7 @@ pub enum Fact<'a> {
         life: Life,
         group: GroupId,
         bytes: u64,
-        /// The exclusive limit by which the log may exceed `retention.bytes` after retention has run.
+        /// The log must exceed `retention.bytes` by less than this after retention has run.
         unsettled_bytes_max: u64,
     },
     /// The records left in a replica at the end of the run. Nothing was written for a long time, so a topic with

@@ -71,7 +71,7 @@ impl Ledger {
         self.batches.get(&content).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether the group's latest compaction rule covers all records below `offset`.
+    /// Returns whether the group's latest compaction command covers all records below `offset`.
     #[must_use]
     pub fn is_compacted_before(&self, group: GroupId, offset: Offset) -> bool {
         let through = self.rule(group).through;
@@ -79,13 +79,14 @@ impl Ledger {
             && self.get(group, through).is_some_and(|entry| entry.digest.header.next_offset() >= offset)
     }
 
-    /// Returns the latest compaction rule that a group has committed.
+    /// Returns the parameters of the latest compaction command that a group has committed.
     #[must_use]
     pub fn rule(&self, group: GroupId) -> Rule {
         self.rules.get(&group).copied().unwrap_or_default()
     }
 
-    /// Records sent batches and first commits, and ignores all other facts.
+    /// Records the batches that producers send and the entries that are newly committed. Ignores all other
+    /// observations.
     pub fn observe(&mut self, fact: &Fact<'_>) {
         if let Fact::Batch { content, records } = fact {
             self.batches.insert(*content, records.to_vec());

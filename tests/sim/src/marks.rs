@@ -31,7 +31,7 @@ pub enum Mark {
     SteppedDown,
     /// Leadership was transferred on request.
     Transferred,
-    /// A node died in the middle of a turn.
+    /// A node died after performing only some of the effects of a batch of events.
     CrashInTurn,
     /// A node lost power with unsynced writes.
     PowerLossWithUnsynced,
@@ -57,7 +57,7 @@ pub enum Mark {
     LeadershipLostAnswered,
     /// A log rolled over to a new segment.
     SegmentRolled,
-    /// A fetch was parked and answered later.
+    /// A fetch waited in the broker for new records, and was answered later.
     FetchParked,
     /// An offset query waited until the leader had confirmed its leadership.
     QuestionParked,
@@ -85,7 +85,7 @@ pub enum Mark {
     ClocksOffTogether,
     /// A partition's replica lagged so far that it was reset to the start of its leader's log.
     BegunAnew,
-    /// A replica of the metadata group was reset in the same way.
+    /// A replica of the metadata group lagged so far that it was reset to the start of its leader's log.
     MetadataBegunAnew,
     /// The metadata group's log started with a snapshot when it was opened.
     SnapshotFirst,
@@ -125,23 +125,23 @@ pub enum Mark {
     Restored,
     /// The cluster was recovered from one node, and the others rejoined with empty disks.
     MetadataRecovered,
-    /// A node was readmitted although one replica of a partition did not report its term.
+    /// A node that lost its Raft terms and votes rejoined, although one replica of a partition did not report its term.
     ReadmittedByFewer,
-    /// The survivor of an unsafe recovery had lost its votes.
+    /// The one replica from which an unsafe recovery continued had lost its stored term and vote.
     SurvivorWithoutVotes,
     /// A partition's original sole replica lost its log after a second replica was added.
     FounderLost,
-    /// A node that was already running received the terms that it lacked.
+    /// A node that had lost its Raft terms received the missing ones from its peers while already running.
     ReadmittedLater,
-    /// A partition was recovered without its majority, and an old replica was replaced.
+    /// A partition was recovered from one replica after losing its majority, and one of its old replicas was replaced.
     Recovered,
-    /// A node was readmitted after losing a shard's votes.
+    /// A node rejoined after losing a state file, which holds Raft terms and votes.
     Readmitted,
     /// The metadata group's log was replaced by the leader's sealed segments.
     MetadataShipped,
     /// A partition's log was replaced by the leader's sealed segments.
     SegmentsShipped,
-    /// An entry was committed in a group that has a witness.
+    /// An entry was committed in a group that has a witness, a voter that stores no records.
     Witnessed,
     /// A corrupt log of the metadata group was repaired or discarded.
     MetadataHealed,
@@ -155,9 +155,9 @@ pub enum Mark {
     FollowerServed,
     /// Entries for a follower were not in memory, and a reader thread loaded them.
     ReplicatedCold,
-    /// One journal write made several logs durable.
+    /// One fsync of the write-ahead journal made appends to several logs durable.
     Journaled,
-    /// A power cut left entries that existed only in the journal.
+    /// A power cut left entries that existed only in the write-ahead journal, and not in their segments.
     OnlyInJournal,
 }
 
@@ -242,7 +242,7 @@ pub const ALL: [Mark; 77] = [
     Mark::OnlyInJournal,
 ];
 
-/// A hit counter for each mark.
+/// The number of occurrences of each situation that a campaign must cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks([u64; ALL.len()]);
 
@@ -253,12 +253,12 @@ impl Default for Marks {
 }
 
 impl Marks {
-    /// Increments the counter of `mark`.
+    /// Counts one more occurrence of the situation `mark`.
     pub fn hit(&mut self, mark: Mark) {
         self.0[mark as usize] += 1;
     }
 
-    /// Returns the number of hits of `mark`.
+    /// Returns how often the situation `mark` occurred.
     #[must_use]
     pub fn count(&self, mark: Mark) -> u64 {
         self.0[mark as usize]
@@ -271,7 +271,7 @@ impl Marks {
         }
     }
 
-    /// Returns the marks that were never hit.
+    /// Returns the situations that never occurred.
     #[must_use]
     pub fn missed(&self) -> Vec<Mark> {
         ALL.into_iter().filter(|mark| self.count(*mark) == 0).collect()

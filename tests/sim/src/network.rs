@@ -85,7 +85,7 @@ pub struct Transit {
     pub to: NodeId,
     pub class: StreamClass,
     pub bytes: u64,
-    /// The generation of the connection on which it was sent.
+    /// The reconnection count of the connection when the message was sent.
     pub generation: u64,
 }
 

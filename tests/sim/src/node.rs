@@ -46,10 +46,10 @@ pub struct Node {
     pub is_full: bool,
     /// Whether an fsync is set to fail, or has just failed.
     pub sync_fails: bool,
-    /// A scheduled crash: the number of effects to perform first, and the kind of crash.
+    /// A scheduled crash: the number of effects (writes, messages, replies) to perform first, and the kind of crash.
     pub dies_after: Option<(usize, CrashKind)>,
-    /// The current limit on open descriptors, if any. It applies only to the process, not to the checkers that read its
-    /// logs.
+    /// The current limit on open file descriptors, if any. It applies only to the process, not to the checkers that
+    /// read its logs.
     pub descriptors_max: Option<usize>,
     /// The contents of the directory's identity file.
     pub identity: IdentityFile,
@@ -74,11 +74,12 @@ pub struct Node {
 pub struct IdentityFile {
     /// The number of times that a broker started on this directory.
     pub starts: u64,
-    /// For each shard, the generation of its state file when it was last opened.
+    /// For each shard, the generation number of its Raft state file when it was last opened.
     pub promised: Vec<u64>,
-    /// The count of recorded state changes at the first start since a peer last accepted this node.
+    /// The number of Raft state changes on disk at this node's first start since a peer last accepted it. Peers use it
+    /// to detect a rolled-back disk.
     pub recorded_at_start: Option<u64>,
-    /// The latest known start of each peer.
+    /// The latest start of each peer that this node has seen, used to detect a rolled-back disk.
     pub peers: BTreeMap<NodeId, StartStamp>,
 }
 
@@ -135,7 +136,7 @@ pub struct Process {
     /// Whether this node's replica of the metadata group is closed.
     pub metadata_closed: bool,
     pub shards: Vec<ShardRunner>,
-    /// The highest count of recorded state changes that each peer has reported.
+    /// For each peer, the highest count of Raft state changes on disk that it has reported.
     pub heard: BTreeMap<NodeId, u64>,
     /// The time at which an fsync last completed.
     pub synced: Option<Monotonic>,
@@ -143,48 +144,51 @@ pub struct Process {
     pub coordinators: Coordinators,
 }
 
-/// One shard with its executor, inbox and scheduling state.
+/// One shard (a set of Raft groups that are processed sequentially), with the executor that performs its I/O, its inbox
+/// and its scheduling state.
 pub struct ShardRunner {
-    /// The pure state machine.
+    /// The shard's state machine, which performs no I/O.
     pub shard: Shard,
-    /// The component that performs the shard's effects.
+    /// The component that performs the disk and network I/O that the shard requests.
     pub executor: Executor<SimDisk>,
-    /// Results of the last turn's effects, which are processed before the inbox.
+    /// The results of the I/O requested by the last batch of events. They are processed before the inbox.
     pub answers: Vec<Event<Payload>>,
-    /// Events waiting for a turn.
+    /// The events that the shard has not processed yet.
     pub inbox: VecDeque<Event<Payload>>,
-    /// Whether a turn is already scheduled.
+    /// Whether the shard is already scheduled to process its next batch of events.
     pub turn_due: bool,
     /// The time until which this shard's thread hangs.
     pub paused_until: Monotonic,
-    /// The number of turns taken.
+    /// The number of event batches that the shard has processed.
     pub turns: u64,
     /// The time of the scheduled wake-up.
     pub wake_at: Option<Monotonic>,
-    /// The sync round in flight.
+    /// The batch of fsyncs in progress, if any.
     pub round: Option<SyncInFlight>,
-    /// The number of sync rounds started.
+    /// The number of fsync batches started.
     pub rounds: u64,
     /// The groups that this shard has opened.
     pub groups: BTreeMap<GroupId, ()>,
 }
 
-/// The number of records at which a state file is rewritten. It is reached within a few seconds.
+/// The number of records at which a Raft state file is rewritten. It is small enough to be reached within a few
+/// seconds.
 const STATE_RECORDS: u64 = 32;
 
-/// The minimum size and age at which a journal lap ends. Runs use up to 16 times these values.
+/// The minimum bytes written, and the minimum time, between two checkpoints of the write-ahead journal. Runs use up to
+/// 16 times these values.
 const LAP_BYTES: u64 = 1024;
 const LAP_MILLIS: u64 = 200;
 
-/// A sync round whose parts have not all completed.
+/// A batch of fsyncs, some of which have not completed.
 pub struct SyncInFlight {
-    /// The round itself, which is returned to the executor at the end.
+    /// The whole batch of fsyncs, which is returned to the executor when all have completed.
     pub whole: SyncRound<SimDisk>,
     /// The individual fsyncs, which complete at different times.
     pub parts: Vec<SyncPart<SimDisk>>,
-    /// The number of parts that have not completed.
+    /// The number of fsyncs that have not completed.
     pub left: usize,
-    /// The virtual time at which the round started.
+    /// The virtual time at which the batch of fsyncs started.
     pub since: Monotonic,
 }
 
@@ -311,7 +315,8 @@ impl Node {
         matches!(self.wrong, Some(WrongDisk::RolledBack { .. }))
     }
 
-    /// Returns the start record that the running process sends in a peer handshake.
+    /// Returns the description of its own start that the running process sends to peers, which use it to detect a
+    /// rolled-back disk.
     #[must_use]
     pub fn start_record(&self) -> Option<StartStamp> {
         let process = self.process.as_ref()?;
@@ -319,7 +324,8 @@ impl Node {
         Some(StartStamp { number: self.identity.starts, boot: process.boot, recorded })
     }
 
-    /// Saves a peer's reported count of state changes in the identity file.
+    /// Saves in the identity file how many Raft state changes a peer has reported, so that a later rollback of its disk
+    /// is detected.
     pub fn save_peer_record(&mut self, peer: NodeId) {
         let heard = self.process.as_ref().and_then(|process| process.heard.get(&peer)).copied();
         if let Some(start) = self.identity.peers.get_mut(&peer) {
@@ -360,7 +366,7 @@ impl Node {
 }
 
 impl Process {
-    /// Returns the number of state changes that all shards have recorded.
+    /// Returns the number of Raft state changes that all shards have written to their state files.
     #[must_use]
     pub fn recorded(&self) -> u64 {
         self.shards.iter().map(|unit| unit.executor.recorded()).sum()
@@ -368,8 +374,8 @@ impl Process {
 }
 
 impl ShardRunner {
-    /// Returns the shard's health for the heartbeat monitor, with times converted by `local`. Simulated turns take no
-    /// time, so a thread hangs only between turns, like a parked thread that is not scheduled.
+    /// Returns the shard's health for the heartbeat monitor, with times converted by `local`. Processing takes no
+    /// simulated time, so a thread can hang only between two batches of events.
     #[must_use]
     pub fn vitals(&self, local: impl Fn(Monotonic) -> Monotonic) -> ShardVitals {
         ShardVitals {

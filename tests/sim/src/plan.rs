@@ -25,11 +25,12 @@ pub struct Plan {
     pub shards: u32,
     /// The shards' timeouts and intervals.
     pub timings: Timings,
-    /// The replication window per follower and group. A tiny window sends entries one by one.
+    /// The limit on unacknowledged replication bytes per follower and group. With a tiny limit, entries are sent one by
+    /// one.
     pub in_flight_bytes_max: u64,
     /// The number of metadata changes between two snapshots.
     pub snapshot_after: usize,
-    /// The approximate limit on log files that a shard keeps open between turns.
+    /// The approximate limit on log files that a shard keeps open between batches of events.
     pub files_open_max: usize,
     /// The `segment.bytes` of all topics.
     pub segment_bytes: u64,
@@ -87,7 +88,7 @@ pub enum Fault {
     PowerLoss,
     /// All nodes lose power at once.
     PowerLossOfAll,
-    /// A process dies in the middle of a turn, with only some effects performed.
+    /// A process dies after performing only some of the effects of a batch of events.
     CrashInTurn,
     /// The network splits into two parts.
     Partition,
@@ -117,14 +118,16 @@ pub enum Fault {
     WrongDisk,
     /// A node loses its disk, and rejoins with an empty one.
     LostDisk,
-    /// A node's state file is corrupted, and the node is readmitted.
+    /// A node's file of Raft terms and votes is corrupted, and the node rejoins after learning the terms from its
+    /// peers.
     LostVotes,
     /// A partition loses a majority of its replicas, and an operator recovers it.
     LostMajority,
     /// All nodes but one lose their disks; an operator recovers the metadata and partitions, and the others rejoin
     /// empty.
     LostBrokers,
-    /// A partition grows from one replica to two; the first loses its votes and log, and an operator recovers it.
+    /// A partition grows from one replica to two. The original replica then loses its votes and log, and an operator
+    /// recovers the partition.
     LostFounder,
     /// A process can open few or no more files for a while.
     FewDescriptors,
@@ -145,7 +148,7 @@ pub struct Load {
     pub window: u64,
     /// The maximum number of records in a batch.
     pub records_max: u32,
-    /// The maximum padding of a record's value.
+    /// The maximum number of filler bytes in a record's value.
     pub value_bytes_max: usize,
     /// The mean pause between two batches of a producer.
     pub pause: Duration,
@@ -266,8 +269,9 @@ impl Plan {
         plan
     }
 
-    /// Aims at losing an old term's entry that is on a majority, which takes several short terms that each leave
-    /// entries on a minority. Leaders fail right after election, entries are sent one by one, and other faults are few.
+    /// Tunes the plan to provoke the loss of an old term's entry that a majority holds (Figure 8 of the Raft paper).
+    /// That takes several short terms that each leave entries on a minority, so leaders fail right after their
+    /// election, entries are sent one by one, and other faults are few.
     fn shorten_terms(&mut self, rng: &mut Random) {
         self.short_reigns = Odds::percent(u32::try_from(rng.between(30, 80)).expect("small"));
         self.in_flight_bytes_max = rng.between(1, 400);
@@ -369,8 +373,8 @@ impl Plan {
         }
     }
 
-    /// Enables compaction for half of the topics, at a pace that suits a run. In some runs, a client deletes the oldest
-    /// records of the others.
+    /// Enables compaction for half of the topics, often enough to happen within a run. In some runs, a client deletes
+    /// the oldest records of the other topics.
     fn draw_upkeep(&mut self, rng: &mut Random) {
         self.upkeep.keys = rng.between(2, 12);
         for _ in 0..self.topics.len() {

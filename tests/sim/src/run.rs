@@ -15,15 +15,15 @@ use super::world::{Counts, World};
 pub struct Outcome {
     pub seed: u64,
     pub verdict: Verdict,
-    /// The activity counters, which decide whether the run is void.
+    /// The activity counters, which decide whether the run did enough for a pass to be meaningful.
     pub counts: Counts,
-    /// The coverage marks reached.
+    /// How often the run reached each situation that a campaign must cover.
     pub marks: Marks,
     /// The hash of the whole trace.
     pub hash: u64,
     /// The number of trace events.
     pub events: u64,
-    /// The number of facts checked.
+    /// The number of observations passed to the checkers.
     pub facts: u64,
     /// The virtual time from the last fault until the cluster had recovered.
     pub recovery: Duration,
@@ -110,7 +110,7 @@ fn is_void(counts: &Counts) -> bool {
     counts.acks < ACKS_MIN || counts.elections < ELECTIONS_MIN || counts.faults < FAULTS_MIN
 }
 
-/// The minimum activity for a run not to be void.
+/// The fewest acknowledged batches for a passing run to count as meaningful.
 const ACKS_MIN: u64 = 30;
 const ELECTIONS_MIN: u64 = 3;
 const FAULTS_MIN: u64 = 2;

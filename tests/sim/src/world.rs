@@ -78,11 +78,13 @@ pub struct World {
     replacing: Option<NodeId>,
     /// The node that is being drained, until it is removed.
     retiring: Option<NodeId>,
-    /// The node whose state file is corrupt, until it is readmitted.
+    /// The node whose file of Raft terms and votes is corrupt, until it has rejoined.
     voteless: Option<(NodeId, readmission::Loss)>,
-    /// A founder that lost its log and the partition's other replica, until the operator starts the recovery.
+    /// A partition's original sole replica, which lost its log, and the partition's other replica. Set until the
+    /// operator starts the recovery.
     lost_founder: Option<(NodeId, NodeId)>,
-    /// The node and shard whose replicas may still be waiting for their terms after a readmission.
+    /// The node and shard that lost their Raft terms and have restarted, but may still be waiting for peers to report
+    /// some terms.
     awaiting_terms: Option<(NodeId, u32)>,
     recovering: Option<unsafe_recovery::UnsafeRecovery>,
     survivor: Option<metadata_recovery::Survivor>,
@@ -104,7 +106,7 @@ pub struct Judge {
 }
 
 impl Judge {
-    /// Passes a fact to the checkers, and keeps the first violation.
+    /// Passes an observation to the checkers, and keeps the first violation.
     pub fn fact(&mut self, fact: &Fact<'_>) {
         if self.violation.is_none()
             && let Err(violation) = self.checks.observe(fact)
@@ -114,7 +116,7 @@ impl Judge {
     }
 }
 
-/// The activity counters of a run. A run with too little activity is void.
+/// The activity counters of a run. A run with too little activity does not count as a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Batches acknowledged with quorum durability.
@@ -135,11 +137,11 @@ pub struct Counts {
 
 /// A scheduled event of the simulation.
 pub(super) enum Step {
-    /// A shard takes a turn.
+    /// A shard processes a batch of events.
     Turn(Life, usize),
     /// A shard's timer fires. The time identifies the timer, so that outdated ones are ignored.
     Wake(Life, usize, Monotonic),
-    /// One part of a sync round completes.
+    /// One fsync of a batch completes.
     SyncPart { life: Life, shard: usize, round: u64, part: usize, early: bool },
     /// A background thread preallocates a file.
     Allocate { life: Life, shard: usize, group: GroupId, allocation: Box<Allocation<SimDisk>> },
@@ -171,7 +173,7 @@ pub(super) enum Step {
     UpdateCoordinators(Life),
     /// A client's timer fires.
     Client { client: usize, at: Monotonic },
-    /// The fault at this index of the plan is injected.
+    /// The plan's fault with this index is injected.
     Fault(usize),
     /// A newly elected leader is isolated or killed.
     FailLeader(Life, GroupId),
@@ -181,7 +183,8 @@ pub(super) enum Step {
     Scrub(NodeId),
     /// A full disk is freed.
     FreeDisk(NodeId),
-    /// A node's descriptor limit is lifted. The number is its count of shortages before the limit was set.
+    /// A node's file descriptor limit is lifted. The number is how often the node had run out of descriptors before the
+    /// limit was set.
     Descriptors(NodeId, u64),
     /// Resource usage is checked against its bounds.
     Growth,
@@ -195,9 +198,9 @@ pub(super) enum Step {
     Recover,
     /// An operator takes the next step in rebuilding the cluster from one node.
     RecoverCluster,
-    /// An operator checks on a partition whose founder has lost its log.
+    /// An operator checks on a partition whose original sole replica has lost its log.
     RecoverFounder,
-    /// A readmitted node asks for the terms that it still lacks.
+    /// A running node that lost its Raft terms asks its peers for the terms that it still lacks.
     Readmit,
     /// A process starts.
     Start(NodeId),
@@ -344,7 +347,7 @@ impl World {
         self.judge.marks.hit(mark);
     }
 
-    /// Starts a process on a node, unless one is running or the node is barred.
+    /// Starts a process on a node, unless one is running or the node must wait for an operator.
     fn start(&mut self, id: NodeId) {
         if !self.readmit(id) {
             return;

@@ -147,8 +147,8 @@ async fn a_truncated_segment_does_not_crash_a_running_leader() {
     story.assert_recovers().await;
 }
 
-/// A follower's last acknowledged entry is corrupted, and a power cut loses the floor that marked it as durable. The
-/// entry then looks like a torn write.
+/// A follower's last acknowledged entry is corrupted, and a power cut loses the record that the entry was fsynced (the
+/// durable floor). The entry then looks like a torn write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
     let mut story = Fixture::begin("torn").await;
@@ -229,7 +229,8 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     assert_reports_new_topics(&cluster, &client, coordinator).await;
 }
 
-/// No range repair is possible, and the broker requests a full copy only after an election timeout, here two minutes.
+/// The corrupt range cannot be fetched from a peer, and the broker requests a full copy only after an election timeout,
+/// here two minutes. Its metadata replica therefore stays closed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     let mut cluster = Cluster::start(PROGRAM, "closed", 3);

@@ -60,7 +60,7 @@ async fn a_directory_without_its_logs_and_votes_is_rejected() {
     produce(&client, 50).await;
 }
 
-/// Only the floors file has the latest durable floors, so without it the missing logs could go unnoticed.
+/// Only the `floors` file records how far each log was last fsynced, so without it the missing logs could go unnoticed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_without_its_logs_and_floors_is_rejected() {
     let (mut cluster, _client) = begin("without-floors").await;

@@ -51,7 +51,8 @@ async fn brokers_start_on_a_completely_full_disk() {
     restart_on_full_disk(&disk, "no-room", Starts::Together).await;
 }
 
-/// On such a file system, root can still write after it reports that no space is available.
+/// On a file system with reserved blocks, root can still write after the file system reports that no space is
+/// available.
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_start_on_a_full_disk_with_blocks_reserved_for_root() {
     let dir = TempDir::with_prefix("raftline-last-part-").expect("a temporary directory");
@@ -277,7 +278,8 @@ async fn committed(client: &Client) -> Option<Offset> {
 
 const RECORDS: u64 = 40;
 
-/// The free space on a filled disk: a quarter of the reserve. Group coordinators keep writing down to half of it.
+/// The free space left on a filled disk: a quarter of the brokers' reserve. That is below half of the reserve, where
+/// group coordinators stop writing too.
 const LEFT_BYTES: u64 = 4 << 20;
 
 /// Produces until a write is rejected, and returns the error. Brokers check their free space about once a second. A

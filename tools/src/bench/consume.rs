@@ -40,7 +40,7 @@ pub struct ConsumeBenchArgs {
     members: u16,
 }
 
-/// The read target, and the totals across all consumers.
+/// The number of records to read, and the totals across all consumers.
 struct ReadTotals {
     /// Each partition's end offset at the start. Later records are not counted.
     ends: Vec<Offset>,

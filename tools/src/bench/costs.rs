@@ -64,11 +64,13 @@ impl Costs {
     pub fn lines(&self, records: u64, seconds: f64) -> String {
         let load = self.load_cpu_seconds / seconds;
         let Some(brokers) = &self.brokers else {
-            return format!("cores: load {load:.2}; not all brokers reported their CPU usage\n");
+            return format!(
+                "CPU cores used by this load generator: {load:.2}; not all brokers reported their CPU usage\n"
+            );
         };
         format!(
-            "cores: brokers {:.2}, load {load:.2}; {:.0} records per CPU second\nall \
-                brokers, per second: {:.0} sync rounds, {:.0} files synced, {:.1} MB appended\n",
+            "cores: brokers {:.2}, load generator {load:.2}; {:.0} records per CPU second\nall brokers, per \
+             second: {:.0} fsync batches, {:.0} files synced, {:.1} MB appended\n",
             brokers.cpu_seconds / seconds,
             records as f64 / (brokers.cpu_seconds + self.load_cpu_seconds),
             brokers.sync_rounds as f64 / seconds,

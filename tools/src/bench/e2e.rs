@@ -29,7 +29,10 @@ const MARK_BYTES: usize = 16;
 /// The cluster is unreachable, or records did not arrive.
 pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     if args.size < MARK_BYTES {
-        bail!("--size has to be at least {MARK_BYTES} for e2e: every record carries a mark of that size");
+        bail!(
+            "--size has to be at least {MARK_BYTES} for e2e: each value starts with that many bytes of run id and \
+         send time"
+        );
     }
     let rate = Some(args.rate.unwrap_or(RATE_DEFAULT));
     let (values, disk) = (args.values(MARK_BYTES)?, args.measure_disk()?);

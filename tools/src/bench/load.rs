@@ -63,7 +63,8 @@ pub struct LoadResult {
     pub records: u64,
     /// The bytes of their values.
     pub bytes: u64,
-    /// For each interval: the number of records acknowledged in it, and the latencies of the records scheduled in it.
+    /// For each interval of the timeline: the number of records acknowledged in it, and the latencies of the records
+    /// scheduled in it.
     spans: Vec<(u64, Latencies)>,
     /// The number of failed records, including during the warmup.
     pub failed: u64,
@@ -234,7 +235,8 @@ pub async fn run(
     Ok(std::mem::take(&mut settled.lock().unwrap_or_else(PoisonError::into_inner)))
 }
 
-/// The task that awaits one partition's tickets. Each ticket comes with its record's scheduled time and value size.
+/// The task that awaits the delivery results of one partition's records. Each comes with its record's scheduled time
+/// and value size.
 struct TicketCollector {
     tickets: mpsc::UnboundedSender<(Instant, usize, Ticket)>,
     task: JoinHandle<()>,

@@ -138,7 +138,7 @@ pub fn print_result(
             .with_context(|| format!("cannot write {}: name another file with --html", file.display()))?;
     }
     match &measured.failure {
-        Some(failure) => bail!("{} records failed, the first with: {failure}", count(measured.failed)),
+        Some(failure) => bail!("{} records failed; the first error was: {failure}", count(measured.failed)),
         None => Ok(()),
     }
 }
@@ -238,7 +238,7 @@ mod tests {
         assert!(print_result(&common, "produce", json!({}), &measured).is_ok());
         (measured.failed, measured.failure) = (1, Some("no answer".into()));
         let error = print_result(&common, "produce", json!({}), &measured).expect_err("one failed");
-        assert_eq!(error.to_string(), "1 records failed, the first with: no answer");
+        assert_eq!(error.to_string(), "1 records failed; the first error was: no answer");
     }
 
     #[test]

@@ -55,7 +55,8 @@ impl BrokerChecks {
             Err(reason) => {
                 let silent = vec![format!("it does not answer ({reason})")];
                 let unknown =
-                    vec!["it does not answer, so the effect of stopping it is unknown: see `raftline cluster health`".into()];
+                    vec!["the broker does not answer, so the effect of stopping it is unknown: see `raftline cluster \
+                     health`".into()];
                 let (not_live, not_ready) = (silent.clone(), silent);
                 return Self { not_live, not_ready, not_safe_to_stop: unknown, ..Self::default() };
             }
@@ -70,8 +71,11 @@ impl BrokerChecks {
                 problems,
             },
             None => {
-                let older =
-                    format!("version {} does not report this: see `raftline cluster health`", status.version);
+                let older = format!(
+                    "the broker runs version {}, which does not report whether it is safe to stop: see `raftline \
+                     cluster health`",
+                    status.version
+                );
                 Self { not_safe_to_stop: vec![older], problems, ..Self::default() }
             }
         }

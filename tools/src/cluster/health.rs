@@ -27,8 +27,9 @@ pub(super) struct HealthReport {
     pub(super) document: serde_json::Value,
 }
 
-/// The lag in entries that is tolerated, since some entries are always in flight under load. The leader reports a
-/// smaller lag that lasts ten seconds as out of sync.
+/// The number of log entries by which a replica may lag without being reported, since some entries are always in flight
+/// under load. A smaller lag that lasts ten seconds is still caught, because the leader then reports the replica as out
+/// of sync.
 const LAG_ENTRIES: u64 = 1000;
 
 /// The maximum number of problems listed. The rest are only counted.
@@ -46,7 +47,12 @@ impl Health {
             problems.push(NOT_FORMED.into());
         }
         if sight.metadata.coordinator_node.is_none() {
-            problems.push("the metadata group has no leader: a majority of its voters must be up, with their replicas open".into());
+            problems.push(
+                "the metadata group has no leader, so topics and settings cannot be changed: start \
+                a majority of its \
+             voting brokers, and check that their metadata replicas are not closed"
+                    .into(),
+            );
         }
         for (node, status) in &sight.nodes {
             match status {
@@ -166,18 +172,24 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let condition = status.condition.clone().unwrap_or_default();
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
-            [shard] => format!("shard {shard} is stalled: its thread or disk hangs"),
+            [shard] => format!(
+                "shard {shard} is stalled, so its partitions make no progress on this broker: its thread or disk hangs"
+            ),
             shards => {
-                format!("shards {} are stalled: their threads or disk hang", output::nodes(shards))
+                format!(
+                    "shards {} are stalled, so their partitions make no progress on this broker: their threads or \
+                 disk hang",
+                    output::nodes(shards)
+                )
             }
         };
         problems.push(format!("node {node}: {what}"));
     }
     if condition.clock_off {
         problems.push(format!(
-            "node {node}: its wall clock jumped or differs from the other brokers', so \
-                time-based retention is paused. Correct the clock. With fewer than three brokers, then \
-                run `raftline cluster trust-clock {node}`"
+            "node {node}: its wall clock jumped or differs from the other brokers', so time-based retention is \
+             paused. Correct the clock. If the cluster has fewer than three brokers, also run `raftline cluster \
+             trust-clock {node}`"
         ));
     }
     problems
@@ -185,8 +197,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let (open, max) = (status.descriptors_open, status.descriptors_max);
     if status.descriptors_short {
         problems.push(format!(
-            "node {node}: logs waited for a file descriptor in the last minute (limit \
-                {max}): raise the limit (ulimit -n) and restart the broker"
+            "node {node}: partitions had to wait for a free file descriptor in the last minute (limit {max}): \
+             raise the limit (ulimit -n) and restart the broker"
         ));
     } else if open * 10 > max * 9 {
         problems.push(format!(
@@ -207,27 +219,32 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
                 (group, "") => format!("group {group}"),
                 (_, topic) => format!("{topic}/{}", alarm.partition),
             };
-            format!(", the last one in {place}: {}", alarm.text)
+            format!(", most recently in {place}: {}", alarm.text)
         });
         let raised = match status.alarm_count {
             1 => "an alarm".to_owned(),
             count => format!("{count} alarms"),
         };
-        problems.push(format!("node {node} has raised {raised} since its start{last}"));
+        problems.push(format!(
+            "node {node} failed an internal check, because of a bug or a faulty disk or \
+            peer: it has raised {raised} since it started{last}"
+        ));
     }
     problems
 }
 
-/// One slow fsync is a warning. It is a problem once the broker finds its disk slow for several seconds.
+/// Describes a recent slow fsync. One slow fsync is only a warning. It becomes a health problem once the broker has
+/// found its disk slow for several seconds.
 fn slow_sync(status: &NodeStatus) -> Option<String> {
     let seconds = (status.slow_sync_ms > 0).then_some(status.slow_sync_ms / 1000)?;
     Some(format!(
-        "its disk is slow, an fsync in the last minute took {seconds} s: check for other load on the disk, or a failure"
+        "its disk is slow, an fsync in the last minute took {seconds} s: check the disk for other load or a \
+         hardware fault"
     ))
 }
 
-/// Reports the peers that a broker cannot reach. Skips peers that do not respond to this command either, which are
-/// reported once.
+/// Reports the peers that a broker cannot reach. Skips peers that do not respond to this command either, because those
+/// are already reported as down.
 fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let answers = |peer: u32| !matches!(sight.nodes.get(&peer), Some(Err(_)));
@@ -260,7 +277,8 @@ fn joining(status: &NodeStatus) -> Option<String> {
         status.replicas.iter().filter(|it| it.role == "joining").map(group_name).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "node {} cannot vote in {} until it has caught up with a leader",
+            "node {} cannot vote in {} until it has caught up with a leader, so it does not count toward a \
+             majority there yet",
             status.node,
             abbreviate(&places)
         )
@@ -288,8 +306,9 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
         format!(
-            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open{witness}. If those or their state files are lost, \
-             see `raftline partition recover`"
+            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas \
+             open{witness}. If those replicas or the brokers' state files are permanently lost, see `raftline \
+             partition recover`"
         )
     };
     among.into_iter().map(line).collect()
@@ -320,7 +339,7 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
     lacking.into_iter().map(line).chain(last_copies(sight)).collect()
 }
 
-/// Reports partitions whose in-sync replicas are a witness and a single copy of the records.
+/// Reports partitions whose records are on only one in-sync replica, because the other is a witness, which stores none.
 fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
     let is_at_risk = |partition: &PartitionInfo| {
         let witnesses = partition.in_sync.iter().filter(|node| partition.witnesses.contains(node)).count();
@@ -330,8 +349,8 @@ fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
         partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "only one broker stores the new records of {}, because the other replica is a \
-                witness: one more failure loses data",
+            "only one broker stores the new records of {}, because the other in-sync replica is a witness, which \
+             votes but stores no records: one more failure loses data",
             abbreviate(&places)
         )
     })
@@ -420,13 +439,13 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     }
     let total: usize = led.values().sum();
     let (most, least) = (led.values().max()?, led.values().min()?);
-    let hint = "leaders are rebalanced once brokers have been healthy for a while, except on pinned \
-        partitions. Unpin one with `raftline partition move TOPIC/PARTITION --replicas NODE,... \
-        --unpinned`";
+    let hint = "leaders are rebalanced once brokers have been healthy for a while, except on pinned partitions, whose \
+     preferred leader an operator chose. Unpin one with `raftline partition move TOPIC/PARTITION --replicas \
+     NODE,... --unpinned`";
     if led.len() > 1 && total >= led.len() && *most == total {
         let node = led.iter().find(|(_, count)| *count == most).map_or(0, |(node, _)| *node);
         return Some(format!(
-            "node {node} leads all {total} partitions that others could lead as well: {hint}"
+            "node {node} leads all {total} replicated partitions, and the other brokers lead none: {hint}"
         ));
     }
     let fair = total / led.len();

@@ -31,7 +31,7 @@ pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> 
 pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> anyhow::Result<()> {
     common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
     let follows = if priority == 0 {
-        "it transfers leadership wherever another replica can lead"
+        "it hands each partition that it leads to another replica, where one is available"
     } else {
         "leaders will be rebalanced shortly"
     };
@@ -99,8 +99,8 @@ pub async fn replace(
     };
     if no_wait {
         let said = format!(
-            "Abandoned the data directory of node {node}. To rebuild its replicas, start \
-                node {node} with an empty one, {JOIN}{rest}"
+            "Abandoned the data directory of node {node}. To rebuild its replicas, start node {node} with an \
+             empty data directory, {JOIN}{rest}"
         );
         return print_outcome(common, &json!({ "node": node, "done": false }), &said);
     }

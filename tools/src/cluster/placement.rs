@@ -5,7 +5,7 @@ use crate::partition::{destination, is_moving};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A partition and its target replicas, with the preferred leader first.
+/// A partition and the replicas that it should have, with the preferred leader first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     pub topic: String,
@@ -21,7 +21,8 @@ impl Assignment {
         Self { topic, partition: found.partition, replicas: destination(found), witnesses }
     }
 
-    /// Returns the targets of the topic's partitions that are being moved. Rebuilds are left out.
+    /// Returns the desired replicas of each of the topic's partitions that is being moved. Replicas that are only being
+    /// rebuilt are left out.
     pub fn unfinished(metadata: &ClusterMetadata, name: &str) -> impl Iterator<Item = Self> {
         let is_moved = |found: &&PartitionInfo| {
             let target = destination(found);
@@ -80,7 +81,7 @@ impl Layout {
         Self { partitions, eligible: takers, held, racks: BTreeMap::new() }
     }
 
-    /// Counts the replicas in the same rack as `node`, ignoring the one on `goes`.
+    /// Counts the replicas in the same rack as `node`, ignoring the replica on broker `goes`, which is being removed.
     fn replicas_in_rack(&self, node: u32, replicas: &[u32], goes: Option<u32>) -> usize {
         let staying = replicas.iter().filter(|other| Some(**other) != goes);
         staying.filter(|other| self.racks.get(other) == self.racks.get(&node)).count()

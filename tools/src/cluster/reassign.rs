@@ -51,7 +51,9 @@ pub async fn run(
         Reassignment::Add if !find_broker(&metadata, node)?.alive => {
             bail!("node {node} does not answer: start it first, with --join if it is new")
         }
-        Reassignment::Add => (Layout::of(&metadata).plan_add(node), format!("node {node} has its share")),
+        Reassignment::Add => {
+            (Layout::of(&metadata).plan_add(node), format!("node {node} has its share of the replicas"))
+        }
         Reassignment::Drain => {
             (checked_drain_plan(&metadata, node)?, format!("node {node} has no replicas of partitions"))
         }
@@ -88,8 +90,8 @@ pub async fn drain(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyh
     Ok(moved.len() + Assignment::leaving(metadata, node).count())
 }
 
-/// Waits until the broker has no replicas. Some may belong to an earlier move, or remain because their replacement was
-/// lost.
+/// Waits until the broker has no replicas. Some may still be leaving because of an earlier move, or remain because the
+/// replica that was to replace them was lost.
 async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
     let mut said = Instant::now();
     loop {
@@ -108,7 +110,7 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             let (left, to) = (1 + leaving.count(), output::nodes(&replicas));
             let _ = writeln!(
                 io::stderr(),
-                "replicas left on node {node}: {left}; {topic}/{partition} waits for its copies on {to}"
+                "replicas left on node {node}: {left}; waiting for {topic}/{partition} to be copied to nodes {to}"
             );
         }
         tokio::time::sleep(POLL).await;
@@ -175,7 +177,9 @@ pub async fn replicate(
         bail!("topic `{topic}` does not exist: see `raftline topic list`");
     }
     let mut moves = Layout::of(&metadata).plan_replication(topic, count as usize).map_err(|most| {
-        anyhow::anyhow!("{count} replicas need as many reachable brokers, but there are only {most}")
+        anyhow::anyhow!(
+            "a replication factor of {count} needs as many reachable brokers, but there are only {most}"
+        )
     })?;
     // The layout counts an unfinished move as done. A repeated command has to wait for it.
     let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect();
@@ -238,8 +242,8 @@ async fn perform_moves(
             let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
             asked.with_context(|| {
                 format!(
-                    "{topic}/{partition} was not moved; {done} of {} are moved and {} in \
-                        progress: run the command again to continue",
+                    "{topic}/{partition} was not moved; {done} of {} partitions are moved and {} are in progress: \
+                     run the command again to continue",
                     moves.len(),
                     under_way.len()
                 )

@@ -26,7 +26,8 @@ pub struct RecoverArgs {
     dry_run: bool,
 }
 
-/// A group's reachable replicas that are open or have lost only their votes, sorted with the most complete last.
+/// The reachable replicas of one Raft group that can be recovered from, with the most complete last. A replica
+/// qualifies if it is open, or has lost only its stored term and vote.
 struct Survivors<'s>(Vec<(u32, &'s ReplicaStatus)>);
 
 impl<'s> Survivors<'s> {
@@ -40,8 +41,8 @@ impl<'s> Survivors<'s> {
         Self(open)
     }
 
-    /// Returns true if a survivor knows a leader. Counting survivors is not enough, since they may be barred from
-    /// voting, so a leaderless group is left to the operator.
+    /// Returns true if a surviving replica knows a leader. Counting the survivors would not show that the group can
+    /// elect one, since some may not be allowed to vote. The operator therefore decides about any leaderless group.
     fn has_leader(&self) -> bool {
         self.0.iter().any(|(_, replica)| replica.leader_node.is_some())
     }
@@ -63,7 +64,8 @@ impl<'s> Survivors<'s> {
         let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
         chosen.copied().with_context(|| {
             format!(
-                "node {node} has no open copy of {what} as complete as that on node {most}: use --to {most}"
+                "node {node} has no open copy of {what} that is as complete as the copy on node {most}: use --to \
+                 {most}"
             )
         })
     }
@@ -75,7 +77,7 @@ struct Scope {
     /// Restricts the recovery to this Raft group.
     only: Option<u64>,
     to: Option<u32>,
-    /// Whether to recreate, empty, the partitions that have no surviving copy.
+    /// Whether to recreate the partitions that have no surviving copy, without any records.
     may_be_empty: bool,
 }
 
@@ -87,8 +89,8 @@ struct PlannedRecovery {
 }
 
 impl PlannedRecovery {
-    /// Returns true if confirming one recovery also covers the other. Terms are ignored, since failed elections keep
-    /// raising them.
+    /// Returns true if both recoveries would lose the same data, so that the operator's confirmation of one covers the
+    /// other. Terms are ignored, since failed elections keep raising them.
     fn has_same_loss(&self, other: &Self) -> bool {
         self.line == other.line && self.request.change == other.request.change
     }
@@ -146,7 +148,8 @@ impl<'s> Loss<'s> {
         let closed = match self.closed.as_slice() {
             [] => String::new(),
             nodes => format!(
-                ". THE CLOSED COPY ON NODE {} MAY HOLD MORE: `raftline cluster health` says why it is closed",
+                ". THE CLOSED COPY ON NODE {} MAY HOLD MORE RECORDS: `raftline cluster health` says why that \
+                 replica was taken offline",
                 output::nodes(nodes)
             ),
         };
@@ -196,8 +199,8 @@ impl<'s> Loss<'s> {
     }
 }
 
-/// Picks a broker on which to recreate a partition: `to`, or one that awaits a replica of it, or any other. The broker
-/// must have none of its files.
+/// Picks a broker on which to recreate a partition: `to`, or a broker that is due to get a replica of it, or any other.
+/// The broker must have none of the partition's files.
 fn pick_empty_broker(sight: &ClusterSnapshot, partition: &PartitionInfo, to: Option<u32>) -> Option<u32> {
     let answering = sight.nodes.iter().filter(|(_, status)| status.is_ok()).map(|(node, _)| *node);
     let is_free = |node: &u32| {
@@ -236,10 +239,14 @@ pub async fn partitions(
     let lacks_a_copy = losses.iter().any(|loss| !loss.has_copy && loss.recreate_on.is_none());
     let without_copy = match (lacks_a_copy, may_be_empty) {
         (false, _) => "",
-        (true, false) => "If no copy will return, add --empty to recreate the partition without records",
+        (true, false) => {
+            "If no broker with a copy of the partition can be brought back, add --empty to recreate the partition \
+         without records"
+        }
         (true, true) => {
-            "Recreating a partition requires a reachable broker that has none of its files \
-                and was never its witness: choose one with --to, add one, or delete the topic"
+            "Recreating a partition requires a reachable broker that has none of the partition's files and was \
+             never its witness (a voting-only replica): choose such a broker with --to, add a new broker, or \
+             delete the topic"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
@@ -260,7 +267,7 @@ pub async fn partitions(
         tokio::time::sleep(POLL).await;
     }
     let done = format!(
-        "partitions recovered: {} of {}. Each has one copy until other brokers are back\n",
+        "partitions recovered: {} of {}. Each has only one replica until other brokers are back\n",
         orders.len(),
         losses.len()
     );
@@ -304,7 +311,10 @@ async fn submit_recoveries(
         match admin.recover_partition(request).await {
             Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => bail!("{so_far}: {refusal}"),
             outcome => outcome.with_context(|| {
-                format!("{so_far}, and perhaps {topic}/{partition}: run the command again for the rest")
+                format!(
+                    "{so_far}, and perhaps {topic}/{partition} too: run the command again for the \
+                    remaining partitions"
+                )
             })?,
         }
     }
@@ -331,9 +341,9 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
-            "Metadata entries on node {node} that may be uncommitted: {count}. They are \
-                kept. Afterwards, `raftline partition recover --all` lists the partitions that they \
-                create or move. A broker that they add is also abandoned unless it is reachable.\n"
+            "Metadata entries on node {node} that may be uncommitted: {count}. These entries are kept. \
+             Afterwards, `raftline partition recover --all` lists any partitions that they create or move. If they \
+             add a broker that is unreachable, its data directory is abandoned too.\n"
         ),
     };
     let plan = format!(
@@ -352,12 +362,13 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     }
     confirm(&plan).await?;
     common.client().await?.admin().recover_metadata(NodeId(node), &lost).await?;
-    let next = "Recovered the metadata. Next: `raftline partition recover --all`; then start the lost \
-        brokers with empty data directories, --join and no --peer\n";
+    let next = "Recovered the metadata. Next, run `raftline partition recover --all`. Then start each lost \
+        broker with an \
+     empty data directory, with --join and without --peer\n";
     print_outcome(common, &document, next)
 }
 
-/// Takes a snapshot of the cluster with a fresh timeout, regardless of how long the command has run.
+/// Fetches the cluster's state with a fresh timeout, regardless of how long the command has run.
 async fn fresh_snapshot(common: &GlobalOptions) -> anyhow::Result<ClusterSnapshot> {
     let sight = take_snapshot(&common.client().await?.admin(), Instant::now() + LEADERS_WAIT).await?;
     ensure_formed(&sight.metadata)?;
@@ -383,10 +394,11 @@ const CONFIRMATION: &str = "accept data loss";
 const LEADERS_WAIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 
-/// How long one snapshot of the cluster may be used to submit recoveries.
+/// How long one reading of the cluster's state may be used to submit recoveries before it is fetched again.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// The number of snapshots taken before a confirmed recovery counts as outdated.
+/// The number of times that the cluster's state is fetched again before a confirmed recovery that no longer matches it
+/// is abandoned.
 const RECHECKS_MAX: u32 = 3;
 
 #[cfg(test)]

@@ -48,8 +48,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
         Some(to) => {
             restore.write(&to)?;
             lines.push(
-                "The new cluster has a new id. Start its brokers as follows. If you move a \
-                directory to another disk, add the --adopt-copy-token that its broker prints:"
+                "The new cluster has a new id. Start its brokers as follows. If you move a directory to another \
+                 disk, its broker refuses to start and prints a token: add that token with --adopt-copy-token."
                     .to_owned(),
             );
             let peers: Vec<String> =

@@ -96,7 +96,7 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
         (Some(next), _) => format!(
             "all brokers support {next}: run `raftline cluster upgrade finalize` once you no longer need to roll back"
         ),
-        (None, None) => "not all brokers answer".to_owned(),
+        (None, None) => "the level cannot be raised, because not all brokers answer".to_owned(),
         (None, Some(_)) => "no higher level is supported by all brokers".to_owned(),
     };
     let rows = sight.nodes.iter().map(|(node, status)| match status {

@@ -183,7 +183,7 @@ impl Notice {
     }
 }
 
-/// Tracks whether the group as a whole has reached the end offsets from the start of the command.
+/// Tracks whether the group as a whole has reached the end offsets that the partitions had when the command started.
 struct GroupEnd {
     admin: Admin,
     group: String,
@@ -211,8 +211,9 @@ impl GroupEnd {
         self.needs_check = self.missing.get(&partition).is_none_or(|end| record.offset.next() >= *end);
     }
 
-    /// Returns true if this member has finished its partitions and the other members have committed the end of theirs.
-    /// An unfinished partition may still move to this member.
+    /// Returns true if this member has read its partitions to their end, and the other members have committed the end
+    /// offsets of theirs. It must wait for the others, because an unfinished partition may still be reassigned to this
+    /// member.
     async fn reached(&mut self, consumer: &GroupConsumer) -> bool {
         if !std::mem::take(&mut self.needs_check) {
             return false;

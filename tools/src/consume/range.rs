@@ -41,7 +41,7 @@ pub(super) async fn starts(
         // Print the records even if stderr is closed.
         let _ = writeln!(
             io::stderr(),
-            "{partition} {how} offset {asked}: it has {first} up to {end} (exclusive)"
+            "{partition} {how} offset {asked}: it has offsets {first} up to {end} (exclusive)"
         );
     }
     let nearest = |(partition, (first, end))| (partition, StartAt::Offset(asked.clamp(first, end)));

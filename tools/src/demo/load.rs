@@ -29,7 +29,7 @@ pub struct PartitionHistory {
     pub sent: Vec<(usize, LineResult)>,
     /// The longest time between two acknowledgements.
     pub pause: Duration,
-    /// When that pause began.
+    /// When the longest pause between acknowledgements began.
     pub pause_from: Option<Instant>,
 }
 

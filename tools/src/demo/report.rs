@@ -90,7 +90,7 @@ impl Progress {
 /// The demo's results.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// `held` or `broken`.
+    /// `held` if every guarantee held, and otherwise `broken`.
     pub verdict: &'static str,
     /// The number of broker processes.
     pub nodes: u32,
@@ -108,11 +108,11 @@ pub struct Report {
     pub failed: u64,
     /// The leader that was killed.
     pub killed_node: u32,
-    /// The partitions that it led.
+    /// The partitions that the killed broker led.
     pub killed_partitions: Vec<u32>,
-    /// The longest time without an acknowledgement in one of these partitions.
+    /// The longest time without an acknowledgement in any partition that the killed broker led.
     pub pause_ms: f64,
-    /// The same for the other partitions.
+    /// The longest time without an acknowledgement in any partition that the killed broker did not lead.
     pub pause_others_ms: f64,
     /// The time from the restart until every replica had caught up.
     pub caught_up_ms: f64,

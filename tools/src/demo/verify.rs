@@ -91,8 +91,12 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
         let offset = record.offset;
         if offset.get() != position as u64 {
             findings.altered += 1;
-            findings
-                .example(|| format!("offset {offset} is at position {position}: offsets are not contiguous"));
+            findings.example(|| {
+                format!(
+                    "offsets are not contiguous: offset {offset} was read where offset \
+                    {position} was expected"
+                )
+            });
         }
         let Some((line, place)) = record.line.and_then(|line| Some((line, *places.get(&line)?))) else {
             findings.unexpected += 1;
@@ -129,7 +133,8 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
         }
         if record.value.as_ref() != Some(&lines[line]) {
             findings.altered += 1;
-            findings.example(|| format!("line {line} at offset {offset} has other bytes than were sent"));
+            findings
+                .example(|| format!("line {line} at offset {offset} differs from the bytes that were sent"));
         }
     }
     for (line, fate) in &history.sent {

@@ -63,7 +63,7 @@ pub(super) async fn explain(
             String::new()
         } else {
             format!(
-                "; in {seconds:.0} s, {} were produced and {} were committed",
+                "; in {seconds:.0} s, {} records were produced and {} were committed",
                 count(it.produced),
                 count(it.read)
             )
@@ -119,15 +119,17 @@ fn cause(
         return (
             "out-of-range",
             format!(
-                "but it has committed offset {committed} of {partition}, which ends at {end}, so it will fail there or skip records. See `raftline group reset`"
+                "but it has committed offset {committed} of {partition}, which ends at offset {end}, so its \
+                 consumers will fail on that partition or skip records. See `raftline group reset`"
             ),
         );
     }
     let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
     let sum = |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
     let (came, read) = (sum(|it| it.produced) / seconds, sum(|it| it.read) / seconds);
-    let rates =
-        format!("the lagging partitions receive {came:.0} records per second and it commits {read:.0}");
+    let rates = format!(
+        "the lagging partitions receive {came:.0} records per second, and the group commits {read:.0} per second"
+    );
     match behind.iter().find(|it| it.read == 0).map(|it| (&it.now.partition, &it.now.member_id)) {
         _ if behind.is_empty() => {
             ("none", "it has committed all records that existed when the check began".to_owned())
@@ -146,7 +148,8 @@ fn cause(
         Some((partition, Some(member))) => (
             "stuck",
             format!(
-                "member {member} has {partition}, and has committed nothing there in {seconds:.0} s. It hangs, has paused, or commits less often",
+                "member {member} has {partition} assigned, but has committed no offset for it in {seconds:.0} s. \
+                 The member hangs, is paused, or commits at a longer interval",
                 member = crate::output::printable(member)
             ),
         ),

@@ -17,11 +17,11 @@ const BUSY: &str = "raftline_shard_busy_seconds_total";
 const ROUND_TRIP: &str = "raftline_peer_round_trip_seconds";
 const THROTTLED: &str = "raftline_quota_throttled_seconds_total";
 
-/// The smallest share of the latency that counts as a cause. It is low because a batch waits for several steps, such as
-/// the fsync in progress and then its own.
+/// The smallest share of the commit latency for which a step is named as the cause. It is low because a batch waits for
+/// several steps, such as the fsync in progress and then its own fsync.
 const CAUSE_SHARE_MIN: f64 = 0.125;
 
-/// The utilisation above which a shard thread causes queueing.
+/// The utilisation above which a broker's shard thread, which processes partitions, counts as the cause of queueing.
 const BUSY_SHARE_MIN: f64 = 0.7;
 const SLOW_SECONDS: f64 = 0.05;
 
@@ -139,7 +139,8 @@ fn cause(
         (
             "busy",
             format!(
-                "a shard thread on {threads} is busy {:.0} % of the time, so batches are queued",
+                "a thread that processes partitions on {threads} is busy {:.0} % of the time, so batches \
+                 are queued",
                 busy.min(1.0) * 100.0
             ),
         )

@@ -97,7 +97,7 @@ impl PartitionView<'_> {
             None => format!("broker {node} is up"),
         });
         format!(
-            "{how_long}: {}. It needs {} of its {count} replicas",
+            "{how_long}: {}. It needs {} of its {count} replicas to elect a leader",
             clauses.collect::<Vec<_>>().join("; "),
             count / 2 + 1
         )
@@ -106,7 +106,9 @@ impl PartitionView<'_> {
     /// Returns the first reason why this broker's replica cannot do its job, if any.
     fn problem(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
-            return Some(format!("broker {node}'s replica was abandoned with its disk"));
+            return Some(format!(
+                "broker {node}'s replica was abandoned with its disk and has not been rebuilt"
+            ));
         }
         let Some(status) = self.status(node) else { return Some(format!("broker {node} is down")) };
         let Some(own) = replica(self.sight, node, self.info.group)
@@ -129,12 +131,19 @@ impl PartitionView<'_> {
             _ if is_full(status) => "its disk is full".to_owned(),
             _ if is_in_sync => return None,
             _ if !unheard.is_empty() && own.last_index < committed => {
-                format!("cannot reach {} and lacks entries through {committed}", brokers(&unheard))
+                format!(
+                    "cannot reach {} and lacks entries through {committed}, the last committed log index",
+                    brokers(&unheard)
+                )
             }
             _ if !unheard.is_empty() => format!("cannot reach {}", brokers(&unheard)),
-            _ if own.last_index < committed => format!("lacks entries through {committed}"),
+            _ if own.last_index < committed => {
+                format!("lacks entries through {committed}, the last committed log index")
+            }
             _ if self.info.leader_node.is_some() => "is not in sync yet".to_owned(),
-            _ if self.info.witnesses.contains(&node) => "is a witness, which never leads".to_owned(),
+            _ if self.info.witnesses.contains(&node) => {
+                "is a witness, which never leads because it stores no records".to_owned()
+            }
             _ => return None,
         };
         Some(format!("broker {node} is up, but {but}"))

@@ -12,7 +12,8 @@ type Offsets = BTreeMap<TopicPartition, Offset>;
 const COLUMNS: [&str; 3] = ["topic", "partition", "offset"];
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
-/// Returns at least one offset. Errors name the line, or the entry of a JSON list.
+/// Parses exported offsets as CSV or JSON, and fails if there are none. Errors name the line, or the entry of a JSON
+/// list.
 pub(super) fn parse(text: &str) -> anyhow::Result<Offsets> {
     let offsets =
         if text.trim_start().starts_with(['[', '{']) { parse_json(text)? } else { parse_csv(text)? };
@@ -23,7 +24,7 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Offsets> {
     Ok(offsets)
 }
 
-/// Accepts a list of objects, or one object after another.
+/// Parses offsets from a JSON list of objects, or from one object after another.
 fn parse_json(text: &str) -> anyhow::Result<Offsets> {
     let mut entries = Vec::new();
     for value in serde_json::Deserializer::from_str(text).into_iter() {

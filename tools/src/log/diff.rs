@@ -29,7 +29,8 @@ pub struct Comparison {
     pub difference: Option<String>,
     /// The corruption that prevented a full comparison.
     pub damage: Option<String>,
-    /// True if every copy's durable floor is known. Otherwise a copy that lost its tail looks like one that lags.
+    /// True if it is known for every copy how far it was fsynced. Otherwise a copy that lost its tail looks like one
+    /// that lags.
     pub floor_known: bool,
     /// Each copy's last index, or `None` if that directory has no log of the group.
     pub last: Vec<Option<Index>>,
@@ -92,7 +93,7 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
             if other != entry && !is_compacted(&entry, &other, *gaps_through) {
                 let what = if other.0 == entry.0 { "payload" } else { "header" };
                 comparison.difference = Some(format!(
-                    "entry {} of copy {one} and {} of copy {copy} differ in {what}",
+                    "entry {} of copy {one} and entry {} of copy {copy} differ in {what}",
                     entry.0.id, other.0.id,
                 ));
                 return Ok(());
@@ -103,7 +104,8 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
     Ok(())
 }
 
-/// Returns true if the log appears to be a witness's: it holds no batch, and its group has a witness.
+/// Returns true if the log appears to belong to a witness, a voter that stores no records: it holds no batch, and its
+/// group has a witness.
 fn is_witness_log(log: &Log<OfflineDisk>) -> bool {
     let names_one = |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
     let mut has_one = log.start_membership().is_some_and(names_one);

@@ -11,19 +11,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A read-only disk with the journals overlaid, which shows the logs as the broker's next start would recover them.
+/// A read-only disk with the write-ahead journals applied, which shows the logs as the broker's next start would
+/// recover them.
 pub type OfflineDisk = Overlay<ReadOnlyDisk>;
 
-/// The location and durable floor of one group's log.
+/// The location of one Raft group's log, and how far it is known to be fsynced.
 #[derive(Clone, Debug)]
 pub struct LogLocation {
     pub group: GroupId,
     /// The directory that holds the segments.
     pub dir: PathBuf,
-    /// The durable floor, or `None` without a state file. A log that lost its tail then looks like one that was always
-    /// shorter.
+    /// The position up to which the log is known to be fsynced, or `None` without a state file. A log that lost its
+    /// tail then looks like one that was always shorter.
     pub floor: Option<Position>,
-    /// Includes the journals, which may hold the only copy of the last entries.
+    /// The disk to read from. It includes the write-ahead journals, which may hold the only copy of the last entries.
     disk: OfflineDisk,
 }
 
@@ -31,7 +32,7 @@ impl LogLocation {
     /// Opens the log for reading.
     ///
     /// # Errors
-    /// The log is corrupt below its durable floor, or cannot be read.
+    /// The log is corrupt in a part that is known to be fsynced, or cannot be read.
     pub fn open(&self) -> Result<Log<OfflineDisk>, OpenError> {
         Log::inspect(self.disk.clone(), &self.dir, self.group, self.floor.unwrap_or_default())
     }
@@ -48,7 +49,7 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
         let all: Vec<String> = places.iter().map(|place| place.group.to_string()).collect();
         places.retain(|place| place.group == wanted);
         if places.is_empty() {
-            bail!("{} holds no group {wanted}, but groups {}", path.display(), all.join(", "));
+            bail!("{} holds no group {wanted}, only the Raft groups {}", path.display(), all.join(", "));
         }
     }
     places.sort_unstable_by_key(|place| place.group);
@@ -79,10 +80,11 @@ fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
         .with_context(|| format!("the journals in {} cannot be read", data_dir.display()))
 }
 
-/// The durable floors recorded in a broker's state files.
+/// The positions up to which each log is known to be fsynced (its durable floor), from a broker's state files.
 struct DurableFloors {
     floors: BTreeMap<GroupId, Position>,
-    /// True if every shard's state file exists. Otherwise an unlisted group's floor may be in a missing file.
+    /// True if every shard's state file exists. Otherwise the fsynced position of an unlisted group may be in a missing
+    /// file.
     complete: bool,
 }
 
@@ -108,7 +110,8 @@ impl DurableFloors {
         Ok(vouched)
     }
 
-    /// Removes and returns a group's floor. It is zero if all state files exist and none lists the group.
+    /// Removes and returns the position up to which a group's log is fsynced. It is zero if all state files exist and
+    /// none lists the group.
     fn take(&mut self, group: GroupId) -> Option<Position> {
         self.floors.remove(&group).or_else(|| self.complete.then_some(Position::ZERO))
     }
@@ -134,8 +137,8 @@ pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>>
     Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
 }
 
-/// Locates the log in one group's directory. Inside a data directory, the group comes from the directory's name and the
-/// floor from the state file, so that even the loss of all segments is detected.
+/// Locates the log in one group's directory. Inside a data directory, the group id comes from the directory's name and
+/// the fsynced position from the state file, so that even the loss of all segments is detected.
 fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
     let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
     let segments: Vec<String> = names.into_iter().filter(|name| sequence_of(name).is_some()).collect();

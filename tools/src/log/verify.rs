@@ -19,9 +19,9 @@ pub struct LogCheck {
     pub records: u64,
     /// The id of the last entry.
     pub last: String,
-    /// The size of the torn tail above the durable floor, which the broker's next start would truncate.
+    /// The size of an incomplete write after the last fsynced position, which the broker's next start would truncate.
     pub tail_bytes: u64,
-    /// True if the durable floor is known. Otherwise a log that lost its tail looks complete.
+    /// True if it is known how far the log was fsynced. Otherwise a log that lost its tail looks complete.
     pub floor_known: bool,
     /// The first corruption found.
     pub damage: Option<String>,
@@ -50,11 +50,12 @@ impl LogCheck {
     }
 }
 
-/// The explanation for a log whose durable floor is unknown.
-pub(super) const NO_STATE_FILE: &str = "the shard's state file, which records the durable length, was not found. \
-    Specify the directory in its original place, with `shard-N` beside `groups`";
+/// The explanation for a log whose fsynced length is unknown.
+pub(super) const NO_STATE_FILE: &str = "the shard's state file, which records how much of each log was \
+    fsynced, was not found. Specify the directory in \
+ its original place, with `shard-N` beside `groups`";
 
-/// Checks one log: the chain of its entries through storage, and every batch's checksum, counts and records.
+/// Checks one log: that its entries are intact and consecutive, and every batch's checksum, counts and records.
 pub fn check(place: &LogLocation) -> LogCheck {
     let mut checked = LogCheck { floor_known: place.floor.is_some(), ..LogCheck::default() };
     let log = match place.open() {
@@ -93,18 +94,21 @@ fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Byt
     let batch = view.header();
     if batch.base_offset != header.base_offset {
         return Err(format!(
-            "the batch begins at offset {}, the entry at {}",
+            "the batch begins at offset {}, but the header of its log entry says {}",
             batch.base_offset, header.base_offset
         ));
     }
     if batch.offset_count != header.record_count {
         return Err(format!(
-            "the batch takes {} offsets, the entry {}",
+            "the batch spans {} offsets, but the header of its log entry says {}",
             batch.offset_count, header.record_count
         ));
     }
     if batch.leader_epoch != header.id.term.leader_epoch() {
-        return Err(format!("the batch is of term {}, the entry of {}", batch.leader_epoch, header.id.term));
+        return Err(format!(
+            "the batch has leader epoch {}, but its log entry has term {}",
+            batch.leader_epoch, header.id.term
+        ));
     }
     for record in view.records() {
         record.map_err(|error| error.to_string())?;

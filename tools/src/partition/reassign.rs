@@ -93,7 +93,7 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) 
     Ok(())
 }
 
-/// Returns the partition's target replicas.
+/// Returns the replicas that the partition should have once any move is complete.
 pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
     match &partition.destination[..] {
         [] => partition.replicas.iter().copied().filter(|node| !partition.removing.contains(node)).collect(),
@@ -118,7 +118,7 @@ pub(crate) fn check_destination(topic: &str, partition: &PartitionInfo, asked: &
     Ok(())
 }
 
-/// Returns true if exactly the target brokers have replicas.
+/// Returns true if exactly the desired brokers have replicas of the partition.
 pub(crate) fn has_arrived(partition: &PartitionInfo) -> bool {
     !is_moving(partition) && partition.awaited.is_empty()
 }
@@ -138,7 +138,7 @@ pub(super) async fn outcome(
     let last = info.change;
     anyhow::ensure!(
         (1..=last).contains(&id),
-        "{topic}/{partition} has no change {id}: it has had {last}, counted from 1"
+        "{topic}/{partition} has no change {id}: its replicas were changed {last} times, and change ids start at 1"
     );
     let outcome = match (id < last, has_arrived(&info)) {
         (true, _) => "superseded",

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Since when each moving partition, by Raft group, has had no leader and a closed target replica.
+/// For each moving partition, by Raft group, the time since which it has had no leader and one of its desired replicas
+/// has been closed.
 #[derive(Debug, Default)]
 pub(crate) struct StalledMoves(BTreeMap<u64, Instant>);
 
@@ -17,7 +18,8 @@ impl StalledMoves {
     /// Checks one moving partition. Call it every few seconds.
     ///
     /// # Errors
-    /// A target replica has stayed closed for longer than a repair takes, and the others are no majority without it.
+    /// One of the desired replicas has stayed closed for longer than a repair takes, and the others cannot form a
+    /// majority without it.
     pub(crate) async fn check(
         &mut self,
         admin: &Admin,
@@ -32,8 +34,9 @@ impl StalledMoves {
             (self.0.entry(info.group).or_insert_with(Instant::now), format!("{topic}/{}", info.partition));
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
-            "the move of {name} is stalled, and its copies on {} are kept: the partition has no leader, and its replica on node {node} is \
-             closed. If `raftline cluster health` does not show it repaired, run `raftline partition recover {name}`. The cause: {failure}",
+            "the move of {name} is stalled, and its copies on {} are kept: the partition has no leader, and its \
+             replica on node {node} is closed. If `raftline cluster health` does not show that replica as \
+             repaired, run `raftline partition recover {name}`. The replica was closed because: {failure}",
             output::nodes(&info.removing)
         );
         Ok(())

@@ -41,7 +41,7 @@ pub(super) struct InputLine {
 pub(super) struct LinePosition {
     /// An index into the file arguments.
     file: usize,
-    /// Counted from 1 in each file.
+    /// The line number, counted from 1 in each file.
     line: u64,
 }
 

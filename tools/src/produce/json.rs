@@ -18,7 +18,8 @@ impl<'a> JsonRecord<'a> {
     pub(super) fn parse(line: &'a [u8]) -> anyhow::Result<Self> {
         if matches!(line.trim_ascii(), [b'[', ..] | b"{") {
             bail!(
-                "expected one JSON object per line: `jq -c '.[]'` converts a list, and `jq -c .` indented objects"
+                "expected one JSON object per line: convert a JSON list with `jq -c '.[]'`, or objects that span \
+                 several lines with `jq -c .`"
             );
         }
         if line.windows(3).any(|bytes| bytes == b"}\r{") {
@@ -36,7 +37,7 @@ impl<'a> JsonRecord<'a> {
         let partition =
             self.take("partition").map(|written| whole(written.trim_matches('"')).parse()).transpose();
         record.partition =
-            partition.context("its partition is not a non-negative integer")?.map(PartitionIndex);
+            partition.context("the `partition` field is not a non-negative integer")?.map(PartitionIndex);
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
             let expected =
@@ -105,7 +106,7 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
         // Kafka calls a header's name its key.
         let name = fields.take("name").or_else(|| fields.take("key"));
         let header =
-            Header { name: text(name.context("one has no name")?)?, value: fields.take_bytes("value")? };
+            Header { name: text(name.context("a header has no name")?)?, value: fields.take_bytes("value")? };
         fields.finish("name and value").map(|()| header)
     };
     serde_json::from_str::<Vec<_>>(written)?.into_iter().map(header).collect()

@@ -63,9 +63,13 @@ impl RecordArgs {
         let ms = record.timestamp.map(Timestamp::get).filter(|ms| Some(*ms) != self.timestamp)?;
         let advice = match ms {
             1..time::MILLISECONDS_FROM => {
-                "so retention may delete the record at once. If it is in seconds, put it in quotes or multiply it by 1000"
+                "so retention may delete the record at once. If the timestamp is in seconds, put it in quotes or \
+                 multiply it by 1000"
             }
-            MICROSECONDS_FROM.. => "far in the future. If it is in microseconds or nanoseconds, convert it",
+            MICROSECONDS_FROM.. => {
+                "which is far in the future. If the timestamp is in microseconds or nanoseconds, convert it to \
+             milliseconds"
+            }
             _ => return None,
         };
         Some(format!("the timestamp {ms} is read as milliseconds ({}), {advice}", time::format_time(ms)))
@@ -109,5 +113,6 @@ impl RecordArgs {
     }
 }
 
-/// As milliseconds this is the year 5138, and as microseconds 1973.
+/// The smallest timestamp that is suspected to be in microseconds. As milliseconds it is the year 5138, and as
+/// microseconds 1973.
 const MICROSECONDS_FROM: i64 = time::MILLISECONDS_FROM * 1000;

@@ -24,7 +24,8 @@ impl Template {
     pub(super) fn parse(mut text: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         while let Some((before, rest)) = text.split_once("{{") {
-            let (name, after) = rest.split_once("}}").ok_or("`{{` has no `}}` after it")?;
+            let (name, after) =
+                rest.split_once("}}").ok_or("the template has a `{{` without a closing `}}`")?;
             let field = field(name.trim()).ok_or_else(|| format!("unknown field `{name}`. {HELP}"))?;
             parts.extend([TemplatePart::Text(before.into()), field]);
             text = after;

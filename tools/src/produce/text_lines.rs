@@ -1,6 +1,6 @@
 //! Checks each input line of `raftline produce` for a byte order mark, CRLF, or an encoding other than UTF-8.
 //!
-//! A record is bytes, so only the mark is removed. Anything else is reported once per file.
+//! A record may hold any bytes, so only the byte order mark is removed. The other findings are reported once per file.
 
 use crate::lines::Lines;
 use crate::output::note;
@@ -11,9 +11,9 @@ use std::io::{self, Read};
 /// How the command uses an input line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LineContent {
-    /// Sends it unchanged.
+    /// The line is sent unchanged as a record.
     Record,
-    /// Parses it, which needs UTF-8 and ignores a CR.
+    /// The line is parsed as JSON, which needs UTF-8 and ignores a trailing CR.
     Json,
 }
 
@@ -83,7 +83,8 @@ impl<R: Read> Iterator for TextLines<R> {
     }
 }
 
-/// Binary records may start with the same bytes as UTF-16, so this also requires the line to look like mostly ASCII text.
+/// Detects a line in a wide encoding such as UTF-16. Binary records may start with the same bytes, so the line must
+/// also look like mostly ASCII text.
 fn wide_encoding(line: &[u8]) -> Option<WideEncoding> {
     let is_text = |byte: &u8| *byte == 0 || !byte.is_ascii_control() || byte.is_ascii_whitespace();
     let is_mostly_ascii = line.len() >= 6 && line.iter().filter(|byte| **byte == 0).count() >= line.len() / 3;

@@ -131,7 +131,8 @@ fn name_of(not_finite: f64) -> Value {
     json!(not_finite.to_string().replace("inf", "Infinity"))
 }
 
-/// Converts a field's default. There, a decimal is written as bytes, and a union's value has its first type.
+/// Converts a field's default value from the schema. In a default, a decimal is written as bytes, and a union's value
+/// has the union's first type.
 fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
     match resolve(schema, types)? {
         Schema::Decimal(_) => Ok(AvroValue::Decimal(bytes(value)?.into())),
@@ -227,7 +228,10 @@ pub(super) fn to_json(value: AvroValue, schema: &Schema, types: &Types<'_>) -> a
             json!(format_decimal(&Vec::try_from(value)?, decimal.scale)?)
         }
         (AvroValue::Union(at, value), Schema::Union(union)) => {
-            let variant = union.variants().get(usize::try_from(at)?).context("the union has no such type")?;
+            let variant = union
+                .variants()
+                .get(usize::try_from(at)?)
+                .context("the value selects a type that the union does not have")?;
             to_json(*value, variant, types)?
         }
         (AvroValue::Array(items), Schema::Array(array)) => {

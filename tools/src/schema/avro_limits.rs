@@ -34,8 +34,10 @@ impl<'b> LimitCheck<'b> {
         if depth > DEPTH_MAX {
             bail!("its values are nested more than {DEPTH_MAX} levels deep");
         }
-        self.values_left =
-            self.values_left.checked_sub(1).context("it has more values than its size allows")?;
+        self.values_left = self
+            .values_left
+            .checked_sub(1)
+            .context("the record contains more values than are allowed for its size in bytes")?;
         match resolve(schema, types)? {
             Schema::Null => {}
             Schema::Boolean => self.skip(1)?,
@@ -56,7 +58,10 @@ impl<'b> LimitCheck<'b> {
             })?,
             Schema::Union(union) => {
                 let at = usize::try_from(self.number()?)?;
-                let variant = union.variants().get(at).context("a union has no such type")?;
+                let variant = union
+                    .variants()
+                    .get(at)
+                    .context("the data selects a type that its union does not have")?;
                 self.value(variant, types, depth + 1)?;
             }
             Schema::Record(record) => {
@@ -88,14 +93,14 @@ impl<'b> LimitCheck<'b> {
     }
 
     fn skip(&mut self, size: usize) -> anyhow::Result<()> {
-        self.rest = self.rest.get(size..).context("it ends too early")?;
+        self.rest = self.rest.get(size..).context("the Avro data ends too early")?;
         Ok(())
     }
 
     fn number(&mut self) -> anyhow::Result<i64> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.rest.split_first().context("it ends too early")?;
+            let (byte, rest) = self.rest.split_first().context("the Avro data ends too early")?;
             self.rest = rest;
             number |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {

@@ -28,7 +28,8 @@ enum Kind {
         schema: Box<apache_avro::Schema>,
         others: Vec<apache_avro::Schema>,
     },
-    /// Only writing needs the validator, which cannot be built for every imported schema.
+    /// A JSON Schema's validator, or the error from building it. The error matters only for encoding, so records with
+    /// an unsupported imported schema can still be read.
     Json(Box<Result<json::Validator, SchemaError>>),
     Protobuf {
         file: FileDescriptor,
@@ -115,7 +116,9 @@ impl Codec {
                 bytes.extend_from_slice(text);
             }
             Kind::Protobuf { message, .. } => {
-                let kind = message.clone().context("no message was chosen")?;
+                let kind = message
+                    .clone()
+                    .context("no Protobuf message type was chosen: name one with --schema-message")?;
                 bytes.extend(framing::message_head(&message_path(&kind)));
                 let mut reader = serde_json::Deserializer::from_slice(text);
                 let value = DynamicMessage::deserialize(kind, &mut reader)?;
@@ -141,7 +144,9 @@ impl Codec {
             Kind::Protobuf { file, .. } => {
                 let (place, data) =
                     framing::message(data).context("its Protobuf message index is missing or invalid")?;
-                let kind = framing::message_at(file, &place).context("the schema has no such message")?;
+                let kind = framing::message_at(file, &place).context(
+                    "the schema has no such message type as the record's Protobuf message index names",
+                )?;
                 serde_json::to_vec(&DynamicMessage::decode(kind, data)?)?
             }
         })

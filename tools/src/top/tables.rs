@@ -30,9 +30,9 @@ enum TopMeasure {
     Bytes,
     Rate,
     ByteRate,
-    /// Seconds used per second.
+    /// A counter of seconds, shown as the fraction of time used.
     Share,
-    /// A histogram's mean. Across several brokers, the highest one.
+    /// A histogram's mean. If several brokers report it, the highest mean is shown.
     Mean,
 }
 

@@ -188,8 +188,9 @@ fn config(ports: [u16; BROKERS]) -> ClientConfig {
     config
 }
 
-/// The bytes that may remain on all brokers after a topic is deleted. Raftline frees space gradually, which must not
-/// overlap the next turn. Data in its journals is freed only at their next checkpoints.
+/// The bytes that may remain on all brokers after a topic is deleted. Raftline frees space gradually, and the benchmark
+/// waits for that so that it does not disturb the next measurement. Some data stays in the write-ahead journals until
+/// their next checkpoint.
 const LEFT_BYTES_MAX: u64 = 192 << 20;
 /// The directory of Raftline's metadata group.
 const COORDINATOR: &str = "0";
@@ -199,5 +200,6 @@ pub(super) const ASK: Duration = Duration::from_secs(20);
 const IN_FLIGHT: u32 = 5;
 /// The default `batch.size` of librdkafka.
 const BATCH_BYTES: u32 = 1_000_000;
-/// The poll timeout, which does not delay reports. It is long because the crate may spin for a poll's last millisecond.
+/// The timeout of one librdkafka poll. Delivery reports arrive without waiting for it. It is long because the `rdkafka`
+/// crate may busy-wait during a poll's last millisecond.
 const POLL: Duration = Duration::from_millis(400);

@@ -59,7 +59,7 @@ pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Bloc
 
 /// A header, and the function that formats each row's cell.
 type Column<'a> = (String, Box<dyn Fn(&Row) -> String + 'a>);
-/// A label, and the function that reads the value from a turn.
+/// A figure's label, and the function that reads its value from one measurement.
 type Figure = (&'static str, fn(&Turn) -> Option<f64>);
 
 fn column<'a>(name: &str, of: impl Fn(&Turn) -> Option<f64> + 'a) -> Column<'a> {
@@ -149,7 +149,7 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
     }
 }
 
-/// Returns the median of the per-turn ratios, as the bars do.
+/// Divides one system's figure by another's for each repetition, and returns the median, as the performance targets do.
 fn ratio(dividend: &Row, divisor: &Row, of: fn(&Turn) -> Option<f64>) -> Option<f64> {
     median(
         dividend.turns.iter().zip(&divisor.turns).filter_map(|(one, other)| quotient(of(one)?, of(other)?)),

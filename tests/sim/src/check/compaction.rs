@@ -94,7 +94,7 @@ fn committed_records<'a>(
     })
 }
 
-/// The set of records that a compaction rule keeps.
+/// The set of records that a compaction command keeps.
 struct Survivors {
     rule: Rule,
     /// For each key, the offset of its last record at or below the compaction point.

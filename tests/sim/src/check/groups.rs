@@ -23,7 +23,8 @@ pub(super) struct ConsumerGroupSafety {
     epochs: BTreeMap<String, i32>,
     /// The current generation of each classic group.
     generations: BTreeMap<String, i32>,
-    /// Pending commits from outdated members: the member's generation, and the group's when the request arrived.
+    /// Pending offset commits from members of an old generation: the member's generation, and the group's generation
+    /// when the request arrived.
     outdated: BTreeMap<RequestId, (i32, i32)>,
 }
 

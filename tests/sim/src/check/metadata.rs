@@ -12,11 +12,11 @@ use crate::facts::{Fact, Life};
 
 #[derive(Debug, Default)]
 pub(super) struct SameMetadata {
-    /// For each recently applied index, the first image published and its publisher.
+    /// For each recently applied index, the first metadata image published there and the process that published it.
     published: BTreeMap<Index, (Life, Arc<MetadataImage>)>,
 }
 
-/// The number of most recent indexes to remember.
+/// The number of recent metadata entries whose images the checker remembers.
 const IMAGES: usize = 500;
 
 impl Check for SameMetadata {

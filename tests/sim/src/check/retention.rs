@@ -29,7 +29,7 @@ struct RetentionState {
     age_ms: Option<i64>,
     /// The offset below which the group has agreed to delete records.
     deleted: Offset,
-    /// The points to which replicas have been trimmed.
+    /// The entries through which any replica has deleted the start of its log.
     starts: BTreeSet<EntryId>,
     /// The first entry from an idempotent producer.
     first_stamped: Option<Index>,
@@ -134,7 +134,7 @@ impl RetentionState {
         }
     }
 
-    /// Checks a leader's proposed trim against the topic's retention settings.
+    /// Checks a leader's proposal to delete the start of its log against the topic's retention settings.
     fn decided(&self, reason: TrimReason, left_bytes: u64, newest_age_ms: Option<i64>) -> Result<(), String> {
         match reason {
             TrimReason::Asked => Ok(()),

@@ -17,7 +17,7 @@ pub(super) struct SchemaIds {
     known: BTreeMap<Index, Schemas>,
 }
 
-/// The number of most recent indexes to remember.
+/// The number of recent metadata entries whose schemas the checker remembers.
 const ENTRIES: usize = 200;
 
 impl Check for SchemaIds {

@@ -23,7 +23,7 @@ pub struct Consumer {
     epoch: Option<Term>,
     /// The latest term named in an error. It is sent with each fetch, and no response may hold records of a later term.
     known_term: Option<Term>,
-    /// The node from which it may fetch without validating its epoch first.
+    /// The node with which the consumer has already validated its leader epoch (KIP-320), so that it may fetch there.
     validated: Option<NodeId>,
     in_flight: Option<PendingFetch>,
     next_tag: u64,

@@ -22,7 +22,7 @@ pub struct OffsetProber {
     term: Term,
     /// The highest offset seen in a response.
     end: Offset,
-    /// The offset at which to continue a read.
+    /// The offset at which this client's next fetch continues its previous one, if any.
     reads_on: Option<Offset>,
     next_tag: u64,
 }

@@ -27,9 +27,9 @@ pub struct ProducerSettings {
     pub name: u64,
     /// The Raft group of the target partition.
     pub group: GroupId,
-    /// Whether it uses sequence numbers and retries batches until they are acknowledged.
+    /// Whether the producer uses sequence numbers and retries batches until they are acknowledged.
     pub idempotent: bool,
-    /// The durability that it requests.
+    /// The durability that the producer requests.
     pub durability: Durability,
     /// The maximum number of batches in flight.
     pub window: u64,
@@ -37,7 +37,7 @@ pub struct ProducerSettings {
     pub keys: Option<u64>,
     /// The maximum number of records in a batch.
     pub records_max: u32,
-    /// The maximum padding of a value.
+    /// The maximum number of filler bytes in a record's value.
     pub value_bytes_max: usize,
     /// The mean pause between batches.
     pub pause: Duration,

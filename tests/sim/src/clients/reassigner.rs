@@ -21,7 +21,7 @@ pub struct Reassigner {
     pause: Duration,
     /// The smallest replica count to request.
     replicas_min: usize,
-    /// Whether to make the last node a witness when possible.
+    /// Whether to make the last node a witness (a voter that stores no records) when possible.
     wants_witnesses: bool,
     leader: Option<NodeId>,
     next_tag: u64,

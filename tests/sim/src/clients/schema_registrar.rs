@@ -15,7 +15,7 @@ use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply,
 use super::{Call, ClientEnv, ClientOutput, Request};
 use crate::random::Odds;
 
-/// The subject names, shared by all such clients so that their changes conflict.
+/// The subject names, which all schema-registering clients share so that their changes conflict.
 const SUBJECTS: [&str; 2] = ["one", "two"];
 
 /// Returns whether a subject is marked as accepting no new versions.
@@ -41,7 +41,7 @@ struct Registered {
     subject: String,
     version: u32,
     id: SchemaId,
-    /// True once a published image has contained this registration.
+    /// True once a node has published metadata that contains this registration.
     seen: bool,
 }
 

@@ -29,7 +29,7 @@ pub struct TopicAdmin {
     tries: u32,
     leader: Option<NodeId>,
     in_flight: Option<(u64, Monotonic)>,
-    /// The topic number of each pending probe, by tag.
+    /// For each pending check that a topic still exists, the topic's number, keyed by request tag.
     asked: BTreeMap<u64, u128>,
     next_tag: u64,
 }

@@ -103,8 +103,8 @@ impl Plan {
         self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
     }
 
-    /// Sets up some runs for witnesses, which few would allow by chance. A witness needs a spare node, and no disk
-    /// damage because its partition has only two copies.
+    /// Sets up some runs to use witnesses (voters that store no records), because few random plans would allow one. A
+    /// witness needs a spare node, and a run without disk damage because its partition has only two copies.
     pub(super) fn draw_witnesses(&mut self, rng: &mut Random) {
         if self.upkeep.moving.is_some() && rng.hit(Odds::percent(25)) {
             self.nodes = self.nodes.max(5);

@@ -18,7 +18,8 @@ use crate::marks::Mark;
 use crate::node::Node;
 
 impl World {
-    /// Restores the state that a power cut of all nodes would leave now, unless a node has a wrong disk.
+    /// Backs up the state that a power cut of all nodes would leave now, and checks its restore. Does nothing while a
+    /// node has a rolled-back or incomplete disk.
     pub(super) fn try_restore(&mut self) {
         if self.users.image().topics.is_empty() || self.nodes.values().any(|node| node.wrong.is_some()) {
             return;

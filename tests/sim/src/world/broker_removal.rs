@@ -10,7 +10,7 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_shard::types::{ControllerCommand, Pinning, Removal};
 
 impl World {
-    /// Starts draining the victim, if the other nodes suffice for three replicas of everything.
+    /// Starts moving all replicas off the victim, if the other nodes suffice for three replicas of every group.
     pub(super) fn begin_retiring(&mut self, victim: NodeId) {
         let is_set_up = matches!(&self.users.clients()[0], Client::Admin(admin) if admin.is_done());
         if is_set_up && self.nodes.len() > 3 && self.replacing.is_none() && self.retiring.is_none() {

@@ -38,7 +38,8 @@ use crate::plan::{Fault, Load, Plan};
 use crate::random::Random;
 use crate::trace::Place;
 
-/// The index of the client that relays nodes' reports to the controller and sends the simulator's own requests.
+/// The index of the simulated client that relays the nodes' own commands to the controller, and sends the simulator's
+/// requests.
 pub(super) const REPORTER: usize = 1;
 
 /// All clients, their pending requests, and the latest metadata.
@@ -50,11 +51,11 @@ pub struct ClientPool {
     wakes: Vec<Option<Monotonic>>,
     /// The partitions that have clients.
     served: Vec<GroupId>,
-    /// The partitions that appeared in an image and have no clients yet.
+    /// The partitions that appeared in the metadata and have no clients yet.
     found: Vec<(GroupId, TopicId, Cleanup)>,
     /// The number of topics in the plan.
     topics: usize,
-    /// The latest image that any node has published.
+    /// The latest metadata image that any node has published.
     image: MetadataImage,
     /// The latest published schemas, with the index of their image.
     schemas: (Index, Schemas),
@@ -244,7 +245,8 @@ impl World {
         }
     }
 
-    /// Queues a node's report for the controller. It is retried until it is accepted.
+    /// Queues a command that a node sends to the controller, such as a damage report. It is retried until it is
+    /// accepted.
     pub(super) fn report(&mut self, command: ControllerCommand) {
         if let Some(Client::Admin(reporter)) = self.users.clients.get_mut(REPORTER) {
             reporter.add(command);

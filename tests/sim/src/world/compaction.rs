@@ -18,8 +18,8 @@ impl World {
         self.schedule_compaction(life, shard, CompactionWork::Begun(job));
     }
 
-    /// Schedules a phase of a compaction. The delay lets crashes and other events hit a log with uninstalled output
-    /// files.
+    /// Schedules a phase of a compaction after a delay. The delay lets crashes and other events occur while the
+    /// compaction's output files exist but have not replaced the segments.
     fn schedule_compaction(&mut self, life: Life, shard: usize, work: CompactionWork) {
         let longest = if self.rng.coin() { Duration::from_millis(3) } else { Duration::from_millis(150) };
         let at = self.heap.now() + self.rng.span(Duration::from_micros(10), longest);

@@ -276,8 +276,9 @@ impl World {
         self.views.iter().filter_map(of).map(|view: &View| (view.life, view)).collect()
     }
 
-    /// Waits for lazy writes to finish, then checks that nodes exchange only heartbeats. The wait covers two lazy
-    /// flushes: one with the last commit hints and possibly a vote, and one that marks that vote as fsynced.
+    /// Waits for deferred writes to finish, then checks that nodes exchange only heartbeats. The wait covers two
+    /// deferred flushes of the state file: one writes the last commit indexes and possibly a vote, and the next marks
+    /// that vote as fsynced.
     fn check_idle(&mut self) {
         self.advance(self.plan.timings.commit_hint_interval * 2 + Duration::from_millis(2500));
         if self.plan.upkeep.removes_records() {

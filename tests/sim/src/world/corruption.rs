@@ -137,7 +137,8 @@ impl World {
         self.corrupt.iter().any(|(rotten, _)| *rotten == group)
     }
 
-    /// Returns whether a group can lose a replica, because none is corrupt, being rebuilt or about to be.
+    /// Returns whether a group can afford to lose a replica: none of its replicas is corrupt, being rebuilt, or about
+    /// to be rebuilt.
     pub(super) fn can_lose_replica(&self, group: GroupId) -> bool {
         let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
         let is_rebuilt =
@@ -217,8 +218,9 @@ impl World {
         }
     }
 
-    /// Returns whether an entry contains tombstones. Since the victim acknowledged it, the others may have compacted it
-    /// away, and the victim would keep the deleted records forever (docs/failures.md).
+    /// Returns whether an entry contains tombstones. The victim must not lose such an entry: the other replicas may
+    /// already have compacted it away, so the victim would never get it back and would keep the deleted records forever
+    /// (docs/failures.md).
     fn deletes(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
         let entries = self.views.get(&(victim, group)).map_or(&[][..], |view| &view.entries);
         let contents = entries.iter().filter(|entry| entry.id() == id).map(|entry| entry.content);
@@ -226,8 +228,8 @@ impl World {
         records.any(|record| record.key.is_some() && record.value.is_none())
     }
 
-    /// Returns whether losing this entry also loses a membership change. The victim may have been the only voter before
-    /// it.
+    /// Returns whether losing this entry also loses a membership change. That is unsafe, because the victim may have
+    /// been the only voter before the change.
     fn loses_membership(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
         let entries = self
             .views
@@ -236,7 +238,8 @@ impl World {
         entries.iter().any(|entry| entry.header.kind == EntryKind::Membership)
     }
 
-    /// Returns the victim's last durable entry, if it is above the durable floor and all other voters have it.
+    /// Returns the victim's last fsynced entry, if all other voters have it and recovery would treat its corruption as
+    /// a torn write (it is above the durable floor).
     fn replaceable_tail(
         &mut self,
         victim: NodeId,
@@ -256,7 +259,8 @@ impl World {
         (tail.begins >= floor && all_have).then_some((disk, tail))
     }
 
-    /// Returns whether an alarm is the expected result of an injected torn tail.
+    /// Returns whether an invariant violation that a node reports is the expected result of corrupting its last entry
+    /// on purpose.
     pub(super) fn is_of_torn_tail(&mut self, life: Life, group: GroupId, alarm: &ShardAlarm) -> bool {
         let is_it = matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. }))
             && self.torn.contains_key(&(life.node, group));
@@ -291,8 +295,8 @@ impl World {
         }
     }
 
-    /// Describes undetected corruption, of which none may remain at the end of a run. Bytes outside the log do not
-    /// count.
+    /// Describes any injected corruption that no node has detected. None may remain at the end of a run. Bytes outside
+    /// the log do not count.
     pub(super) fn undetected_corruption(&mut self) -> Option<String> {
         for (group, id) in self.corrupt.clone() {
             let shard = self.shard_of(group);

@@ -62,7 +62,8 @@ impl World {
             && !self.needs_vote_of(victim)
     }
 
-    /// Returns whether any open replica knows a membership in which the other voters are not a majority.
+    /// Returns whether the victim's vote is needed: some open replica knows a membership in which the other voters are
+    /// not a majority.
     pub(super) fn needs_vote_of(&self, victim: NodeId) -> bool {
         let decides = |membership: &Membership| {
             membership.voters.is_empty() || membership.is_majority(|node| node != victim)

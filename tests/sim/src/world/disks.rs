@@ -17,7 +17,7 @@ use crate::node::Node;
 use crate::random::Random;
 use crate::trace::Place;
 
-/// Creates a machine with an empty disk and a random incarnation.
+/// Creates a machine with an empty disk and a random data directory id.
 pub(super) fn new_node(id: NodeId, rng: &mut Random) -> Node {
     Node::new(id, SimDisk::new(), Incarnation(rng.any()))
 }
@@ -35,7 +35,7 @@ pub struct DurableLogs {
 struct DurableNode {
     /// The number of times that the disk has crashed or been replaced.
     crashes: u64,
-    /// The disk's durable state, captured once per version.
+    /// The disk's durable state, captured again only after a crash or an fsync.
     image: Option<(Version, Overlay<SimDisk>)>,
     /// The parsed logs, each with the disk version from which it was read.
     logs: BTreeMap<GroupId, (Version, DurableLog)>,
@@ -151,12 +151,12 @@ impl DurableNode {
 /// A version that no disk has, which forces the first read.
 const NEVER: Version = (u64::MAX, u64::MAX);
 
-/// Returns a view of `image` in which the journals are applied to the segments.
+/// Returns a view of the disk `image` in which the write-ahead journals are applied to the segments.
 pub(super) fn with_journals(image: &SimDisk) -> Overlay<SimDisk> {
     Overlay::of(image.clone(), &Node::data_dir(), None).expect("an image can be read")
 }
 
-/// Returns whether a journal holds data that is missing from its segment.
+/// Returns whether a write-ahead journal holds data that is missing from its segment.
 fn needs_journal(disk: &SimDisk) -> bool {
     let (overlay, logs) = (with_journals(disk), Node::data_dir().join("groups"));
     let within =
@@ -190,7 +190,7 @@ impl DurableLog {
         log
     }
 
-    /// Returns whether the log holds exactly these bytes, or has been trimmed past the entry.
+    /// Returns whether the log holds exactly this entry's bytes, or has deleted its start past the entry.
     #[must_use]
     pub fn holds(&self, entry: &Digest) -> bool {
         let index = entry.id().index;
@@ -321,7 +321,7 @@ impl DurableLog {
 }
 
 impl Segment {
-    /// Expands a gap entry, which represents all entries of its term up to the next stored one.
+    /// Expands a gap entry, which compaction leaves in place of all entries of its term up to the next stored one.
     fn fill_through(&mut self, index: Index) {
         while let Some((last, bytes)) = self.entries.last().copied()
             && last.index < index

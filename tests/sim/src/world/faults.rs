@@ -149,7 +149,8 @@ impl World {
         self.heap.push(now + down, Step::Start(id));
     }
 
-    /// Counts down to a scheduled crash before each effect. Returns whether the process is dead.
+    /// Counts down to a scheduled crash. It is called before each effect (a write, message or reply). Returns whether
+    /// the process is dead.
     pub(super) fn dies_now(&mut self, life: Life) -> bool {
         let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
             return true;
@@ -342,5 +343,5 @@ impl World {
     }
 }
 
-/// The longest time until a new leader fails: a few round trips and fsyncs in the adversarial family.
+/// The longest delay before a new leader is made to fail: a few round trips and fsyncs with the adversarial timings.
 const SHORT_TERM_MAX: Duration = Duration::from_millis(60);

@@ -333,8 +333,8 @@ impl World {
         self.send_back(number, life.node, tag, Some(Response::Group(answer)));
     }
 
-    /// Fetches a group's offsets from every other running coordinator, which has not noticed that `successor` replaced
-    /// it.
+    /// Fetches a group's offsets from every other running coordinator. Those have not noticed that `successor` replaced
+    /// them, and must not return stale offsets.
     fn ask_deposed(&mut self, successor: Life, group: &str) {
         let others = self.nodes.values().filter_map(|node| node.process.as_ref());
         for process in others.filter(|it| it.life != successor && !it.coordinators.running.is_empty()) {

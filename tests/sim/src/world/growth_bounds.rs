@@ -10,8 +10,8 @@ use crate::marks::Mark;
 /// The interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The slots that one request can occupy. It is in up to three collections, and stays until its deadline even after the
-/// client has timed out and resent it.
+/// The number of queue entries that one request can occupy. A request is in up to three collections, and stays there
+/// until its deadline even after the client has timed out and resent it.
 const SLOTS_PER_REQUEST: u64 = 3 * 4;
 
 /// The uncommitted entries that an isolated leader can accumulate per batch that a client has in flight.

@@ -15,8 +15,8 @@ use crate::node::CrashKind;
 const TOPIC: &str = "topic-1";
 
 impl World {
-    /// Takes the fault's next step, each once per run: adds the second replica on `node`, or destroys the founder's
-    /// log.
+    /// Takes the next step of the fault, each once per run: adds the partition's second replica on `node`, or destroys
+    /// the original replica's log.
     pub(super) fn lose_founder(&mut self, node: NodeId) {
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };
         let partition = &topic.partitions[0];
@@ -58,7 +58,8 @@ impl World {
         others.all(|(_, view)| view.memberships.iter().all(|it| it.is_majority(|voter| voter != node)))
     }
 
-    /// Starts the unsafe recovery once the founder's replica has reopened and has had time to misbehave.
+    /// Starts the unsafe recovery once the original replica has reopened without its log, and has had time to act
+    /// wrongly as sole voter.
     pub(super) fn recover_founder(&mut self) {
         let Some((founder, other)) = self.lost_founder else { return };
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };

@@ -22,7 +22,8 @@ pub(super) struct Survivor {
 }
 
 impl World {
-    /// Destroys all nodes but `node`, once per run. Later calls may make the survivor lose its votes and logs instead.
+    /// Destroys the disks of all nodes but `node`, once per run. Later calls may make that remaining node lose its
+    /// votes and logs.
     pub(super) fn lose_brokers(&mut self, node: NodeId) {
         let image = self.users.image().clone();
         if let Some(former) = self.former_survivor {

@@ -32,7 +32,7 @@ pub enum Out {
     Message(NodeId, PeerMessage, Delivery),
     /// A reply to a request.
     Reply(RequestId, OutReply),
-    /// A sync round to run.
+    /// A batch of fsyncs to run.
     Round(SyncRound<SimDisk>),
     /// A preallocation to run.
     Allocate(GroupId, Allocation<SimDisk>),
@@ -62,7 +62,7 @@ pub enum Out {
     SyncFailed(String),
     /// A corrupt log was repaired or discarded.
     Repaired(GroupId),
-    /// Shipped segments have replaced a log.
+    /// Segment files copied from the leader have replaced a log.
     Installed(GroupId),
     /// A replica was deleted.
     Deleted(GroupId),

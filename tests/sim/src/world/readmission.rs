@@ -1,5 +1,5 @@
-//! The `LostVotes` fault. A stopped node's state file is corrupted, and the node is readmitted without that shard's
-//! votes. Only one node is affected at a time.
+//! The `LostVotes` fault. A stopped node's file of Raft terms and votes is corrupted. The node is then readmitted: it
+//! learns the terms from its peers, and may vote again. Only one node is affected at a time.
 
 use std::time::Duration;
 
@@ -15,14 +15,15 @@ use crate::node::{CrashKind, Node};
 use crate::random::Odds;
 use crate::trace::Place;
 
-/// The data that a node loses before its readmission.
+/// The data that a node loses in the `LostVotes` fault.
 #[derive(Clone, Copy)]
 pub(super) enum Loss {
     /// The votes of a random shard, and possibly the logs of which enough other copies exist.
     Any,
-    /// The votes of this shard, when no other replica remains to report the terms.
+    /// The Raft terms and votes of this shard, on a node that has the only remaining replicas, so that no peer can
+    /// report the terms.
     OfSurvivor(u32),
-    /// This group's log, and the votes and durable floors of its shard.
+    /// This group's log, and its shard's Raft votes and records of how far each log was fsynced.
     Log(GroupId),
 }
 
@@ -35,8 +36,8 @@ impl World {
         }
     }
 
-    /// Sometimes makes the survivor of an unsafe recovery lose a shard's votes, except for the metadata group's shard.
-    /// Returns whether it did.
+    /// Sometimes makes the remaining node of an unsafe recovery lose one shard's Raft terms and votes, unless that
+    /// shard has the metadata group. Returns whether it did.
     pub(super) fn survivor_loses_votes(&mut self, survivor: NodeId, shard: usize) -> bool {
         let loses = shard > 0 && self.all_have_votes() && self.rng.hit(Odds::percent(70));
         if loses {
@@ -60,7 +61,8 @@ impl World {
             && self.nodes.values().all(|node| self.terms_of(node).is_some())
     }
 
-    /// Readmits a node that lost its votes. Returns whether the node may start, which needs the terms of enough peers.
+    /// Lets a node that lost its Raft votes learn the terms from its peers. Returns whether the node may start, which
+    /// needs the terms of enough peers.
     pub(super) fn readmit(&mut self, id: NodeId) -> bool {
         let Some((_, loss)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
         if matches!(loss, Loss::Any) && self.needs_vote_of(id) {
@@ -158,8 +160,8 @@ impl World {
         });
     }
 
-    /// Deletes a shard's state and floors, its metadata log, its logs that have two other copies, and the log of
-    /// `more`.
+    /// Deletes a shard's Raft state file and fsync positions (floors), its metadata log, those of its logs that have
+    /// two other copies, and the log of `more`.
     fn lose_logs(&mut self, id: NodeId, shard: u32, more: Option<GroupId>) {
         let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
         self.with_node(id, |node| node.former_image = Some(disk.durable()));
@@ -219,5 +221,5 @@ impl World {
     }
 }
 
-/// The interval between two surveys by a running node.
+/// The interval at which a running node asks its peers for the Raft terms that it lacks.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(200);

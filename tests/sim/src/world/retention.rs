@@ -89,8 +89,8 @@ impl World {
         self.judge.fact(&Fact::Trimmed { life, group, start, start_offset });
     }
 
-    /// Reports the start of a reopened log. It may be later than any reported so far, if the process died before the
-    /// trim was known to be durable.
+    /// Reports the start of a reopened log to the checkers. It may be later than any start reported so far, if the
+    /// process died before a deletion of old segments was known to be durable.
     pub(super) fn report_log_start(&mut self, life: Life, shard: usize, group: GroupId) {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;

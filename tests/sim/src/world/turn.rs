@@ -1,4 +1,5 @@
-//! Runs a shard's turn as its thread does in production, and handles the executor's output.
+//! Runs one turn of a shard (a batch of events in, a list of effects out) as its thread does in production, and handles
+//! the executor's output.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +21,8 @@ use crate::marks::Mark;
 use crate::node::{ShardRunner, SyncInFlight};
 use crate::trace::{Place, mix};
 
-/// The maximum number of events in a turn. It is small so that many different batchings are tried.
+/// The maximum number of events that a shard processes in one batch. It is small so that many different batchings are
+/// tried.
 const TURN_EVENTS_MAX: u64 = 48;
 
 /// The inbox length above which the run fails. In production, the APIs enforce a bound.
@@ -240,8 +242,9 @@ impl World {
         }
     }
 
-    /// Schedules each part of a sync round to complete at its own time. A part takes effect either at its start or at
-    /// its end. A real disk may do either, and each choice exposes different premature claims of durability.
+    /// Schedules each fsync of a batch to complete at its own time. An fsync makes data durable either when it starts
+    /// or when it completes. A real disk may do either, and each choice exposes different bugs that claim durability
+    /// too early.
     fn start_round(&mut self, life: Life, shard: usize, round: raftline_executor::SyncRound<SimDisk>) {
         if round.journaled() > 1 {
             self.mark(Mark::Journaled);
@@ -402,7 +405,7 @@ impl World {
         }
     }
 
-    /// Schedules a turn within 80 µs, unless one is already scheduled.
+    /// Schedules the shard to process its events within 80 µs, unless that is already scheduled.
     pub(super) fn schedule_turn(&mut self, life: Life, shard: usize) {
         let at = self.heap.now() + self.rng.span(Duration::from_micros(1), Duration::from_micros(80));
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
@@ -414,7 +417,7 @@ impl World {
         }
     }
 
-    /// Schedules a wake-up for the shard's next deadline, and another turn if events are waiting.
+    /// Schedules a wake-up for the shard's next deadline, and more processing if events are waiting.
     fn schedule_next(&mut self, life: Life, shard: usize) {
         let Some(node) = self.nodes.get_mut(&life.node) else { return };
         let Some(unit) = node.unit(life, shard) else { return };
@@ -438,7 +441,7 @@ impl World {
     }
 }
 
-/// Whether running a part of a sync round also completes it.
+/// Whether the simulator reports an fsync as complete in the same step in which it performs the fsync.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CompletesPart {
     Yes,

@@ -1,4 +1,5 @@
-//! Turns a shard's turn into facts for the checkers: truncations, appends, commits and elections.
+//! Derives observations for the checkers from each batch of events that a shard processes: truncations, appends,
+//! commits and elections.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,8 @@ use crate::node::Node;
 use crate::trace::Place;
 
 impl World {
-    /// Inspects a turn's events before the shard does. Reports reopened logs, and collects the groups in `touched`.
+    /// Inspects a batch of events before the shard processes it. Reports reopened logs, and collects the affected
+    /// groups in `touched`.
     pub(super) fn before_events(
         &mut self,
         life: Life,
@@ -82,14 +84,15 @@ impl World {
         }
     }
 
-    /// Returns whether a replica is a witness. Its votes and acknowledgements are checked, but not its log, which
-    /// differs.
+    /// Returns whether a replica is a witness. Its votes and acknowledgements are checked, but not its log, because it
+    /// stores no records.
     pub(super) fn is_witness(&self, node: NodeId, group: GroupId) -> bool {
         let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
         partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node))
     }
 
-    /// Reports the truncations, resets and deletions in `effects`, against the commit index from before the turn.
+    /// Reports the truncations, resets and deletions in `effects` to the checkers, each with the commit index from
+    /// before this batch of events.
     pub(super) fn report_truncations(&mut self, life: Life, effects: &[Effect<Payload>]) {
         for effect in effects {
             match effect {
@@ -129,7 +132,7 @@ impl World {
         }
     }
 
-    /// Reports the new entries, elections and commits of the `touched` groups at the end of a turn.
+    /// Reports the new entries, elections and commits of the `touched` groups after a batch of events.
     pub(super) fn report_turn(&mut self, life: Life, shard: usize, touched: &BTreeSet<GroupId>) {
         for group in touched {
             self.refresh(life, shard, *group);

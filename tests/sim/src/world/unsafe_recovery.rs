@@ -21,9 +21,10 @@ use crate::trace::Place;
 pub(super) struct UnsafeRecovery {
     group: GroupId,
     command: ControllerCommand,
-    /// The partition's recovery epoch before this recovery.
+    /// The number that identifies the partition's previous unsafe recovery (its recovery epoch).
     epoch: u64,
-    /// The killed nodes. The first restarts at any time, and the second only after the first has a new replica.
+    /// The two killed nodes. The first may restart at any time. The second restarts only after the first has a new
+    /// replica, so that their old replicas cannot form a majority.
     away: [NodeId; 2],
 }
 
@@ -56,7 +57,7 @@ impl World {
         self.recovering = Some(recovering);
     }
 
-    /// Starts the recovery of a partition without its founder, which is still running.
+    /// Starts the recovery of a partition without its original replica, whose node is still running.
     pub(super) fn recover_without(&mut self, founder: NodeId, group: GroupId, command: ControllerCommand) {
         self.send_operator_command(command.clone(), Step::Recover);
         self.recovering = Some(UnsafeRecovery { group, command, epoch: 0, away: [founder; 2] });

@@ -18,7 +18,8 @@ use crate::node::{CrashKind, Node, Snapshot, WrongDisk};
 use crate::trace::Place;
 
 impl World {
-    /// Takes snapshots of all disks, or kills the victim so that it restarts with a wrong disk, or both.
+    /// Takes snapshots of all disks, or kills the victim so that it restarts with a rolled-back or incomplete disk, or
+    /// both.
     pub(super) fn swap_disk_soon(&mut self, victim: NodeId) {
         if self.nodes.values().any(|node| node.wrong.is_some() || node.is_due_a_wrong_disk) {
             return;
@@ -40,7 +41,7 @@ impl World {
         }
     }
 
-    /// Installs a wrong disk just before a node starts, if one is due.
+    /// Installs a rolled-back or incomplete disk just before a node starts, if that fault is scheduled.
     pub(super) fn swap_disk(&mut self, id: NodeId) {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_due_a_wrong_disk) else { return };
         node.is_due_a_wrong_disk = false;
@@ -157,7 +158,8 @@ impl World {
         self.heap.push(at, Step::Start(id));
     }
 
-    /// Returns whether a wrong disk explains a failed start. If so, the node stays down until the disk is put right.
+    /// Returns whether a rolled-back or incomplete disk explains a failed start. If so, the node stays down until the
+    /// correct disk is back.
     pub(super) fn refuses_wrong_disk(&mut self, id: NodeId, reason: &str) -> bool {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.wrong.is_some()) else { return false };
         node.is_barred = true;
@@ -166,8 +168,8 @@ impl World {
         true
     }
 
-    /// Returns whether missing files explain why a replica was closed. If it is the metadata group's, the process
-    /// exits.
+    /// Returns whether deliberately removed files explain why a replica was closed. If the replica belongs to the
+    /// metadata group, the process exits.
     pub(super) fn closed_by_loss(&mut self, life: Life, group: GroupId) -> bool {
         let dir = Node::data_dir().join("groups").join(group.to_string());
         let Some(node) = self.nodes.get_mut(&life.node) else { return false };
@@ -203,7 +205,8 @@ impl World {
         stands
     }
 
-    /// Lets `judge` check `other`'s start record, and saves the record if it is accepted.
+    /// Lets the node `judge` check whether `other` started on a rolled-back disk, and saves `other`'s start if it is
+    /// accepted.
     fn check_peer(&mut self, judge: NodeId, other: NodeId) -> Result<(), Rollback> {
         let start = self.nodes.get(&other).and_then(Node::start_record).expect("it runs");
         let node = self.nodes.get_mut(&judge).expect("one of the nodes");
@@ -214,7 +217,8 @@ impl World {
         Ok(())
     }
 
-    /// Kills and bars a node whose disk a peer rejected as outdated. Rejecting a correct disk is a violation.
+    /// Kills a node whose disk a peer rejected as outdated, and keeps it from restarting. Rejecting a correct disk is a
+    /// violation.
     fn on_disk_rejected(&mut self, id: NodeId, outdated: Rollback) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let life = Life { node: id, start: node.starts - 1 };
@@ -229,7 +233,7 @@ impl World {
     }
 }
 
-/// The number of times that a process may start on a wrong disk before the correct one is back.
+/// The number of times that a process may start on a rolled-back or incomplete disk before the correct one is back.
 const UNSEEN_STARTS: u64 = 3;
 
 const ASIDE: &str = "/aside";

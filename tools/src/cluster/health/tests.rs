@@ -103,7 +103,7 @@ fn every_kind_of_problem_is_reported() {
     check(|_, status| (status.slow_sync_ms, status.condition) = (3200, slow), "took 3 s");
     let once = of(|_, status| status.slow_sync_ms = 3200);
     assert!(once.problems.is_empty() && once.warnings[0].contains("took 3 s"), "{once:?}");
-    check(|_, status| status.descriptors_short = true, "logs waited for a file descriptor");
+    check(|_, status| status.descriptors_short = true, "had to wait for a free file descriptor");
     check(
         |_, status| (status.files_free, status.files_max) = (8, 90),
         "its disk has only 8 of 90 inodes free",
@@ -119,7 +119,7 @@ fn every_kind_of_problem_is_reported() {
     let alarm = AlarmStatus::default().group(2).topic("t".into()).partition(1).text("Odd".into());
     check(
         |_, status| (status.alarm_count, status.alarms) = (4, vec![alarm]),
-        "4 alarms since its start, the last one in t/1: Odd",
+        "4 alarms since it started, most recently in t/1: Odd",
     );
     let peer = PeerStatus::default().node(2).address("b:9".into());
     check(|_, status| status.peers = vec![peer.clone()], "cannot reach node 2 at b:9");
