@@ -80,12 +80,14 @@ impl Reader<'_> {
         };
         if groups.consumer_session_timeout < groups.consumer_heartbeat_interval * 2 {
             let least = groups.consumer_heartbeat_interval.as_millis() * 2;
-            let expected = format!("at least two group-consumer-heartbeat-interval-ms, {least}");
+            let expected = format!("at least {least}, which is twice --group-consumer-heartbeat-interval-ms");
             return Err(self.invalid("group-consumer-session-timeout-ms", &expected));
         }
         if groups.session_timeout_max < groups.session_timeout_min {
-            let expected =
-                format!("at least group-min-session-timeout-ms, {}", groups.session_timeout_min.as_millis());
+            let expected = format!(
+                "at least {}, which is the value of --group-min-session-timeout-ms",
+                groups.session_timeout_min.as_millis()
+            );
             return Err(self.invalid("group-max-session-timeout-ms", &expected));
         }
         Ok(groups)

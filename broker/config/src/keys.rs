@@ -7,12 +7,12 @@ pub struct Key {
     pub name: &'static str,
     /// The placeholder for the value in the help. Empty for a switch.
     pub value: &'static str,
-    /// The default value. `None` if the key is required, optional, or derived from another key.
+    /// The value used when the key is not set. `None` if the key is required, optional, or derived from another key.
     pub default: Option<&'static str>,
-    /// The default under `--dev`, if it differs.
+    /// The key's default value in development mode (`--dev`), if it differs from the normal default.
     pub dev_default: Option<&'static str>,
     pub arity: Arity,
-    /// One sentence for the help.
+    /// The one-sentence description that `--help` prints.
     pub help: &'static str,
 }
 
@@ -43,7 +43,7 @@ impl Key {
     }
 }
 
-/// Variables that `raftlined` or `raftline` reads although they set no key.
+/// The `RAFTLINE_*` environment variables that `raftlined` or `raftline` reads, but that are not configuration keys.
 const OTHER_VARIABLES: [&str; 14] = [
     "RAFTLINE_CONTEXT",
     "RAFTLINE_CONFIG",

@@ -54,7 +54,7 @@ pub struct Config {
     pub peers: BTreeMap<NodeId, String>,
     /// The `host:port` addresses of brokers in the existing cluster that this broker joins.
     pub join: Vec<String>,
-    /// The number of shard threads.
+    /// The number of shards: the threads among which the partitions are divided.
     pub shards: u32,
     /// The number of network threads.
     pub workers: usize,
@@ -74,13 +74,14 @@ pub struct Config {
     pub metrics_series_max: usize,
     /// One request in this many is traced. 0 disables tracing.
     pub trace_every: u32,
-    /// The collector that spans are sent to.
+    /// The URL of the OpenTelemetry collector that receives trace spans.
     pub otlp_endpoint: Option<String>,
     /// The raw value and origin of every key.
     pub values: Values,
     /// Whether a copied data directory is accepted.
     pub copies: CopyPolicy,
-    /// The token of the one copy that may be adopted.
+    /// The token that allows one specific copy of a data directory to be used. The broker prints it when it rejects the
+    /// copy.
     pub copy_token: Option<String>,
     pub timings: Timings,
     /// The limits and timeouts of consumer groups.
@@ -109,7 +110,7 @@ pub struct Timings {
     pub preferred_leader: Option<Duration>,
     /// How long a metadata voter may be down before another broker replaces it. `None` disables this.
     pub replace_voter: Option<Duration>,
-    /// How much faster one broker's clock may run than another's. `None` disables leader leases.
+    /// How much faster one broker's clock may run than another's, in percent. `None` disables leader leases.
     pub clock_drift_percent: Option<u8>,
     /// The time limit for transferring leadership during shutdown.
     pub drain: Duration,
@@ -151,7 +152,7 @@ pub enum ConfigError {
     /// The file cannot be read, or is not TOML or JSON.
     #[error("cannot read the configuration file {}: {reason}", path.display())]
     Unreadable { path: PathBuf, reason: String },
-    /// The file has a key that does not exist.
+    /// The configuration file sets an unknown key.
     #[error(
         "unknown key `{name}` in {}: {}`raftlined --print-config` lists every key",
         path.display(),
@@ -174,7 +175,10 @@ pub enum ConfigError {
         expected: String,
     },
     /// A required key is not set.
-    #[error("`{key}` is not set: give --{key}, or {variable}, or `{key}` in the file; or start with --dev")]
+    #[error(
+        "`{key}` is not set: give --{key}, set {variable} in the environment or `{key}` in the configuration file, or \
+     start with --dev"
+    )]
     Missing { key: &'static str, variable: String },
     /// A key is not set although another setting, `by`, depends on it.
     #[error("`{key}` is not set: give --{key}, which is needed for {by}")]
@@ -287,7 +291,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         trace_every: reader.number("trace-every", 0, 1_000_000_000)?,
         otlp_endpoint: reader.optional(
             "otlp-endpoint",
-            "http://HOST:PORT, and a broker that was built with --features otlp",
+            "http://HOST:PORT; this option also requires a broker built with --features otlp",
             |text| {
                 text.strip_prefix("http://")
                     .and_then(host_port)
@@ -391,11 +395,14 @@ impl Reader<'_> {
         };
         if timings.heartbeat_timeout < timings.heartbeat_interval * 3 {
             let least = timings.heartbeat_interval.as_millis() * 3;
-            return Err(self.invalid("alive-lapse-ms", &format!("at least three alive-interval-ms, {least}")));
+            return Err(self.invalid(
+                "alive-lapse-ms",
+                &format!("at least {least}, which is three times --alive-interval-ms"),
+            ));
         }
         if timings.election_timeout_max < timings.election_timeout_min * 3 / 2 {
             let least = timings.election_timeout_min.as_millis() * 3 / 2;
-            let expected = format!("at least one and a half election-timeout-min-ms, {least}");
+            let expected = format!("at least {least}, which is 1.5 times --election-timeout-min-ms");
             return Err(self.invalid("election-timeout-max-ms", &expected));
         }
         Ok(timings)
@@ -409,7 +416,7 @@ impl Reader<'_> {
             let (id, address) =
                 peer(text).ok_or_else(|| self.invalid("peer", "ID=HOST:PORT, such as 2=10.0.0.2:9192"))?;
             if peers.values().any(|other| *other == address) || peers.insert(id, address).is_some() {
-                return Err(self.invalid("peer", "every id and every address once"));
+                return Err(self.invalid("peer", "a different id and a different address for each broker"));
             }
         }
         if peers.len() > VOTERS_MAX {
@@ -431,7 +438,8 @@ impl Reader<'_> {
         if self.values.get("peer").is_some() {
             return Err(self.invalid(
                 "join",
-                "without peer: --peer lists the initial brokers of a new cluster, including this one",
+                "either --join or --peer, not both: --join adds this broker to an existing cluster, while --peer \
+                 lists the initial brokers of a new cluster",
             ));
         }
         let address = |text: &String| host_port(text).filter(|address| !address.ends_with(":0"));
@@ -453,8 +461,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Rejects a `--peer` entry for this broker that has the listener's host but another port. No peer could connect to
-    /// it.
+    /// Rejects this broker's own `--peer` entry if it has the gRPC listener's host but a different port, because other
+    /// brokers would connect to the wrong port.
     fn check_own_peer(
         &self,
         node: NodeId,
@@ -467,8 +475,8 @@ impl Reader<'_> {
                 if host == bound && port != listening && listening != "0" =>
             {
                 let expected = format!(
-                    "{own}, as peer names this node (peers and clients share that port), or \
-                     --advertise-grpc as well"
+                    "{own}, this broker's address in --peer, because brokers and clients share the gRPC port; if \
+                     the ports must differ, set --advertise-grpc"
                 );
                 Err(self.invalid("grpc", &expected))
             }
@@ -478,7 +486,7 @@ impl Reader<'_> {
 
     /// Reads an address that clients can connect to: neither a wildcard nor port 0.
     fn advertised(&self, key: &'static str, example: &str) -> Result<Option<String>, ConfigError> {
-        let rule = format!("HOST:PORT that clients can dial, such as {example}");
+        let rule = format!("a HOST:PORT that clients can connect to, such as {example}");
         self.optional(key, &rule, |text| {
             host_port(text).filter(|text| !is_wildcard(text) && !text.ends_with(":0"))
         })
@@ -488,7 +496,10 @@ impl Reader<'_> {
     fn advertise_http(&self, bound: Option<&str>) -> Result<Option<String>, ConfigError> {
         let advertised = self.advertised("advertise-http", "broker1.example:9292")?;
         if advertised.is_some() && bound.is_none() {
-            return Err(self.invalid("advertise-http", "--http to be set as well: there is no such listener"));
+            return Err(self.invalid(
+                "advertise-http",
+                "an HTTP listener to advertise, but none is configured; set --http too",
+            ));
         }
         Ok(advertised)
     }

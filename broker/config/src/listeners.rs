@@ -33,7 +33,8 @@ impl Reader<'_> {
             if listeners.iter().any(|other| other.name == name || (other.bind == bind && !is_any_port(&bind)))
             {
                 let expected = format!(
-                    "every listener's name and every address once: {name}={bind} duplicates another listener"
+                    "a different name and a different address for each listener, but {name}={bind} duplicates \
+                     another listener"
                 );
                 return Err(self.invalid("kafka", &expected));
             }
@@ -66,7 +67,10 @@ impl Reader<'_> {
         for (key, address) in kafka.iter().map(|it| ("kafka", &*it.bind)).chain(http.map(|it| ("http", it))) {
             if let Some((other, at)) = taken.iter().find(|(_, at)| covers(at, address) || covers(address, at))
             {
-                return Err(self.invalid(key, &format!("a port of its own: {other} listens at {at}")));
+                return Err(self.invalid(
+                    key,
+                    &format!("a port of its own, but the {other} listener already uses {at}"),
+                ));
             }
             taken.push((key, address));
         }
@@ -78,24 +82,28 @@ impl Reader<'_> {
         let mut told = BTreeMap::new();
         for ListenerAddress { name, address, .. } in self.named(KEY)? {
             if is_wildcard(&address) || is_any_port(&address) {
-                return Err(
-                    self.invalid(KEY, "HOST:PORT that clients can dial, such as broker1.example:9092")
-                );
+                return Err(self
+                    .invalid(KEY, "a HOST:PORT that clients can connect to, such as broker1.example:9092"));
             }
             let name = match (name, &*listeners) {
                 (Some(name), _) => name,
                 (None, [only]) => only.name.clone(),
                 (None, []) => {
-                    return Err(self.invalid(KEY, "--kafka to be set as well: there is no such listener"));
+                    return Err(self.invalid(
+                        KEY,
+                        "a Kafka listener to advertise, but none is configured; set --kafka too",
+                    ));
                 }
                 (None, _) => {
-                    return Err(
-                        self.invalid(KEY, "NAME=HOST:PORT: there are several listeners to choose from")
-                    );
+                    return Err(self.invalid(
+                        KEY,
+                        "NAME=HOST:PORT, because there are several Kafka listeners and NAME selects one",
+                    ));
                 }
             };
             if told.insert(name.clone(), address).is_some() {
-                return Err(self.invalid(KEY, &format!("one address for each listener: {name} has two")));
+                return Err(self
+                    .invalid(KEY, &format!("one advertised address for each listener, but {name} has two")));
             }
         }
         for listener in &mut *listeners {
@@ -106,9 +114,12 @@ impl Reader<'_> {
             Some(unknown) => {
                 let names: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
                 let expected = match names.as_slice() {
-                    [] => "--kafka to be set as well: there is no such listener".to_owned(),
+                    [] => "a Kafka listener to advertise, but none is configured; set --kafka too".to_owned(),
                     names => {
-                        format!("a listener that kafka names, which {unknown} is not: {}", names.join(", "))
+                        format!(
+                            "the name of a --kafka listener, but {unknown} is not one of: {}",
+                            names.join(", ")
+                        )
                     }
                 };
                 Err(self.invalid(KEY, &expected))
@@ -144,7 +155,8 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
     let name = name.map(str::to_ascii_uppercase);
     if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS")) = name.as_deref() {
         return Err(format!(
-            "another name than {taken}, which is reserved for a listener of another protocol"
+            "a different listener name, because {taken} is reserved for a listener that does not use the Kafka \
+             protocol"
         ));
     }
     let (security, address) = match rest.split_once("://") {
@@ -153,7 +165,8 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
         Some((scheme, address)) => {
             let expected = || {
                 format!(
-                    "NAME=HOST:PORT for a listener with a name, here {scheme}={address}; schemes are {SCHEMES}"
+                    "NAME=HOST:PORT for a named listener, here {scheme}={address}; only a scheme may precede ://, \
+                     and the schemes are {SCHEMES}"
                 )
             };
             (ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?, address)
@@ -164,7 +177,7 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
     Ok(ListenerAddress { name, security, address })
 }
 
-/// Returns whether binding `address` also occupies `other` on every operating system.
+/// Returns whether a listener bound to `address` prevents binding `other`, whichever operating system runs the broker.
 fn covers(address: &str, other: &str) -> bool {
     let as_wildcard = match (address.parse::<SocketAddr>(), other.parse::<SocketAddr>()) {
         (Ok(own), Ok(other)) => {

@@ -10,7 +10,8 @@ use raftline_security::tokens::TokenRules;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-pub(crate) const SCHEMES: &str = "tls, mtls, sasl, sasl+tls or sasl+mtls, each also after optional+";
+pub(crate) const SCHEMES: &str =
+    "tls, mtls, sasl, sasl+tls or sasl+mtls, each with or without the prefix optional+";
 
 impl Reader<'_> {
     /// Reads the `[SCHEME://]HOST:PORT` of the gRPC or HTTP listener.
@@ -79,8 +80,8 @@ impl Reader<'_> {
             let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
             return Err(self.invalid(
                 key,
-                "`peer-tls required` as well: otherwise anyone could bypass authentication by posing as a \
-                 broker",
+                "this setting together with `--peer-tls required`: otherwise anyone could bypass authentication \
+                 by posing as a broker",
             ));
         }
         Ok(config)
@@ -96,15 +97,15 @@ impl Reader<'_> {
             let unused = |_| {
                 Err(self.invalid(
                     "tls-cert",
-                    "peer-tls, or a listener with a scheme such as tls://, as well: otherwise nothing is \
-                 encrypted",
+                    "this setting together with --peer-tls or a listener scheme such as tls://: otherwise the \
+                     certificate is unused and nothing is encrypted",
                 ))
             };
             return server.map_or(Ok(None), unused);
         }
         let server = server.ok_or(ConfigError::Needed {
             key: "tls-cert",
-            by: "TLS; `raftline cert dev` makes certificates to try it with",
+            by: "TLS; `raftline cert dev` creates certificates for testing",
         })?;
         let authorities = self.path("tls-ca")?;
         let client_authorities = self.path("tls-client-ca")?.or_else(|| authorities.clone());
@@ -112,7 +113,10 @@ impl Reader<'_> {
             return Err(ConfigError::Needed { key: "tls-ca", by: "peer-tls" });
         }
         if client_authorities.is_none() && listeners.iter().any(|listener| listener.tls == TlsMode::Mutual) {
-            return Err(ConfigError::Needed { key: "tls-client-ca", by: "a listener with mtls" });
+            return Err(ConfigError::Needed {
+                key: "tls-client-ca",
+                by: "a listener that uses mutual TLS (mtls)",
+            });
         }
         let peer = self.key_pair("peer-tls-cert", "peer-tls-key")?.unwrap_or_else(|| server.clone());
         Ok(Some(TlsFiles { server, peer, authorities, client_authorities }))
@@ -134,7 +138,8 @@ impl Reader<'_> {
         let is_possible = |mechanism: &Mechanism| {
             *mechanism != Mechanism::OAuthBearer || self.values.get("oauth-jwks").is_some()
         };
-        let expected = "some of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN and, with oauth-jwks, OAUTHBEARER";
+        let expected = "a comma-separated list of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER; \
+             OAUTHBEARER requires --oauth-jwks";
         let named = self.optional("sasl-mechanisms", expected, |text| {
             text.split(',').map(|name| Mechanism::named(name.trim()).filter(is_possible)).collect()
         })?;
@@ -142,7 +147,8 @@ impl Reader<'_> {
     }
 
     fn oauth(&self) -> Result<Option<OAuthConfig>, ConfigError> {
-        let expected = "a file, or a URL with https:// and without a password (http:// on loopback alone)";
+        let expected = "a file path, or an https:// URL that contains no password \
+             (http:// is allowed only for loopback addresses)";
         let Some(jwks) = self.optional("oauth-jwks", expected, jwks_source)? else { return Ok(None) };
         // Without both the issuer and the audience, a token for another service would be accepted.
         let needed = |key| self.text(key)?.ok_or(ConfigError::Needed { key, by: "oauth-jwks" });
@@ -187,7 +193,8 @@ impl Reader<'_> {
                 ["", "GRPC", "HTTP"].contains(&&*name) || kafka.iter().any(|listener| listener.name == name);
             is_known.then_some(name).zip(ranged(number, 1, u32::MAX.into()))
         };
-        let expected = "a number from 1, or LISTENER=NUMBER with GRPC, HTTP or a name of kafka";
+        let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP or \
+             the name of a --kafka listener";
         self.texts(key).map(one).collect::<Option<_>>().ok_or_else(|| self.invalid(key, expected))
     }
 
@@ -213,7 +220,7 @@ impl Reader<'_> {
     }
 
     fn text(&self, key: &'static str) -> Result<Option<String>, ConfigError> {
-        self.optional(key, "a text that is not empty", |text| (!text.is_empty()).then(|| text.to_owned()))
+        self.optional(key, "a non-empty string", |text| (!text.is_empty()).then(|| text.to_owned()))
     }
 
     fn path(&self, key: &'static str) -> Result<Option<PathBuf>, ConfigError> {

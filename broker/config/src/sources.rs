@@ -19,11 +19,11 @@ use std::path::{Path, PathBuf};
 pub enum Origin {
     /// The command line.
     Flag,
-    /// This environment variable.
+    /// The environment variable with this name.
     Environment(String),
-    /// This file.
+    /// The configuration file at this path.
     File(PathBuf),
-    /// The default under `--dev`.
+    /// The key's default in development mode (`--dev`).
     Dev,
     /// The built-in default.
     Default,
@@ -259,8 +259,8 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
             origin: origin.clone(),
             expected: match key.arity {
                 Arity::Switch => "true or false".to_owned(),
-                Arity::One => "one text or number".to_owned(),
-                Arity::Many => format!("a list of texts of the form {}", key.value),
+                Arity::One => "a single string or number".to_owned(),
+                Arity::Many => format!("a list of strings of the form {}", key.value),
             },
         })?;
         values.0.insert(key.name, Value { texts, origin });
@@ -326,7 +326,7 @@ mod tests {
         let properties = b"node.id=1\nlog.dirs=/var/lib/kafka\nlisteners=PLAINTEXT://localhost:9092\n";
         for (name, bytes, expected) in [
             ("latin1.toml", &b"node-id=1\n# K\xf6ln\n"[..], "line 2 is not valid UTF-8: save it as UTF-8"),
-            ("server.properties", properties, "this is Kafka's server.properties"),
+            ("server.properties", properties, "the file looks like Kafka's server.properties"),
             (
                 "server.properties",
                 properties,

@@ -46,9 +46,9 @@ fn dev_mode_needs_no_other_setting() {
 fn two_listeners_cannot_have_one_port() {
     let check = |flag| parse(&["--dev", "--check", "--insecure-listen", flag], &[]).map(drop);
     for (flag, told) in [
-        ("--kafka=127.0.0.1:9192", "grpc listens at 127.0.0.1:9192"),
-        ("--http=127.0.0.1:9092", "kafka listens at 127.0.0.1:9092"),
-        ("--http=0.0.0.0:9192", "grpc listens at 127.0.0.1:9192"),
+        ("--kafka=127.0.0.1:9192", "the grpc listener already uses 127.0.0.1:9192"),
+        ("--http=127.0.0.1:9092", "the kafka listener already uses 127.0.0.1:9092"),
+        ("--http=0.0.0.0:9192", "the grpc listener already uses 127.0.0.1:9192"),
     ] {
         let error = check(flag).unwrap_err().to_string();
         assert!(error.contains(told), "{flag}: {error}");
@@ -127,20 +127,23 @@ fn errors_name_key_value_origin_and_expected_values() {
         ),
         (&["--grpc", "nonsense"], "`grpc` = `nonsense` (from command line)"),
         (&["--grpc", "0.0.0.0:9192"], "or --advertise-grpc"),
-        (&["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"], "127.0.0.1:8, as peer names this node"),
+        (
+            &["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"],
+            "127.0.0.1:8, this broker's address in --peer",
+        ),
         (&["--disk-reserve", "5 elephants"], "64MiB"),
         (&["--default-segment-bytes", "1"], "from 4096 to"),
         (&["--log-format", "xml"], "text or json"),
         (&["--peer", "2=b:2"], "includes this broker (node-id 1)"),
-        (&["--peer", "1=a:1", "--peer", "1=b:2"], "every id and every address once"),
+        (&["--peer", "1=a:1", "--peer", "1=b:2"], "a different id and a different address for each broker"),
         (&["--peer", "1:a:1"], "ID=HOST:PORT"),
         (&["--peer", "1=a:0"], "ID=HOST:PORT"),
-        (&["--alive-lapse-ms", "150"], "at least three alive-interval-ms, 300"),
+        (&["--alive-lapse-ms", "150"], "at least 300, which is three times --alive-interval-ms"),
         (
             &["--group-consumer-session-timeout-ms", "9000"],
-            "at least two group-consumer-heartbeat-interval-ms, 10000",
+            "at least 10000, which is twice --group-consumer-heartbeat-interval-ms",
         ),
-        (&["--election-timeout-max-ms", "400"], "at least one and a half election-timeout-min-ms, 450"),
+        (&["--election-timeout-max-ms", "400"], "at least 450, which is 1.5 times --election-timeout-min-ms"),
     ];
     for (args, expected) in cases {
         let found = error(&[BASE, args].concat(), &[]);
@@ -221,18 +224,21 @@ fn kafka_listener_errors_describe_the_expected_values() {
         (&["--kafka", "SSL://a:1"], "give --tls-cert"),
         (&["--kafka", "OUT=SASL_SSL://a:1"], "give --tls-cert"),
         (&["--kafka", "SSL=a:1"], "give --tls-cert"),
-        (&["--kafka", "grpc=b:1"], "another name than GRPC"),
+        (&["--kafka", "grpc=b:1"], "GRPC is reserved"),
         (&["--kafka", "INSIDE://a:1"], "here INSIDE=a:1"),
         (&["--kafka", "=a:1"], "a listener's name of 1 to 64"),
-        (&["--kafka", "A=a:1,a=b:1"], "every listener's name and every address once"),
-        (&["--kafka", "A=a:1,B=a:1"], "every listener's name and every address once"),
-        (&["--kafka", "a:1,b:1"], "every listener's name and every address once"),
+        (&["--kafka", "A=a:1,a=b:1"], "a different name and a different address for each listener"),
+        (&["--kafka", "A=a:1,B=a:1"], "a different name and a different address for each listener"),
+        (&["--kafka", "a:1,b:1"], "a different name and a different address for each listener"),
         (&["--kafka", "A=0.0.0.0:1"], "or --advertise-kafka A=HOST:PORT"),
-        (&["--kafka", "A=a:1,B=b:1", "--advertise-kafka", "c:1"], "NAME=HOST:PORT: there are several"),
-        (&["--kafka", "A=a:1", "--advertise-kafka", "B=c:1"], "which B is not: A"),
+        (
+            &["--kafka", "A=a:1,B=b:1", "--advertise-kafka", "c:1"],
+            "NAME=HOST:PORT, because there are several",
+        ),
+        (&["--kafka", "A=a:1", "--advertise-kafka", "B=c:1"], "B is not one of: A"),
         (&["--kafka", "A=a:1", "--advertise-kafka", "A=c:1,A=d:1"], "A has two"),
-        (&["--kafka", "A=a:1", "--advertise-kafka", "A=0.0.0.0:1"], "that clients can dial"),
-        (&["--advertise-kafka", "a:1"], "--kafka to be set as well"),
+        (&["--kafka", "A=a:1", "--advertise-kafka", "A=0.0.0.0:1"], "that clients can connect to"),
+        (&["--advertise-kafka", "a:1"], "set --kafka too"),
     ];
     for (args, expected) in cases {
         let found = error(&[BASE, args].concat(), &[]);
@@ -297,8 +303,8 @@ fn schemes_set_the_listener_security() {
 #[test]
 fn incomplete_security_settings_are_rejected() {
     for (flags, expected) in [
-        ("--acls=enforce --join=a:1", "`peer-tls required` as well"),
-        ("--grpc=sasl://a:2 --join=a:1", "`peer-tls required` as well"),
+        ("--acls=enforce --join=a:1", "together with `--peer-tls required`"),
+        ("--grpc=sasl://a:2 --join=a:1", "together with `--peer-tls required`"),
         ("--tls-cert=c --tls-key=k", "nothing is encrypted"),
         ("--http=tls://a:1 --tls-cert=c", "give --tls-key"),
         ("--http=mtls://a:1 --tls-cert=c --tls-key=k", "give --tls-client-ca"),
@@ -308,9 +314,9 @@ fn incomplete_security_settings_are_rejected() {
         ("--oauth-jwks=https://a:planted@idp/keys", "`https://(hidden)`"),
         ("--tls-key=-----BEGINplanted", "`(hidden)`"),
         ("--oauth-jwks=f --oauth-issuer=i", "give --oauth-audience"),
-        ("--sasl-mechanisms=OAUTHBEARER", "with oauth-jwks"),
+        ("--sasl-mechanisms=OAUTHBEARER", "requires --oauth-jwks"),
         ("--super-users=User:a,User:b", "semicolons"),
-        ("--max-connections=NOBODY=1", "a name of kafka"),
+        ("--max-connections=NOBODY=1", "the name of a --kafka listener"),
     ] {
         let found = error(&[BASE, &flags.split(' ').collect::<Vec<_>>()].concat(), &[]);
         assert!(found.contains(expected) && !found.contains("planted"), "{flags}: {found}");

@@ -58,8 +58,9 @@ pub enum Api {
 struct Row {
     api: Api,
     key: i16,
-    /// The lowest version listed by ApiVersions. It may be below `first`, because clients infer a broker's release from
-    /// it: librdkafka 2.0 disables compression unless Produce starts at version 0.
+    /// The lowest version listed by ApiVersions. It may be below `first`, the lowest version that can be decoded,
+    /// because clients infer a broker's release from it: librdkafka 2.0 disables compression unless Produce starts at
+    /// version 0.
     advertised_min: i16,
     /// The lowest and the highest version that can be decoded and encoded.
     first: i16,

@@ -84,8 +84,8 @@ impl ApiVersionsRequest {
         output.finish(0)
     }
 
-    /// Returns whether the client can parse features. They are tagged fields, which librdkafka before 2.2 cannot skip.
-    /// It sends version 3, under many different software names.
+    /// Returns whether the client can parse the response's feature lists. They are tagged fields, which librdkafka
+    /// before 2.2 cannot skip. That library sends ApiVersions version 3, under many different software names.
     fn reads_features(&self) -> bool {
         self.version > SOFTWARE_FROM || &*self.software_name == "apache-kafka-java"
     }
@@ -117,7 +117,8 @@ fn encode_features(output: &mut FrameWriter) {
     output.tags(&[Some((0, features())), Some((1, epoch)), Some((2, features()))]);
 }
 
-/// Writes a response up to its tagged fields. The header never has any.
+/// Writes the header and body of an ApiVersions response, except for the body's tagged fields. The header never has
+/// tagged fields.
 fn encode(
     version: i16,
     correlation_id: i32,

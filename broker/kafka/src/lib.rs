@@ -34,6 +34,7 @@ mod shapes;
 pub mod unauthorized;
 pub mod wire;
 
-/// The crate that defines the messages which are not hand-written, in the version that this crate's functions use.
+/// A re-export of the `kafka-protocol` crate, which defines every message that is not hand-written here. Callers thus
+/// use the same version of it as this crate.
 pub use kafka_protocol;
 pub use uuid;

@@ -5,7 +5,7 @@ use raftline_proto::limits::BATCH_BYTES_MAX;
 /// The largest request or response, excluding its size prefix: 100 MiB, like Kafka's `socket.request.max.bytes`.
 pub const FRAME_BYTES_MAX: u32 = 100 << 20;
 
-/// The smallest reservation for an incomplete frame: 64 KiB.
+/// The smallest amount of buffer space reserved for the rest of an incomplete frame: 64 KiB.
 pub const FRAME_RESERVE_BYTES_MIN: usize = 64 << 10;
 
 /// The largest body of any request except Produce: 16 MiB.
@@ -26,7 +26,8 @@ pub const DECODED_BYTES_MAX: usize = 16 << 20;
 /// The most memory that decoding may use per byte of the body, excluding tagged fields. See [`crate::screen`].
 pub const DECODED_FACTOR_MAX: usize = 64;
 
-/// The memory charged for an unknown tagged field: the first node of a map, plus the field.
+/// The memory that one unknown tagged field is assumed to use once decoded: the field, plus the first node of the map
+/// that stores it.
 pub const TAG_DECODED_BYTES: usize = 512;
 
 /// The deepest nesting of structures in a request.

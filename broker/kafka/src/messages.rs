@@ -244,8 +244,8 @@ fn decode<M: Decodable>(api: Api, shape: &Shape, version: i16, body: &Bytes) -> 
 pub enum DecodeError {
     /// The body failed the precheck: a size is inconsistent, or a limit is exceeded.
     Precheck(PrecheckError),
-    /// The body passed the precheck, but the decoder rejected it. This means that the shape does not match the decoder,
-    /// which is a bug and should raise an alarm.
+    /// The body passed the size precheck, but the decoder rejected it. The precheck's description of the request's
+    /// layout therefore differs from the decoder's, which is a bug and should raise an alarm.
     Refused {
         api: Api,
         /// The version in the request header.

@@ -2,7 +2,8 @@
 
 use kafka_protocol::messages as m;
 
-/// Error detection, required of every [`Response`](crate::messages::Response).
+/// A response that can report whether it contains an error code. Every [`Response`](crate::messages::Response) must
+/// implement this.
 pub trait MayFail {
     /// Returns whether the request as a whole, or any resource in it, failed.
     fn has_error(&self) -> bool;

@@ -57,8 +57,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Walks one structure. Error positions count from the end of the body, because the reader knows only the
-    /// remainder.
+    /// Validates one structure of the request. Error positions count from the end of the body, because the reader knows
+    /// only how many bytes remain.
     fn structure(&mut self, shape: &Shape) -> Result<(), PrecheckError> {
         for field in shape.fields(self.version) {
             let structure = self.field(field).map_err(|reason| self.error(shape, field.name(), reason))?;

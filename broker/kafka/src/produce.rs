@@ -110,7 +110,7 @@ fn decode_topic(input: &mut Input<'_>, version: i16) -> Result<ProduceTopic, Wir
 pub struct ProduceResponse {
     /// The topics, in request order.
     pub topics: Vec<ProduceTopicResponse>,
-    /// The time that the client should wait before its next request, in milliseconds. 0 is always valid.
+    /// The quota throttle time: how long the client should wait before its next request, in milliseconds, or 0.
     pub throttle_ms: i32,
     /// The addresses of the leaders named in `current_leader` fields. Sent from version 10.
     pub node_endpoints: Vec<NodeEndpoint>,
@@ -132,7 +132,8 @@ pub struct ProduceTopicResponse {
 pub struct ProducePartitionResponse {
     /// The partition number from the request.
     pub index: i32,
-    /// The result. Never `UNKNOWN_SERVER_ERROR`, which makes idempotent Java producers write duplicates (KAFKA-14034).
+    /// The partition's error code. Never `UNKNOWN_SERVER_ERROR`, which makes idempotent Java producers write duplicates
+    /// (KAFKA-14034).
     pub error: ErrorCode,
     /// The first record's offset, if this request or an earlier attempt appended the batch.
     pub base_offset: Option<Offset>,

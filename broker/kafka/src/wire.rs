@@ -71,11 +71,13 @@ impl fmt::Display for WireError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "truncated: {needed} bytes needed, {available} available")
+                write!(formatter, "the message is truncated: {needed} bytes needed, {available} available")
             }
-            Self::Size { found: -1 } => write!(formatter, "null is not allowed"),
-            Self::Size { found } => write!(formatter, "invalid size {found}"),
-            Self::TooMany { found, max } => write!(formatter, "{found} exceeds the limit of {max}"),
+            Self::Size { found: -1 } => write!(formatter, "a field that is not nullable is null"),
+            Self::Size { found } => write!(formatter, "a size field has the invalid value {found}"),
+            Self::TooMany { found, max } => {
+                write!(formatter, "a size or count of {found} exceeds the limit of {max}")
+            }
             Self::Varint => write!(formatter, "a variable-length integer does not fit in 32 bits"),
             Self::Text => write!(formatter, "a string is not valid UTF-8"),
             Self::Value { found } => write!(formatter, "{found} is not a valid value for this field"),

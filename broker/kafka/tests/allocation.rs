@@ -15,7 +15,7 @@ use support::{EVERYTHING, Random, frame, messages, mutate, sample};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// The allowance for an error message, the decoded structure on the heap, and rounding.
+/// The extra allocation that the test allows, for an error message, the decoded structure on the heap, and rounding.
 const SLACK_BYTES: usize = 1 << 10;
 
 /// Parses and decodes a frame. Returns the peak allocation in bytes, and whether decoding succeeded.

@@ -82,7 +82,7 @@ fn unencodable_response_returns_a_typed_error() {
     assert!(matches!(refused, EncodeError { api: Api::FindCoordinator, version: 0, .. }), "{refused}");
 }
 
-/// This crate writes only the size and the header.
+/// This crate writes only a response's size prefix and header; `kafka-protocol` encodes the body.
 #[test]
 fn response_body_is_encoded_by_kafka_protocol() {
     let answer = m::HeartbeatResponse::default().with_error_code(27);

@@ -52,7 +52,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// A missing, extra or mistyped field would shift all later bytes.
+    /// A missing, extra or mistyped field in a request's layout would shift all later bytes, and break the round trip.
     #[test]
     fn body_generated_from_a_shape_round_trips(seed in any::<u64>()) {
         let mut rng = Random(seed);
@@ -164,7 +164,7 @@ fn huge_count_in_a_tiny_body_is_rejected_with_both_sizes() {
     );
     assert_eq!(
         refused.to_string(),
-        "malformed request: Metadata, topics: truncated: 4294967294 bytes needed, 8 available, at byte 4"
+        "malformed request: Metadata, topics: the message is truncated: 4294967294 bytes needed, 8 available, at byte 4"
     );
 }
 

@@ -102,7 +102,7 @@ pub struct Groups {
     topics: Option<Topics>,
     /// The leader-only state. `Some` exactly while this replica leads.
     lead: Option<LeaderState>,
-    /// The legacy-format keys that still have a live record in the log.
+    /// The record keys in Raftline's legacy format that are still in the log and not yet deleted by a tombstone.
     legacy_keys: BTreeSet<Vec<u8>>,
 }
 
@@ -336,5 +336,5 @@ impl Machine for Groups {
     }
 }
 
-/// The delay between expiry passes, when more has expired than one pass may delete.
+/// The delay before the next pass that deletes expired offsets, if the last pass reached its limit of deletions.
 const EXPIRY_PAUSE: core::time::Duration = core::time::Duration::from_secs(1);

@@ -8,7 +8,8 @@ pub const APPEND_BYTES: usize = 256 << 10;
 /// The approximate size of one part of a snapshot.
 pub const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 
-/// The fewest records between two snapshots. If the last snapshot represented more records, that number applies.
+/// The minimum number of records appended between two snapshots. If the last snapshot represented more records than
+/// this, its record count is the minimum.
 pub const SNAPSHOT_AFTER: u64 = 10_000;
 
 /// The interval at which a new leader checks whether its whole log is committed: about one round trip.
@@ -17,8 +18,8 @@ pub const SETTLE_PAUSE: Duration = Duration::from_millis(5);
 /// A wall clock change larger than this, in milliseconds, counts as a jump.
 pub const CLOCK_JUMP_MS: i64 = 60_000;
 
-/// The time for which expiry is paused after a clock jump. By then, the comparison of broker clocks has detected any
-/// skew.
+/// How long expiry by age is paused after a wall clock jump. This gives the brokers time to compare their clocks and
+/// detect a wrong one.
 pub const CLOCK_JUMP_PAUSE: Duration = Duration::from_secs(10);
 
 /// The most reads that wait for a leadership confirmation. Further reads fail with a retriable error.

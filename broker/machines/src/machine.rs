@@ -107,7 +107,7 @@ pub enum Output<A, R> {
     /// Appends the records as one atomic batch, after those of earlier outputs. The state machine itself holds back any
     /// response that depends on their commit.
     Append {
-        /// Never empty.
+        /// The records to append. Never empty.
         records: Vec<R>,
     },
 }
@@ -118,8 +118,8 @@ pub type Outputs<M> = Vec<Output<<M as Machine>::Answer, <M as Machine>::Record>
 /// The consistency that a request needs from the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// The local state is enough, even if a newer leader exists. This is safe for writes, because only the real leader
-    /// can commit.
+    /// The request may use this replica's state, even if a newer leader exists. This is safe for writes, because only
+    /// the current leader can commit.
     Local,
     /// The state must include every write that any leader acknowledged before the request arrived. This costs a round
     /// trip to a majority, but no log entry.
@@ -132,7 +132,8 @@ pub struct RuntimeConfig {
     /// The time after which an unfinished append is abandoned and its waiting requests fail. Without it, they would
     /// wait forever if a majority of the disks were full.
     pub append_timeout: Duration,
-    /// The fewest records between snapshots; see [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
+    /// The minimum number of records appended between two snapshots; see
+    /// [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
     pub snapshot_after: u64,
 }
 

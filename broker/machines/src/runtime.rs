@@ -59,8 +59,8 @@ enum Stage {
     /// Waiting until the whole log is committed. `check_at` is the time of the next check, or `None` while one is in
     /// flight.
     AwaitingCommit { check_at: Option<Monotonic> },
-    /// Loading the log up to `end`: so far, `parts` snapshot parts that represent `restored` records, and then
-    /// `records` records starting at `from`.
+    /// The runtime is loading the log up to offset `end`. So far it has read `parts` snapshot parts, which represent
+    /// `restored` records, and then `records` log records from offset `from`.
     Loading { since: Monotonic, end: Offset, parts: u32, restored: u64, from: Offset, records: u64 },
     /// The state machine is serving requests.
     Leading,
@@ -102,8 +102,8 @@ pub enum LogRequest {
         /// The state in the machine's own encoding.
         state: Vec<u8>,
     },
-    /// Reads any convenient number of records. Each record goes to [`Runtime::record`], and then [`Runtime::read`] is
-    /// called.
+    /// Reads records from the log, as many as the caller chooses. The caller passes each one to [`Runtime::record`],
+    /// and then calls [`Runtime::read`].
     Read {
         /// The offset at which to start.
         from: Offset,
@@ -111,7 +111,7 @@ pub enum LogRequest {
     /// Appends the records as one batch, if this replica still leads in the runtime's term. The result goes to
     /// [`Runtime::appended`] once a majority has fsynced the batch.
     Append {
-        /// Never empty.
+        /// The encoded records to append. Never empty.
         records: Vec<KeyValue>,
     },
 }
@@ -169,7 +169,8 @@ pub struct LogState {
 pub enum Halt {
     /// This replica no longer leads in the runtime's term.
     Deposed,
-    /// An append has an unknown outcome, or the log changed under the runtime. Holds the human-readable cause.
+    /// An append has an unknown outcome, or the log contains a write that the runtime did not expect. Holds the
+    /// human-readable cause.
     Append(String),
     /// The log is unreadable, or holds data that this version cannot decode. Holds the human-readable cause.
     Log(String),
@@ -178,7 +179,7 @@ pub enum Halt {
 impl fmt::Display for Halt {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Deposed => formatter.write_str("this broker lost the leadership"),
+            Self::Deposed => formatter.write_str("this broker is no longer the partition's leader"),
             Self::Append(why) => write!(formatter, "an append failed: {why}"),
             Self::Log(why) => write!(formatter, "the log cannot be read: {why}"),
         }
@@ -509,7 +510,8 @@ impl AppendFailure {
     }
 }
 
-/// A detector of wall clock jumps. The comparison of broker clocks also detects them, but possibly too late.
+/// A detector of wall clock jumps. Brokers also detect jumps by comparing their clocks, but possibly only after data
+/// has expired by mistake.
 #[derive(Clone, Copy, Debug)]
 struct ClockJumpDetector {
     /// The offset between the wall clock and the monotonic clock at the last check, in milliseconds.

@@ -37,14 +37,14 @@ pub(crate) trait Rules {
         Self: Sized;
 }
 
-/// The memoised results and the current path of one round.
+/// The memoised results and the current path of one pass over the two schemas.
 pub(crate) struct Comparison<'r, R: Rules> {
     rules: &'r R,
     results: BTreeMap<R::Pair, Rc<[Incompatibility]>>,
     open: BTreeSet<R::Pair>,
-    /// The pairs that the previous round found incompatible.
+    /// The pairs of types that the previous pass over the schemas found incompatible.
     refuted: &'r BTreeMap<R::Pair, Rc<[Incompatibility]>>,
-    /// Whether this round assumed that any pair is compatible.
+    /// Whether this pass assumed that a recursive pair of types, which was still being compared, is compatible.
     has_assumed: bool,
     work: &'r mut usize,
     path: Vec<String>,
@@ -75,7 +75,7 @@ pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> ComparisonResult {
 }
 
 impl<R: Rules> Comparison<'_, R> {
-    /// Returns the incompatibilities of a pair, comparing it only once per round.
+    /// Returns the incompatibilities of a pair of types. The result is memoised for the current pass over the schemas.
     pub(crate) fn check(&mut self, pair: R::Pair) -> ComparisonResult {
         if let Some(judged) = self.results.get(&pair) {
             return Ok(judged.to_vec());
@@ -102,7 +102,7 @@ impl<R: Rules> Comparison<'_, R> {
         Ok(self.check(pair)?.is_empty())
     }
 
-    /// Charges `count` steps against `WORK_MAX`.
+    /// Counts `count` steps of work, and fails once the comparison exceeds `WORK_MAX`.
     pub(crate) fn work(&mut self, count: usize) -> Result<(), TooComplex> {
         *self.work += count;
         if *self.work > WORK_MAX { Err(TooComplex) } else { Ok(()) }

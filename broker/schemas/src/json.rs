@@ -37,7 +37,8 @@ pub(crate) fn parse(
     let (draft, normal_form) = (draft_of(&written), json_text::sorted(&written));
     if base_uri_bytes(&written) > BASE_URI_BYTES_MAX {
         return Err(SchemaError::Invalid(format!(
-            "an `$id`, together with the ids that enclose it, has more than {BASE_URI_BYTES_MAX} bytes"
+            "an `$id` is too long: together with the `$id`s of the enclosing schemas, it has more than \
+             {BASE_URI_BYTES_MAX} bytes"
         )));
     }
     let mut schema = written.clone();
@@ -73,7 +74,8 @@ fn graph_of(schema: &Value, references: &[Reference<'_>], draft: Draft) -> Resul
     Ok(read(false).or_else(|error| read(true).map_err(|_| error))?)
 }
 
-/// A retriever that replaces every missing resource with a schema that fails when it is followed.
+/// A resolver of external references that fetches nothing. It substitutes a placeholder for each missing document,
+/// which fails only if a reference to it is followed.
 struct MissingResources;
 
 impl Retrieve for MissingResources {
@@ -85,7 +87,8 @@ impl Retrieve for MissingResources {
 /// Schema documents, each with its URI.
 type Documents = Vec<(String, Value)>;
 
-/// Returns the schema's base URI, and each repaired reference with its absolute URI.
+/// Returns the schema's base URI, and each referenced schema with its absolute URI, adjusted so that the JSON Schema
+/// library accepts it.
 fn resources(
     schema: &Value,
     references: &[Reference<'_>],
@@ -112,7 +115,8 @@ impl From<referencing::Error> for SchemaError {
     }
 }
 
-/// Returns the largest total length of nested ids, because a relative id extends the one around it.
+/// Returns the largest total length of nested `$id` values. Lengths add up, because a relative `$id` extends the
+/// enclosing one.
 fn base_uri_bytes(value: &Value) -> usize {
     match value {
         Value::Array(items) => items.iter().map(base_uri_bytes).max().unwrap_or(0),

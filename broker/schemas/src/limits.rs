@@ -3,8 +3,8 @@
 /// The longest text of a schema. The limit applies to each reference separately.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 
-/// The longest full name of a type or field, which every nested name repeats. Protoc accepts packages of up to 511
-/// bytes.
+/// The maximum length of a type's or field's full name. It is bounded because every nested name repeats it. Protoc
+/// accepts packages of up to 511 bytes.
 pub const NAME_BYTES_MAX: usize = 512;
 
 /// The most parts in a Protobuf full name or option name. Each part is a scope to search or a level of recursion.
@@ -17,11 +17,12 @@ pub const BASE_URI_BYTES_MAX: usize = 2048;
 /// The most references of one schema, including indirect ones.
 pub const REFERENCES_MAX: usize = 256;
 
-/// The deepest nesting of types in a comparison, including nesting through names. JSON text alone ends at 127 levels.
+/// The deepest nesting of types in a comparison, including nesting through named types. Without named types, the JSON
+/// parser already limits nesting to 127 levels.
 pub const DEPTH_MAX: usize = 1000;
 
-/// The size of the separate stack for deep recursion, which a thread's own stack is too small for. A level uses 2 KiB,
-/// or 8 KiB in debug builds. Untouched pages cost no memory.
+/// The size of the separate stack on which deeply nested schemas are processed, because a thread's own stack is too
+/// small. One level of recursion uses 2 KiB, or 8 KiB in debug builds. Untouched pages cost no memory.
 pub const STACK_BYTES: usize = 32 << 20;
 
 /// The most incompatibilities reported for one type, including its nested types. Without a limit, a chain of types that

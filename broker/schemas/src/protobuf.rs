@@ -116,7 +116,8 @@ pub(crate) fn message_name(
     Ok(framing::message_at(&file(text, references)?, place).map(|found| found.full_name().to_owned()))
 }
 
-/// Returns the text of a schema. A descriptor is printed without its custom options, which need the imports to be interpreted.
+/// Returns a schema as `.proto` text. A descriptor is printed without its custom options, because interpreting those
+/// requires the imported files.
 #[must_use]
 pub fn text(schema: &str) -> String {
     printed_without_options(schema).unwrap_or_else(|| without_byte_order_mark(schema).to_owned())

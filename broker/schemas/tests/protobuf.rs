@@ -271,7 +271,7 @@ fn invalid_and_oversized_protobuf_schemas_are_rejected() {
     assert!(matches!(parse(Language::Protobuf, text, &each_other), Err(SchemaError::Invalid(_))));
 }
 
-/// Without the limits, the first two inputs overflow the stack and abort the process.
+/// Without the nesting limits, the first two inputs would overflow the stack and abort the process.
 #[test]
 fn nesting_is_limited_in_every_syntax() {
     let head = "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message A { A a = 1; } \

@@ -18,7 +18,7 @@ use crate::config::Timings;
 use alloc::vec::Vec;
 use raftline_proto::time::{Monotonic, Now};
 
-/// The suspected error of a distrusted wall clock.
+/// The estimated error of this broker's wall clock, while the clock is suspected to be wrong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockDoubt {
     /// How far the clock is ahead of the correct time, in milliseconds, if that is known.
@@ -39,15 +39,15 @@ pub(crate) struct PeerTime {
 pub(crate) struct WallClock {
     /// The wall clock's offset from the monotonic clock at the last check, in milliseconds.
     distance: Option<i64>,
-    /// The expected offset, and when it was last adjusted. It follows the actual offset slowly, so that many small
-    /// steps count as a jump.
+    /// The expected offset of the wall clock from the monotonic clock, and when it was last adjusted. It follows the
+    /// actual offset only slowly, so that many small steps add up to a detectable jump.
     right: Option<(i64, Monotonic)>,
     doubt: Option<Doubt>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Doubt {
-    /// The time since which the clock has been near the median.
+    /// The time since which the wall clock has stayed near the median of the brokers' clocks.
     right_since: Option<Monotonic>,
     /// How far the clock is ahead of the correct time, if that is known.
     ahead: Option<i64>,
@@ -100,7 +100,8 @@ impl WallClock {
         }
     }
 
-    /// Returns how far the clock has moved, beyond what normal adjustments explain.
+    /// Returns how far the wall clock has moved relative to the monotonic clock, in milliseconds, beyond what normal
+    /// NTP adjustments explain.
     fn off(&mut self, distance: i64, now: Monotonic) -> i64 {
         let (right, since) = self.right.get_or_insert((distance, now));
         let passed = i64::try_from(now.since(*since).as_millis()).unwrap_or(i64::MAX);
@@ -112,14 +113,14 @@ impl WallClock {
         distance.saturating_sub(*right)
     }
 
-    /// Distrusts the clock because of a finding from before this process started. The tracker was created with the
-    /// corrected time, if known.
+    /// Marks the wall clock as wrong because of an error detected before this process started. The tracker must have
+    /// been created with the corrected time, if that is known.
     pub fn doubt(&mut self, found: ClockDoubt) {
         self.distance = self.distance.map(|right| right.saturating_add(found.ahead.unwrap_or(0)));
         self.doubt = Some(Doubt { right_since: None, ahead: found.ahead });
     }
 
-    /// Trusts the clock on an operator's order. It is distrusted again if two peers disagree.
+    /// Marks the wall clock as correct at an operator's request. It is distrusted again if two peers disagree with it.
     pub fn trust(&mut self, now: Now) {
         *self = Self::right(now);
     }
@@ -146,8 +147,8 @@ pub fn distance(now: Now) -> i64 {
     now.wall.get().saturating_sub(since_start)
 }
 
-/// Returns the lower and upper median of the peers' offsets and the local clock's, which is zero. Returns `None` with
-/// fewer than three clocks.
+/// Returns the lower and upper median of all brokers' clock offsets from the local clock, including the local offset of
+/// zero. Returns `None` with fewer than three clocks.
 fn median<'a>(peers: impl Iterator<Item = &'a PeerTime>) -> Option<(i64, i64)> {
     let mut all: Vec<i64> = peers.map(|told| told.ahead).chain([0]).collect();
     if all.len() < 3 {

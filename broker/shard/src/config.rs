@@ -8,18 +8,21 @@ use raftline_proto::ids::{BootId, Incarnation, Index, NodeId, Term};
 /// The settings that a shard receives at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardConfig {
-    /// This shard's number, from 0. Shard 0 runs the metadata group.
+    /// The number of this shard (a set of Raft groups that are processed sequentially), from 0. Shard 0 runs the
+    /// metadata group.
     pub shard: u32,
-    /// The number of shards on this broker. A group belongs to shard `group % shards`.
+    /// The number of shards among which this broker's Raft groups are divided. A group belongs to shard `group %
+    /// shards`.
     pub shards: u32,
     pub node: NodeId,
     /// The id of this broker's data directory.
     pub incarnation: Incarnation,
-    /// The id of this run of the process.
+    /// An id that changes with every start of the process, so that peers can detect a restart.
     pub boot: BootId,
     /// The cluster's founding brokers, identical on every broker. They are the metadata group's initial voters.
     pub peers: Vec<NodeId>,
-    /// Set if this broker joined later, or rejoined with a new disk.
+    /// The metadata group's term and index when this broker joined. Set only if it joined an existing cluster, or
+    /// rejoined with a new disk.
     pub joined: Option<Joined>,
     /// The configured cluster name, which is written to the first metadata record.
     pub cluster_name: String,
@@ -71,7 +74,7 @@ impl ShardConfig {
 pub struct Joined {
     /// The metadata group's term at the join.
     pub term: Term,
-    /// The metadata index at the join. This broker ignores older images.
+    /// The metadata log's index when this broker joined. The broker ignores metadata images older than this.
     pub applied: Index,
 }
 
@@ -82,7 +85,7 @@ pub struct Timings {
     pub heartbeat_interval: Duration,
     /// The heartbeat timeout, after which a silent peer is considered down.
     pub heartbeat_timeout: Duration,
-    /// A shard is considered stuck once one turn or one fsync takes this long.
+    /// A shard is considered stuck once handling one batch of events, or one fsync, takes this long.
     pub stuck: Duration,
     /// A wall clock is distrusted if it jumps by more than this, or differs by more from the median of the brokers'
     /// clocks.
@@ -99,11 +102,12 @@ pub struct Timings {
     pub resend: Duration,
     /// The interval between retention checks.
     pub retention_interval: Duration,
-    /// The interval at which commit indexes are saved as hints for the next start.
+    /// The interval at which commit indexes are saved to disk, so that a restart knows which entries were committed.
     pub commit_hint_interval: Duration,
     /// The time limit for transferring all leaderships during shutdown.
     pub drain_limit: Duration,
-    /// How long a broker must be healthy before leadership returns to its preferred replicas. `None` disables this.
+    /// How long a broker must be healthy before it regains the partitions for which it is the preferred leader. `None`
+    /// disables this.
     pub preferred_after: Option<Duration>,
     /// How long a metadata voter may be down before another broker replaces it. `None` disables this.
     pub voter_replaced_after: Option<Duration>,

@@ -41,28 +41,31 @@ use snapshots::{Snapshots, apply_entry};
 /// The metadata group's state, apart from its log and its Raft state.
 #[derive(Debug, Default)]
 pub(crate) struct Controller {
-    /// The result of applying all committed records.
+    /// The cluster metadata that results from applying all committed records.
     pub image: Arc<MetadataImage>,
-    /// The image including uncommitted records. Invariant: `Some` exactly while this replica leads.
+    /// The metadata image with uncommitted records applied too. Invariant: `Some` exactly while this replica leads.
     planned: Option<MetadataImage>,
     snapshots: Snapshots,
-    /// When to replace each voter that is down, or `None` if its replacement is overdue. Used only by the leader.
+    /// For each metadata voter that is down: when to replace it, or `None` if that time has passed. Used only by the
+    /// leader.
     down_voters: BTreeMap<NodeId, Option<Monotonic>>,
-    /// When to check next for blocked rebuilds, and the brokers that were down at the last check. Set only on the
-    /// leader, and only if some were down.
+    /// When to check next for replica rebuilds that a down broker blocks, and the brokers that were down at the last
+    /// check. Set only on the leader, and only if some were down.
     rebuild_check: Option<(Monotonic, BTreeSet<NodeId>)>,
-    /// When the leader next checks the balance of preferred leaders. `None` until the image changes.
+    /// When the controller next checks that preferred leaders are spread evenly. `None` until the metadata changes.
     balance_due: Option<Monotonic>,
-    /// The last metadata index for which a balance check was scheduled.
+    /// The metadata index of the last change that scheduled a check of the preferred leaders' balance.
     balanced: Index,
     /// Commands that wait for their entry to commit.
     pub parked: Parking<ControllerReply>,
-    /// Replies that change no metadata. They wait for a round that confirms this replica's leadership ([`at_round`]).
+    /// Replies to commands that change no metadata. They wait until a majority confirms that this replica still leads;
+    /// see [`at_round`].
     pub unconfirmed: Parking<Result<ControllerReply, ControllerError>>,
 }
 
 impl Controller {
-    /// Returns a fresh state for a log that starts over. The image is kept until the new log overtakes it.
+    /// Returns the state to use after the metadata log is discarded. The current metadata image is kept until the new
+    /// log has a newer one.
     pub fn for_empty_log(&self) -> Self {
         Self { image: Arc::clone(&self.image), ..Self::default() }
     }
@@ -77,7 +80,7 @@ impl Controller {
         }
     }
 
-    /// Builds the planned image when this replica becomes the leader.
+    /// Builds the metadata image that includes uncommitted records, when this replica becomes the leader.
     pub fn begin_leading(&mut self, tail: &Tail) {
         let planned = self.with_pending(tail);
         // An elected replica always has a complete image: it holds every committed entry, and a trimmed log starts with
@@ -95,12 +98,12 @@ impl Controller {
         planned
     }
 
-    /// Returns the planned image, or `None` unless this replica leads.
+    /// Returns the metadata image including uncommitted records, or `None` unless this replica leads.
     fn planned(&self) -> Option<&MetadataImage> {
         self.planned.as_ref()
     }
 
-    /// Applies `records`, which were proposed as one entry, to the planned image.
+    /// Applies `records`, which were proposed as one entry, to the metadata image that includes uncommitted records.
     fn proposed(&mut self, entry: EntryId, records: &[MetadataRecord]) {
         if let Some(planned) = &mut self.planned {
             (planned.applied, planned.term) = (entry.index, entry.term);
@@ -123,7 +126,8 @@ impl Controller {
         }
     }
 
-    /// Sends the replies that waited for a majority to confirm this leader in round `through` or earlier.
+    /// Sends the replies that waited for a majority to confirm this leader, for all leadership checks numbered up to
+    /// `through`.
     pub fn confirmed<P>(&mut self, through: Round, effects: &mut Vec<Effect<P>>) {
         while let Some(parked) = self.unconfirmed.take_through(at_round(through).index) {
             effects.push(answer(parked.request, parked.value));
@@ -172,7 +176,8 @@ impl Controller {
     }
 }
 
-/// Encodes a confirmation round as an entry id, so that requests can be parked by round. Both increase monotonically.
+/// Encodes the number of a leadership check as an entry id, so that requests can wait for it in the same queue type as
+/// for entries. Both increase monotonically.
 pub(crate) fn at_round(round: Round) -> EntryId {
     EntryId::new(Term::ZERO, Index(round.0))
 }

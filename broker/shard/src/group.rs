@@ -1,5 +1,5 @@
-//! One Raft group on this shard: its Raft instance and the tail of its log. The group's purpose is in `kind`, and
-//! `replica` connects the two.
+//! One Raft group on this shard: its Raft instance and the uncommitted end of its log. The partition or controller
+//! logic is in `kind`, and `replica` connects the two.
 //!
 //! A group is *opening* (the executor replays its log), *open*, or *closed* (quarantined after a storage error or a
 //! broken invariant, while the broker keeps running). Messages to a group that is not open are dropped, and its peers
@@ -52,12 +52,12 @@ pub(crate) struct Group {
     pub log_config: LogConfig,
     pub stage: Stage,
     pub tail: Tail,
-    /// The term in which this replica leads, as Raft last reported. Invariant: requests are parked only while this is
-    /// `Some`.
+    /// The term in which this replica leads, as Raft last reported. Invariant: requests wait for a commit only while
+    /// this is `Some`.
     pub leading: Option<Term>,
     /// The deadline that is registered in the shard's timers for this group.
     pub armed: Option<Monotonic>,
-    /// The commit index last saved as a hint for the next start.
+    /// The commit index last saved to disk, so that a restart knows which entries were committed.
     pub saved_commit: Index,
     /// An error from a proposal. It closes the group as soon as the proposing code returns.
     failure: Option<Box<ShardAlarm>>,
@@ -65,20 +65,23 @@ pub(crate) struct Group {
     first: Vec<NodeId>,
     /// The partition's replicas according to the metadata.
     replicas: Vec<NodeId>,
-    /// When to announce that this replica has reopened after a repair, unless a leader has contacted it by then.
+    /// When to tell the other replicas that this one is back online after a repair, unless a leader has contacted it by
+    /// then.
     pub reopened: Option<Monotonic>,
     /// The preferred leader, if there is one.
     preferred: Option<NodeId>,
-    /// The term in which the group last settled, if this broker had an earlier replica that was removed.
+    /// Set if this broker had an earlier replica of the group that was removed: the term in which the group last
+    /// completed a membership change.
     pub rejoin_term: Option<Term>,
-    /// The target membership, if one was ever set. It stays set, because a leader that knows only the previous
-    /// assignment may have started towards another one.
+    /// The desired Raft membership, if a reassignment ever set one. It stays set afterwards, because a leader that
+    /// knows only the previous reassignment may have started a change that must be reverted.
     wanted: Option<Box<Membership>>,
-    /// The assignment epoch whose completion the controller awaits: see
+    /// The reassignment whose completion must be reported to the controller, identified by its assignment epoch: see
     /// [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
     pending_assignment: Option<u64>,
     recovery: Option<UnsafeRecovery>,
-    /// While this is set, the leader makes no step towards `wanted`.
+    /// Set while the replicas that will remain after a reassignment still have to be checked for corruption. Until
+    /// then, the leader does not change the membership.
     copy_check: Option<Box<PendingCopyCheck>>,
     /// The term in which this replica reported the reassignment as complete.
     reported: Option<Term>,
@@ -116,14 +119,17 @@ pub(crate) struct Replayed {
 pub(crate) struct Closed {
     /// The repair's progress. `None` unless the replica was closed for corruption.
     repair: Option<Box<RepairProgress>>,
-    /// The assignment epoch under which the corruption was last reported.
+    /// The assignment epoch (the partition's reassignment counter) at which the corruption was last reported to the
+    /// controller.
     reported: Option<u64>,
     pub reason: String,
     pub term: Term,
     pub membership: Membership,
-    /// The term in which this replica led when it was closed. Its followers must be notified.
+    /// The term in which this replica led when a failure took it offline. Its followers must be told that it stepped
+    /// down.
     pub led: Option<Term>,
-    /// When to notify the followers again, and the retry interval, which doubles each time.
+    /// When to tell the followers again that this replica stepped down, and the retry interval, which doubles each
+    /// time.
     pub again: (Monotonic, Duration),
 }
 
@@ -138,7 +144,7 @@ pub(crate) struct WriteAdmission {
 pub(crate) enum ReplayError {
     /// An error during the replay closed the group.
     Closed,
-    /// The group is already open.
+    /// The group is already open, so its log was replayed twice.
     Twice,
     /// The replayed entries do not match the log's bounds.
     Wrong(&'static str),
@@ -203,7 +209,7 @@ impl Group {
         group
     }
 
-    /// Updates the target replicas and the preferred leader from the metadata. Returns whether either changed.
+    /// Updates the desired replicas and the preferred leader from the metadata. Returns whether either changed.
     pub fn place(&mut self, partition: &PartitionRecord, preferred: Option<NodeId>) -> bool {
         self.replicas.clone_from(&partition.replicas);
         self.recovery = partition.recovery();
@@ -319,9 +325,9 @@ impl Group {
         }
     }
 
-    /// Updates the metadata group's target membership: the chosen voters, and all other brokers as learners. Returns
-    /// whether it changed. A membership from a recovery that `image` does not know yet has a higher `wish`, so it stays
-    /// in force.
+    /// Updates the metadata group's desired membership: the chosen voters, and all other brokers as learners. Returns
+    /// whether it changed. A membership set by an unsafe recovery stays in force until `image` records that recovery,
+    /// because its `wish` counter is higher.
     pub fn follow_brokers(&mut self, image: &MetadataImage) -> bool {
         let voters =
             image.metadata_voters.as_ref().map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
@@ -333,16 +339,16 @@ impl Group {
         is_news
     }
 
-    /// Returns whether the replica on `node` stores no records. The metadata marks a witness from its creation, as does
-    /// every membership that contains it.
+    /// Returns whether the replica on `node` is a witness, which votes but stores no records. Both the metadata and
+    /// every Raft membership that contains the replica mark it as one, from its creation.
     pub fn is_witness(&self, node: NodeId) -> bool {
         let is_by_log =
             matches!(&self.stage, Stage::Open(raft) if raft.membership().witnesses.contains(&node));
         is_by_log || self.wanted.as_ref().is_some_and(|wanted| wanted.witnesses.contains(&node))
     }
 
-    /// Returns whether a reassignment is in progress, according to the metadata or to a newer assignment epoch in the
-    /// log.
+    /// Returns whether a reassignment is in progress, according to the metadata or to a membership entry in the log
+    /// that is newer than the metadata.
     pub fn is_moving(&self) -> bool {
         let known = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
         self.pending_assignment.is_some()
@@ -363,7 +369,7 @@ impl Group {
         matches!(&self.stage, Stage::Open(raft) if raft.is_up(node))
     }
 
-    /// Returns the preferred leader, if this replica leads in its place.
+    /// Returns the preferred leader, if this replica leads although another one is preferred.
     pub fn displaced_leader(&self) -> Option<NodeId> {
         self.preferred.filter(|preferred| self.leading.is_some() && *preferred != self.node)
     }
@@ -391,7 +397,7 @@ impl Group {
         matches!(&self.stage, Stage::Open(raft) if raft.transferring().is_some())
     }
 
-    /// Returns whether there are appended entries or a failure that the group's kind has not seen yet.
+    /// Returns whether there are appended entries or a failure that the partition or controller has not processed yet.
     pub fn has_unprocessed(&self) -> bool {
         self.failure.is_some() || self.tail.has_unseen()
     }
@@ -400,8 +406,8 @@ impl Group {
         matches!(self.stage, Stage::Closed(_))
     }
 
-    /// Closes the group after a storage error or a broken invariant. Its kind must already have failed all waiting
-    /// requests. `led` is the term in which this replica led until now.
+    /// Takes the replica offline after a storage error or a broken invariant. The partition or controller must already
+    /// have failed all waiting requests. `led` is the term in which this replica led until now.
     pub fn close<P>(&mut self, cause: FailureCause, reason: &str, led: Option<Term>, turn: &mut Turn<'_, P>) {
         let (term, membership) = match &self.stage {
             Stage::Open(raft) => (raft.term(), raft.membership().clone()),
@@ -425,8 +431,9 @@ impl Group {
         turn.effects.push(Effect::Closed { group, reason: reason.to_owned() });
     }
 
-    /// Returns the assignment epoch under which to report this replica as corrupt, once per epoch. A leaving replica is
-    /// reported too, because its removal may take a long time.
+    /// Returns the current assignment epoch (the partition's reassignment counter) if this replica must be reported to
+    /// the controller as corrupt, which happens once per epoch. A replica that is being removed is reported too,
+    /// because its removal may take a long time.
     pub fn take_corruption_report(&mut self) -> Option<u64> {
         let Some(Closed { repair: Some(healing), reported, .. }) = self.stage.closed_mut() else {
             return None;
@@ -435,9 +442,9 @@ impl Group {
         (healing.is_exhausted() && reported.replace(wish) != Some(wish)).then_some(wish)
     }
 
-    /// Tells the followers of a closed leader that it stepped down. They still receive its broker's heartbeats, and
-    /// would otherwise wait forever. The message may be lost, so it is repeated: soon at first, since the group has no
-    /// leader, and then with backoff.
+    /// Tells the followers that this leader stepped down because its replica failed. They still receive its broker's
+    /// heartbeats, and would otherwise never start an election. The message may be lost, so it is repeated: soon at
+    /// first, since the group has no leader, and then with backoff.
     pub fn announce_step_down<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(Closed { led: Some(term), membership, again, .. }) = self.stage.closed_mut() else {
             return;

@@ -1,4 +1,4 @@
-//! A set of group ids that is compact when the ids are consecutive, as a topic's are.
+//! A set of Raft group ids that is compact when the ids are consecutive, as those of a topic's partitions are.
 
 use raftline_proto::ids::GroupId;
 use rpds::RedBlackTreeMapSync;

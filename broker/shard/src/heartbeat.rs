@@ -20,11 +20,11 @@ use raftline_proto::time::{Monotonic, Now, Timestamp};
 pub struct HeartbeatPayload {
     /// The sender's wall clock time, corrected by the estimated error while that clock is distrusted.
     pub wall: Timestamp,
-    /// The number of records written to the sender's disk since it was formatted. A peer that returns with a lower
-    /// number has an older disk.
+    /// The number of records written to the sender's Raft state files since its data directory was created. If a peer
+    /// returns with a lower number, its disk was restored from an older copy.
     pub recorded: u64,
-    /// True if the sender has not heard the receiver for the heartbeat timeout. It then does not follow the receiver,
-    /// and votes for others.
+    /// True if the sender has received nothing from the receiver for the heartbeat timeout. The sender then does not
+    /// accept the receiver as a leader, and votes for other brokers.
     pub deaf: bool,
     /// The sender's current health.
     pub condition: Condition,
@@ -50,7 +50,7 @@ pub struct Vitals<'a> {
     pub shards: &'a [ShardVitals],
     /// When the disk last completed any fsync.
     pub synced: Option<Monotonic>,
-    /// When the pending probe fsync started. A probe only checks that the disk responds.
+    /// When the pending probe fsync started. A probe is an fsync whose only purpose is to check that the disk responds.
     pub probe: Option<Monotonic>,
     /// Whether the disk is too full to accept records.
     pub full: bool,
@@ -63,17 +63,17 @@ pub struct Vitals<'a> {
 /// A shard's activity at the time of a heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardVitals {
-    /// The number of turns that the shard has started.
+    /// The number of event batches that the shard has started to process.
     pub turns: u64,
-    /// When the current turn started, if one is running.
+    /// When the shard started its current batch of events, if it is processing one.
     pub turn: Option<Monotonic>,
     /// When the shard's pending fsync started, if there is one.
     pub sync: Option<Monotonic>,
-    /// Whether events are waiting for the shard's next turn.
+    /// Whether events are waiting for the shard to process them.
     pub has_work: bool,
 }
 
-/// An action that the heartbeat monitor asks its driver to perform.
+/// An action that the heartbeat monitor asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeartbeatAction {
     /// Send a heartbeat to a peer.
@@ -96,23 +96,26 @@ pub struct HeartbeatMonitor {
     condition: Condition,
     wall: WallClock,
     next_beat: Monotonic,
-    /// The time since which ticks have been punctual. Before it, the whole process may have been starved of CPU.
+    /// The time since which the monitor's timer has fired on time. Before that, the whole process may have been starved
+    /// of CPU, so a peer's silence proves nothing.
     awake_since: Monotonic,
-    /// When each disconnected peer will be considered down. Invariant: one item for each peer in a grace period.
+    /// When each disconnected peer will be considered down, unless it is heard from first. Invariant: one item for each
+    /// peer in such a grace period.
     graces: BTreeSet<(Monotonic, NodeId)>,
     /// When the monitor started listening.
     began: Monotonic,
-    /// For each shard with waiting work: its turn count, and the time since which that count has not changed.
+    /// For each shard with waiting events: the number of event batches that it has started, and the time since which
+    /// that number has not changed.
     waiting: Vec<Option<(u64, Monotonic)>>,
-    /// A counter from 0 to [`SLOW_BEATS`]. It rises with each tick that finds an overdue fsync, and falls with every
-    /// other tick.
+    /// A measure of how slow the disk is, from 0 to [`SLOW_BEATS`]. It rises with each tick that finds an overdue
+    /// fsync, and falls with each tick that finds none.
     slowness: u32,
     stopping: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// The boot id in the peer's last heartbeat.
+    /// The boot id in the peer's last heartbeat, which changes when the peer restarts.
     boot: Option<BootId>,
     /// When the peer was last heard from, or `None` while it is silent.
     heard: Option<Monotonic>,
@@ -125,7 +128,8 @@ struct Peer {
     /// The offset of the peer's reported time from the local monotonic clock, in milliseconds. A jump of the local wall
     /// clock does not affect it.
     wall: Option<i64>,
-    /// When the peer's last heartbeat was sent, by its clock, and when it arrived. Cleared once it is echoed.
+    /// When the peer's last heartbeat was sent, by its clock, and when it arrived. Cleared once the next heartbeat has
+    /// returned these times to the peer.
     sign: Option<(Monotonic, Monotonic)>,
 }
 
@@ -361,8 +365,8 @@ impl HeartbeatMonitor {
         }));
     }
 
-    /// Returns the stuck shards. A shard is stuck if one turn or fsync takes too long, if it has work but starts no
-    /// turn, or if the disk completes no fsync at all.
+    /// Returns the stuck shards. A shard is stuck if one batch of events or one fsync takes too long, if it does not
+    /// start on its waiting events, or if the disk completes no fsync at all.
     fn stuck(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> Vec<u32> {
         let Vitals { shards, synced, probe, .. } = vitals;
         let asked = shards.iter().filter_map(|shard| shard.sync).chain(*probe).min();
@@ -381,7 +385,8 @@ impl HeartbeatMonitor {
         stuck
     }
 
-    /// Returns whether fsyncs are overdue most of the time. Leaving that state takes as many ticks as entering it.
+    /// Returns whether the disk is slow, meaning that fsyncs are overdue most of the time. It takes as many ticks to be
+    /// considered fast again as to be considered slow.
     fn is_slow(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> bool {
         let oldest = vitals.shards.iter().filter_map(|shard| shard.sync).min();
         let is_overdue = oldest.is_some_and(|since| {
@@ -420,9 +425,9 @@ impl Peer {
     }
 }
 
-/// An fsync is overdue after this fraction of the stuck timeout: 100 ms by default.
+/// An fsync is overdue after the stuck-shard timeout divided by this number: 100 ms by default.
 const OVERDUE_FRACTION: u32 = 20;
-/// The net number of ticks with an overdue fsync that marks a disk as slow: 5 s by default.
+/// A disk is considered slow once ticks with an overdue fsync outnumber the other ticks by this many: 5 s by default.
 const SLOW_BEATS: u32 = 50;
 
 /// The number of heartbeat intervals between ticks when there are no peers.

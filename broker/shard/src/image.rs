@@ -32,16 +32,16 @@ pub struct MetadataImage {
     pub brokers: Arc<BTreeMap<NodeId, BrokerRecord>>,
     /// The runtime configs of each broker that has any.
     pub broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
-    /// The disks of removed brokers.
+    /// The node id and data directory id of each removed broker.
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
-    /// The metadata group's target voters. `None` means the founding brokers.
+    /// The brokers that should be the metadata group's voters. `None` means the founding brokers.
     pub metadata_voters: Option<MetadataVoters>,
     /// The number of unsafe recoveries of the metadata group.
     pub recoveries: u64,
     pub topics: Topics,
     /// The next group id to allocate. Invariant: above every group id ever used.
     pub next_group: GroupId,
-    /// The groups of deleted topics, whose files may be removed. No code may assume that the set is complete.
+    /// The Raft groups of deleted topics, whose files may be removed. Some deleted groups may be missing from the set.
     pub deleted_groups: GroupRanges,
     /// The next producer id to allocate.
     pub next_producer: ProducerId,
@@ -51,7 +51,7 @@ pub struct MetadataImage {
     pub access: access::Access,
 }
 
-/// The metadata group's target voters.
+/// The brokers that should be the metadata group's voters, once any membership change is complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataVoters {
     /// The voters' ids, in ascending order.
@@ -61,8 +61,9 @@ pub struct MetadataVoters {
 }
 
 impl MetadataImage {
-    /// Returns the number of brokers, including founders that have not registered yet. A topic created while they start
-    /// is then rejected temporarily, instead of getting too few replicas permanently.
+    /// Returns the number of brokers, including the cluster's initial brokers that have not registered yet. Counting
+    /// those makes a topic creation fail temporarily while they start, instead of giving the topic too few replicas
+    /// permanently.
     #[must_use]
     pub fn brokers_expected(&self, founders: &[NodeId]) -> usize {
         let is_expected = |node: &&NodeId| !self.brokers.contains_key(node) && !self.was_removed(**node);
@@ -99,7 +100,7 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
-    /// Creates a topic with no pinned partitions.
+    /// Creates a topic in which the controller may change every partition's preferred leader.
     #[must_use]
     pub const fn new(
         id: TopicId,

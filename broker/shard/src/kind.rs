@@ -1,6 +1,6 @@
-//! Dispatches log and leadership events to a group's kind: a partition, or the metadata group. A new kind needs a case
-//! in each method here, and is created in `shard/reconcile.rs`. Requests for one kind only are events in
-//! `shard/events.rs`, and reach it through methods such as `Replica::with_partition`.
+//! Dispatches log and leadership events to a Raft group's *kind*: the partition or controller logic that uses the
+//! group. A new kind needs a case in each method here, and is created in `shard/reconcile.rs`. Requests that apply to
+//! only one kind are events in `shard/events.rs`, and reach it through methods such as `Replica::with_partition`.
 
 use crate::controller::Controller;
 use crate::controller::configs::Settings;
@@ -18,10 +18,10 @@ use raftline_proto::ids::{Index, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{LogStart, Round};
 
-/// A group's purpose, and the state that belongs to that purpose.
+/// The logic that a Raft group serves, either a partition or the controller, with its state.
 #[derive(Debug)]
 pub(crate) enum GroupKind {
-    /// The metadata group, which is group 0.
+    /// The metadata group, which always has Raft group id 0.
     Controller(Box<Controller>),
     /// A topic partition.
     Partition(Box<Partition>),
@@ -60,7 +60,7 @@ impl GroupKind {
         }
     }
 
-    /// Resumes any pending trim once the log is open.
+    /// Resumes any unfinished removal of old segments, once the log is open.
     pub fn opened<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.trim_applied(context),
@@ -124,7 +124,8 @@ impl GroupKind {
         }
     }
 
-    /// Answers the requests that waited for a majority to confirm this leader in round `through`.
+    /// Answers the requests that waited for a majority to confirm this leader, for all leadership checks numbered up to
+    /// `through`.
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.confirmed(through, context),
@@ -132,7 +133,8 @@ impl GroupKind {
         }
     }
 
-    /// Runs after an event's Raft outputs are processed, when the disk or the followers may hold more entries.
+    /// Acknowledges the writes that the local disk or the followers now hold. Runs after the Raft outputs of each event
+    /// are processed.
     pub fn settled<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.acknowledge_held(context),
@@ -173,7 +175,7 @@ impl GroupKind {
         }
     }
 
-    /// Handles a completed trim of the log's start.
+    /// Handles the completed removal of segments from the start of the log.
     pub fn trimmed<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             // A log performs one trim at a time, and more records may have been deleted during this one.
@@ -200,7 +202,7 @@ impl GroupKind {
         }
     }
 
-    /// Runs the kind's background tasks at the end of a turn.
+    /// Runs the partition's or controller's background tasks, after each batch of events.
     pub fn end_turn<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.compact_if_ready(context),
@@ -238,7 +240,8 @@ impl GroupKind {
         }
     }
 
-    /// Returns whether the in-sync check can wait until it is due. Called on every turn of a busy group.
+    /// Returns whether the in-sync replicas need not be recomputed until their next scheduled check. Called after every
+    /// batch of events of a busy group.
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
         match self {
             Self::Partition(partition) => partition.is_in_sync_known(group, is_due_later),
@@ -275,7 +278,7 @@ impl GroupKind {
         self.controller().map(|controller| &controller.image)
     }
 
-    /// Answers all parked fetches with the available records, before the replica stops.
+    /// Answers all waiting fetches with the available records, before the replica stops.
     pub fn answer_readers<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.answer_fetches(context),

@@ -31,7 +31,7 @@ pub const PRODUCER_IDS_BLOCK: u64 = 1_000;
 /// The maximum size of one fetch, regardless of the request. One whole batch is always returned.
 pub const FETCH_BYTES_MAX: u64 = 16 << 20;
 
-/// The number of partitions of the consumer offsets topic, and so of leaders that consumer groups spread over.
+/// The number of partitions of `__consumer_offsets`, and therefore the number of group coordinators.
 pub const GROUP_PARTITIONS: u32 = 16;
 
 /// The maximum number of partitions in the cluster, over all topics.
@@ -43,21 +43,22 @@ pub const IN_SYNC_LAG_MAX: Duration = Duration::from_secs(10);
 /// The interval between a leader's in-sync checks while a follower lags.
 pub const IN_SYNC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of partitions that run their retention check at once. Each may write to its log, and produces wait for
-/// the same fsyncs.
+/// The number of partitions that run their retention check at once. It is small because each check may write to a log,
+/// and those writes delay the fsyncs that produce requests wait for.
 pub const RETENTION_CHECKS_AT_ONCE: usize = 8;
 
 /// The pause between two batches of retention checks.
 pub const RETENTION_PACE: Duration = Duration::from_millis(50);
 
-/// The batch size for a shard's transfers to preferred leaders, and for the controller's changes of preferred leaders.
+/// The maximum number of partitions in one batch, when a shard transfers leadership to preferred leaders or the
+/// controller changes preferred leaders.
 pub const PREFERRED_AT_ONCE: usize = 16;
 
-/// The number of those batches per `Timings::preferred_after`.
+/// The number of batches of preferred-leader transfers or changes in each period of `Timings::preferred_after`.
 pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
-/// The highest feature level that this version supports. docs/decisions/0013 lists each level's formats. None is
-/// written to disk or sent to a peer before the cluster reaches its level.
+/// The highest feature level that this version supports. docs/decisions/0013 lists the data formats that each level
+/// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
 pub const FEATURE_LEVEL_MAX: u32 = 10;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
@@ -72,16 +73,18 @@ pub const SCHEMAS_LEVEL: u32 = 5;
 /// The feature level that adds partition reassignment.
 pub const MOVES_LEVEL: u32 = 6;
 
-/// The feature level that adds unsafe recovery. A broker that supports it accepts side messages and honours leases.
+/// The feature level that adds unsafe recovery. A broker that supports it also accepts non-Raft messages between
+/// replicas, and honours leader leases.
 pub const RECOVERY_LEVEL: u32 = 7;
 
-/// The feature level from which the controller balances preferred leaders, except pinned ones.
+/// The feature level from which the controller balances preferred leaders, except those that an operator chose.
 pub const BALANCING_LEVEL: u32 = 8;
 
-/// The feature level from which a reassignment survives the loss or rebuild of an adding replica.
+/// The feature level from which a reassignment continues even if a replica that it adds is lost or rebuilt.
 pub const ADDING_REPLICAS_LEVEL: u32 = 8;
 
-/// The feature level from which an entry may be durable in a shard's journal alone.
+/// The feature level from which an entry counts as durable once it is fsynced in the shard's write-ahead journal,
+/// before its segment is fsynced.
 pub const JOURNAL_LEVEL: u32 = 9;
 
 /// The feature level that adds users, ACLs (with address ranges) and quotas to the metadata, and lets brokers forward
@@ -94,8 +97,8 @@ pub const ACCESS_RECORDS_MAX: usize = 100_000;
 /// The maximum number of credentials, ACLs and quotas changed in one entry: about 2 MiB with the longest names.
 pub const ACCESS_CHANGES_MAX: usize = 1_000;
 
-/// The amount by which a recovery raises its group's term. Elections never add half as much, so a replica can recognise
-/// a message from a later epoch.
+/// The amount by which an unsafe recovery raises its group's Raft term. Ordinary elections never add even half as much,
+/// so a replica can tell from a message's term that it missed a recovery.
 pub const RECOVERY_TERMS: u64 = 1 << 24;
 
 /// The default number of metadata voters, if the cluster has that many brokers.
@@ -113,8 +116,9 @@ pub const SUBJECTS_MAX: usize = 100_000;
 /// Named schema contexts. A context is never deleted, because it must not reuse its ids.
 pub const SCHEMA_CONTEXTS_MAX: usize = 1_000;
 
-/// The number of metadata changes, counting each partition, after which the leader writes a snapshot. The image's size
-/// is the threshold if that is larger, so a start replays at most a few times the image's size.
+/// The number of metadata changes, counting each partition as one, after which the controller writes a snapshot. If the
+/// metadata has more items than this, their number is the threshold. A restart thus replays at most a few times the
+/// metadata's size.
 pub const SNAPSHOT_AFTER: usize = 1_000;
 
 /// The approximate size of one snapshot entry.
@@ -124,8 +128,8 @@ const _: () =
     assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
-/// How long a rebuild waits for an adding replica that is down, in maximum election timeouts. The wait can be up to
-/// twice as long.
+/// How long the rebuild of a replica waits for a down broker that a reassignment is adding, in maximum election
+/// timeouts. The actual wait can be up to twice as long.
 pub const ADDING_REPLICA_WAIT_TIMEOUTS: u32 = 5;
 
 /// The number of concurrent leadership transfers during shutdown. More start when half of them have completed.
@@ -134,10 +138,11 @@ pub const DRAIN_WINDOW: usize = 128;
 /// The time after which more transfers start, even if the earlier ones have not completed.
 pub const DRAIN_WINDOW_WAIT: Duration = Duration::from_millis(50);
 
-/// The number of segments shipped to one follower concurrently, each with one chunk in flight.
+/// The number of segment files that are copied to one follower concurrently, each with one chunk in flight.
 pub const SHIPPED_AT_ONCE: usize = 8;
 
-/// Shipping falls back to normal replication after more than this many failures or consecutive timeouts.
+/// Copying segment files to a follower falls back to normal replication after more than this many failures or
+/// consecutive timeouts.
 pub const SHIPPING_FAILURES_MAX: u32 = 3;
 
 /// The number of a shard's partitions that may campaign or probe a silent follower per [`STAGGER_INTERVAL`]: 3,200 a

@@ -1,7 +1,8 @@
 //! Limits how fast lagging replicas catch up, so that producers are not slowed down (docs/decisions/0025).
 //!
-//! A shard measures the latency from append to commit. While no replica is catching up, each window's p99 and mean form
-//! the baseline. During a catch-up, the rate rises if both stay near the baseline, and falls otherwise.
+//! A shard measures the latency from append to commit, in short periods called windows. While no replica is catching
+//! up, each window's p99 and mean form the baseline. During a catch-up, the rate rises if both stay near the baseline,
+//! and falls otherwise.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -12,17 +13,17 @@ use raftline_proto::time::Monotonic;
 pub(crate) struct Pacer {
     /// The refill rate, in bytes per second.
     rate: u64,
-    /// The number of bytes that may be sent now. Negative after an overdraft.
+    /// The number of bytes that may be sent now. Negative if more bytes were sent than were available.
     tokens: i64,
     filled: Monotonic,
     window_began: Monotonic,
     latencies: Vec<Duration>,
     baseline: Option<Latency>,
-    /// Whether a request was denied in this window, or `None` if there was no request.
+    /// Whether a request to send was denied in the current measurement period, or `None` if there was no request.
     was_refused: Option<bool>,
 }
 
-/// The commit latencies of one window.
+/// The commit latencies of one measurement period.
 #[derive(Clone, Copy, Debug, Default)]
 struct Latency {
     p99: Duration,
@@ -41,9 +42,9 @@ impl Latency {
         Self { p99: (self.p99 * 31 + latest.p99) / 32, mean: (self.mean * 31 + latest.mean) / 32 }
     }
 
-    /// Returns whether the p99 or the mean is well above the baseline. The mean matters because producers bound their
-    /// requests in flight, so it limits their throughput. Further records queue in the producer, where no broker sees
-    /// them.
+    /// Returns whether the p99 or the mean commit latency is well above the baseline. The mean matters because
+    /// producers limit their requests in flight, so a higher mean lowers their throughput. The delayed records then
+    /// queue in the producer, where no broker can measure them.
     fn exceeds(self, baseline: Self) -> bool {
         self.p99 > baseline.p99 * 3 / 2 + SLACK || self.mean > baseline.mean * 9 / 8 + SLACK
     }
@@ -90,8 +91,8 @@ impl Pacer {
         self.tokens = self.tokens.saturating_sub_unsigned(bytes);
     }
 
-    /// Adds tokens for the growth of a log that a replica is catching up with. Otherwise a busy log could outrun the
-    /// replica forever.
+    /// Raises the catch-up allowance by the bytes newly written to a log that a replica is catching up with. Otherwise
+    /// a busy log could grow faster than the replica may copy it.
     pub fn credit(&mut self, bytes: u64) {
         self.tokens = self.tokens.saturating_add_unsigned(bytes).min(CREDIT_MAX.max(self.tokens));
     }
@@ -121,11 +122,13 @@ impl Pacer {
 
 const WINDOW: Duration = Duration::from_millis(250);
 const LATENCIES_MAX: usize = 4096;
-/// The extra latency that is tolerated on top of the scaled baseline.
+/// A fixed amount of commit latency that is tolerated in addition to the allowed multiple of the baseline.
 const SLACK: Duration = Duration::from_millis(1);
-/// Tokens accumulate for at most this long. A denied leader asks again within this time.
+/// Unused catch-up allowance accumulates for at most this long. A leader whose request to send was denied asks again
+/// within this time.
 const BURST: Duration = Duration::from_millis(50);
-/// The size limit of a paced message. Live appends wait behind at most one such message.
+/// The size limit of a message to a replica that is catching up under the rate limit. New appends wait behind at most
+/// one such message.
 pub(crate) const MESSAGE_BYTES_MAX: u64 = 256 << 10;
 const CREDIT_MAX: i64 = 8 << 20;
 const RATE_MIN: u64 = 4 << 20;

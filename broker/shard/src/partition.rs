@@ -45,7 +45,7 @@ pub(crate) struct Partition {
     pub index: PartitionIndex,
     pub settings: Settings,
     pub producers: Producers,
-    /// Samples of when this replica reached each commit index, used to expire producers.
+    /// Samples of when this replica reached each commit index, used to expire the state of idle idempotent producers.
     pub producer_ages: Marks,
     /// Produces that wait for the commit.
     pub quorum: Parking<Receipt>,
@@ -56,12 +56,12 @@ pub(crate) struct Partition {
     /// The last entry that a majority holds in memory. Maintained only while leading.
     pub received: Index,
     pub fetches: ParkedFetches,
-    /// Queries that wait for confirmed leadership.
+    /// Offset queries and fetches that wait for a majority to confirm that this replica still leads.
     pub queries: ParkedQueries,
     /// Record deletions that wait for the commit.
     pub deletions: Parking<()>,
-    /// The bytes of all batches committed since the group opened. Parked fetches wake when this reaches their
-    /// threshold.
+    /// The bytes of all batches committed since the replica opened. Each waiting fetch is served when this count
+    /// reaches the value that it needs.
     pub committed_bytes: u64,
     pub retention: RetentionState,
     pub compaction: Compaction,

@@ -48,7 +48,8 @@ impl Peers {
     }
 
     /// Returns whether this broker's wall clock can be trusted, according to the heartbeat thread,
-    /// [`Peers::watch_clock`] and `now`. `now` is checked because a commit can also trigger a retention check.
+    /// [`Peers::watch_clock`] and `now`. `now` is checked for a jump too, because a commit can trigger a retention
+    /// check without a preceding call of `watch_clock`.
     pub fn is_clock_trusted(&self, own: NodeId, now: Now, timings: &Timings) -> bool {
         self.clock_doubted.is_none()
             && !self.has_clock_jumped(now, timings)
@@ -61,7 +62,7 @@ impl Peers {
         u128::from(moved) > timings.clock_off_max.as_millis()
     }
 
-    /// Records the wall clock's initial offset, on the first call only.
+    /// Records the wall clock's initial offset from the monotonic clock, on the first call only.
     pub fn note_clock(&mut self, now: Now) {
         self.wall_distance.get_or_insert_with(|| clock_skew::distance(now));
     }

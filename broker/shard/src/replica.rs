@@ -1,5 +1,5 @@
-//! This broker's replica of a group, which joins the Raft group to its kind. It carries out Raft's outputs for each
-//! event, and passes the relevant ones to the kind in order.
+//! This broker's replica of a Raft group. It connects the group to the partition or controller that uses it: for each
+//! event, it carries out Raft's outputs and passes the relevant ones on in order.
 
 use crate::controller::Controller;
 use crate::group::context::Context;
@@ -51,7 +51,7 @@ impl Replica {
         true
     }
 
-    /// Runs `tell` on the kind, and processes anything that it proposed.
+    /// Runs `tell` on the group's partition or controller, and processes any entries that it proposed.
     pub fn with_kind<P, R>(
         &mut self,
         turn: &mut Turn<'_, P>,
@@ -140,8 +140,8 @@ impl Replica {
         self.process_outputs(None, turn);
     }
 
-    /// Returns the preferred leader, if this replica leads a partition in its place. The metadata group has no
-    /// preferred leader.
+    /// Returns the partition's preferred leader, if this replica leads although another one is preferred. The metadata
+    /// group has no preferred leader.
     pub fn displaced_leader(&self) -> Option<NodeId> {
         match self.kind {
             GroupKind::Partition(_) => self.group.displaced_leader(),
@@ -158,7 +158,8 @@ impl Replica {
         self.group.is_transferring()
     }
 
-    /// Finishes the turn: advances reassignments, reads and shipments, and sends the accumulated messages.
+    /// Finishes a batch of events: advances reassignments, reads and the copying of segment files, and sends the
+    /// accumulated messages.
     pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
         self.group.follow_recovery(turn);
         if let Some(partition) = self.kind.partition() {
@@ -193,7 +194,8 @@ impl Replica {
         }
     }
 
-    /// Withholds or limits replication to lagging followers that receive segments instead, or are limited by the pacer.
+    /// Throttles replication to lagging followers. Those that receive whole segment files get no entries, and the
+    /// others are subject to the catch-up rate limit.
     fn pace<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(status) = self.group.status().filter(|status| status.leads()) else { return };
         if let Some(partition) = self.kind.partition_mut() {
@@ -305,7 +307,8 @@ impl Replica {
             Ok(memberships) => memberships,
             Err(ReplayError::Closed) => return,
             Err(ReplayError::Twice) => {
-                let alarm = ShardAlarm::Unexpected("a group was opened twice");
+                let alarm =
+                    ShardAlarm::Unexpected("the log of a Raft group that is already open was opened again");
                 Context::new(&mut self.group, turn).alarm(alarm);
                 return;
             }
@@ -326,7 +329,7 @@ impl Replica {
         }
     }
 
-    /// Handles a completed trim, after which the log begins at `start`.
+    /// Handles the completed removal of old segments, after which the log begins at `start`.
     pub fn trimmed<P>(&mut self, start: LogStart, turn: &mut Turn<'_, P>) {
         self.group.tail.trimmed(start);
         self.step(Input::Trimmed { start }, turn);
@@ -364,8 +367,8 @@ impl Replica {
         self.close(cause, &reason, turn);
     }
 
-    /// Processes Raft's outputs and notifies the kind, until no output is left. `received` holds the entries of the
-    /// message that caused them.
+    /// Processes Raft's outputs and notifies the partition or controller, until no output is left. `received` holds the
+    /// entries of the message that caused them.
     fn process_outputs<P>(&mut self, mut received: Option<Received<P>>, turn: &mut Turn<'_, P>) {
         loop {
             self.notify_appended();
@@ -427,7 +430,7 @@ impl Replica {
         false
     }
 
-    /// Passes the newly appended entries to the kind.
+    /// Passes the newly appended entries to the partition or controller.
     fn notify_appended(&mut self) {
         for entry in self.group.tail.take_unseen() {
             self.kind.appended(entry);
@@ -479,8 +482,8 @@ mod tests {
     const NODE: NodeId = NodeId(1);
     const REQUEST: RequestId = RequestId(1);
 
-    /// Runs `act` on a newly elected single replica whose tail disagrees with Raft's log, so that any proposal closes
-    /// the group. Returns the replica and the effects.
+    /// Runs `act` on a newly elected single replica whose record of the log's end disagrees with Raft's, so that any
+    /// proposal takes the replica offline. Returns the replica and the effects.
     fn with_diverged_tail(
         id: GroupId,
         kind: GroupKind,

@@ -1,4 +1,5 @@
-//! The shard: its groups, its turn, and its timers.
+//! The shard: a set of Raft groups and their timers. Each call, or *turn*, handles a batch of events and returns
+//! effects.
 
 pub mod footprint;
 
@@ -46,19 +47,21 @@ pub struct Shard {
     pub(crate) timers: Timers,
     pub(crate) peers: Peers,
     pacer: Pacer,
-    /// The groups whose files were found at startup, and that no image has accounted for yet.
+    /// The Raft groups whose files were found at startup, and that the metadata has not yet shown to be in use or
+    /// deleted.
     pub(crate) found: BTreeSet<GroupId>,
-    /// The metadata index through which earlier processes acted on deletions and re-added replicas. Older images are
-    /// ignored.
+    /// The highest metadata index at which this broker, before its last restart, deleted a replica or created one
+    /// again. Older metadata images are ignored, so that those steps are not undone.
     pub(crate) followed: Index,
-    /// The last image that was ignored for being older than `followed`.
+    /// The last metadata image that was ignored because it is older than the index `followed`.
     pub(crate) ignored_image: Option<Arc<MetadataImage>>,
-    /// The image that this shard's groups currently match.
+    /// The metadata image according to which this shard's groups were last opened, configured and deleted.
     pub(crate) image: Arc<MetadataImage>,
-    /// The groups that still await their check in the current retention round.
+    /// The partitions that still await their retention check in the current pass over all partitions.
     retaining: BTreeSet<GroupId>,
     pub(crate) disk: DiskSpace,
-    /// When to try again to transfer leaderships away, while this broker is unfit to lead.
+    /// When to try again to transfer leaderships away, while this broker's disk is full or slow, or its leader priority
+    /// is 0.
     pub(crate) shedding_due: Option<Monotonic>,
     pub(crate) preferred_transfers: PreferredTransfers,
     pub(crate) drain: Option<Drain>,
@@ -129,9 +132,9 @@ impl Shard {
         self.groups.insert(group.id, Box::new(Replica { group, kind }));
     }
 
-    /// Runs one turn. It handles the executor's `answers` first, because the shard must know the results of its last
-    /// effects before it emits new ones. It then handles `events` and expired timers, and finally flushes the affected
-    /// groups.
+    /// Handles one batch of events (a *turn*). The executor's `answers` come first, because the shard must know the
+    /// results of its last effects before it emits new ones. It then handles `events` and expired timers, and finally
+    /// sends the affected groups' queued messages.
     pub fn turn<P>(
         &mut self,
         now: Now,
@@ -142,7 +145,7 @@ impl Shard {
         self.watched_turn(now, answers, events, effects, |_, _| {});
     }
 
-    /// Runs one turn like `turn`, and calls `watch` before each event.
+    /// Handles one batch of events like `turn`, and calls `watch` before each event.
     pub fn watched_turn<P>(
         &mut self,
         now: Now,
@@ -161,7 +164,7 @@ impl Shard {
         self.end_turn(now, effects);
     }
 
-    /// Flushes every group that had an event in this turn, and updates its timers.
+    /// Sends the queued messages of every group that had an event in this batch, and updates its timers.
     fn end_turn<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.dirty.pop_first() {
             let level = self.image.feature_level;
@@ -253,7 +256,7 @@ impl Shard {
         self.tick_drain(now, effects);
     }
 
-    /// Updates the group's deadline, and schedules its commit hint and retention check.
+    /// Updates the group's timer, and schedules its retention check and the saving of its commit index.
     fn rearm(&mut self, now: Now, id: GroupId) {
         let Some(replica) = self.groups.get_mut(&id) else { return };
         let deadline = replica.deadline();
@@ -325,7 +328,8 @@ impl Shard {
         }
     }
 
-    /// Saves a commit hint for every group whose commit index has advanced.
+    /// Saves the commit index of every group in which it has advanced, so that a restart knows which entries were
+    /// committed.
     pub(crate) fn note_all_commits<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();
         self.note(ids, effects);
@@ -348,7 +352,8 @@ impl Shard {
         }
     }
 
-    /// Runs `act` on a group and marks it for flushing at the end of the turn. Returns whether the group exists.
+    /// Runs `act` on a group, and marks the group so that its queued messages are sent after this batch of events.
+    /// Returns whether the group exists.
     pub(crate) fn touch<P>(
         &mut self,
         now: Now,

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 struct World {
     image: MetadataImage,
-    /// The digest of the schema behind every id that was ever allocated.
+    /// The digest of the schema that each id was ever allocated to.
     given: BTreeMap<(String, SchemaId), [u8; 32]>,
 }
 

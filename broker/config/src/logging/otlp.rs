@@ -22,8 +22,9 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
 ) -> Option<impl Layer<S> + use<S>> {
     let exporter = channel(config.otlp_endpoint.clone()?)
         .and_then(|channel| Ok(SpanExporter::builder().with_tonic().with_channel(channel).build()?));
-    let exporter =
-        exporter.inspect_err(|error| eprintln!("raftlined: no traces are exported: {error}")).ok()?;
+    let exporter = exporter
+        .inspect_err(|error| eprintln!("raftlined: failed to start the export of traces: {error}"))
+        .ok()?;
     let names = [
         KeyValue::new("service.namespace", config.cluster_name.clone()),
         KeyValue::new("service.instance.id", config.node.to_string()),

@@ -1,8 +1,9 @@
-//! Keeps log filters working that name the broker's modules as they were before it was split into crates.
+//! Keeps old log filters working: maps the module paths from before the broker was split into crates to the current
+//! paths.
 
 use tracing_subscriber::filter::Targets;
 
-/// Each earlier module path below `raftline_broker`, and the path that has its code now.
+/// Pairs of a former module path under `raftline_broker` and the current path of the same code.
 const MOVED: [(&str, &str); 19] = [
     ("clock", "raftline_common::clock"),
     ("config", "raftline_config"),
@@ -25,7 +26,8 @@ const MOVED: [(&str, &str); 19] = [
     ("services", "raftline_services"),
 ];
 
-/// Extends each directive for `raftline_broker`, or for a module of it, to the crates that hold that code.
+/// Copies each log directive for `raftline_broker`, or for one of its former modules, to the crates that now contain
+/// that code.
 pub(super) fn with_moved_modules(filter: &Targets) -> Targets {
     let mut directives: Vec<_> = filter.iter().collect();
     // A later directive replaces an earlier one for the same target, so the most specific one must come last.

@@ -45,7 +45,7 @@ pub(super) struct LoadedFiles {
     for_clients: [ServerConfig; 3],
     for_peers: Option<ServerConfig>,
     pub(super) to_peers: Option<PeerCredentials>,
-    /// Each file's role and path, and the earliest expiry of its certificates.
+    /// For each certificate file: its purpose, its path, and the earliest expiry time of its certificates.
     expiries: Vec<(&'static str, PathBuf, Timestamp)>,
 }
 
@@ -74,15 +74,16 @@ impl Certificates {
         Arc::new(config)
     }
 
-    /// Returns the TLS configuration for a broker's connection, or `None` if brokers use plaintext. A caller without a
-    /// certificate passes TLS, so that the peer handshake can reject it with a clear message.
+    /// Returns the TLS configuration for a connection from another broker, or `None` if brokers use plaintext. A caller
+    /// without a certificate may complete the TLS handshake, so that the broker handshake that follows can reject it
+    /// with a clear message.
     pub fn for_peer(&self, protocol: PeerProtocol) -> Option<Arc<ServerConfig>> {
         let mut config = self.loaded.load().for_peers.clone()?;
         config.alpn_protocols.push(protocol.name().to_vec());
         Some(Arc::new(config))
     }
 
-    /// Returns the role and the earliest expiry of each certificate file.
+    /// Returns the purpose and the earliest expiry time of each certificate file.
     pub fn expiries(&self) -> Vec<(&'static str, Timestamp)> {
         self.loaded.load().expiries.iter().map(|(role, _, at)| (*role, *at)).collect()
     }
@@ -97,7 +98,7 @@ impl Certificates {
                 _ => return None,
             };
             Some(format!(
-                "a certificate in {} {when}: replace the file, which needs no restart",
+                "a certificate in {} {when}: replace the file; the broker reloads it without a restart",
                 path.display()
             ))
         });

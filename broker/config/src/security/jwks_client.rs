@@ -62,17 +62,24 @@ impl Proxy {
         let request = request.body(Body::empty())?;
         let opening = async move {
             let response = sender.send_request(request).await?;
-            ensure!(response.status().is_success(), "it answered {}", response.status());
+            ensure!(
+                response.status().is_success(),
+                "the proxy rejected the CONNECT request with status {}",
+                response.status()
+            );
             Ok(hyper::upgrade::on(response).await?)
         };
         let tunnel = tokio::join!(opening, connection.with_upgrades()).0?;
         // In TLS the client speaks first, so nothing has been read beyond the proxy's answer.
-        let tunnel = tunnel.downcast::<TokioIo<TcpStream>>().ok().context("the tunnel was lost")?;
+        let tunnel = tunnel
+            .downcast::<TokioIo<TcpStream>>()
+            .ok()
+            .context("the connection through the proxy was lost")?;
         Ok(tls::handshake(tunnel.io.into_inner(), address, tls).await?)
     }
 }
 
-/// Returns the body at `url`. The caller bounds the time.
+/// Downloads `url` and returns the response body. The caller must apply a timeout.
 pub(super) async fn download(
     url: &str,
     tls: Arc<ClientConfig>,
@@ -128,7 +135,7 @@ async fn get(url: &Uri, tls: Arc<ClientConfig>, proxy: Option<&Proxy>) -> anyhow
         {
             return Ok(JwksResponse::Redirect(location.to_str()?.to_owned()));
         }
-        ensure!(response.status().is_success(), "{server} answers {}", response.status());
+        ensure!(response.status().is_success(), "{server} responded with HTTP status {}", response.status());
         Ok(JwksResponse::Body(axum::body::to_bytes(Body::new(response.into_body()), JWKS_BYTES_MAX).await?))
     };
     tokio::join!(exchange, connection).0
@@ -255,7 +262,7 @@ mod tests {
         assert!(error.to_string().contains("redirects more than"), "{error}");
     }
 
-    /// The mock is the proxy and, inside each tunnel, the issuer.
+    /// One mock server acts as the proxy and, inside each tunnel, as the token issuer.
     #[tokio::test]
     async fn keys_are_fetched_through_a_proxy_and_a_redirect() {
         let directory = tempfile::tempdir().unwrap();

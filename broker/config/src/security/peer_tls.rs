@@ -64,7 +64,7 @@ impl PeerConnector {
             (true, PeerTls::Optional) => tls::connect(address, None).await,
             (true, _) => Err(io::Error::new(
                 io::ErrorKind::ConnectionReset,
-                "it does not answer in TLS: it has stopped, or runs without --peer-tls",
+                "the other broker did not answer the TLS handshake: it has stopped, or runs without --peer-tls",
             )),
         }
     }
@@ -118,12 +118,13 @@ impl ServerCertVerifier for NodeVerifier {
     ) -> Result<ServerCertVerified, Error> {
         self.trusted.verify_server_chain(shown, chain, now)?;
         match (Holder::of(shown).and_then(|holder| holder.node(&self.cluster)), self.node) {
-            (None, _) => {
-                Err(Error::General(format!("its certificate names no node of cluster `{}`", self.cluster)))
-            }
-            (Some(named), Some(wanted)) if named != wanted => {
-                Err(Error::General(format!("its certificate belongs to node {named}, not to node {wanted}")))
-            }
+            (None, _) => Err(Error::General(format!(
+                "the other broker's certificate does not identify a node of cluster `{}`",
+                self.cluster
+            ))),
+            (Some(named), Some(wanted)) if named != wanted => Err(Error::General(format!(
+                "the other broker's certificate belongs to node {named}, not to node {wanted}"
+            ))),
             (Some(_), _) => Ok(ServerCertVerified::assertion()),
         }
     }

@@ -39,7 +39,7 @@ pub struct SecurityConfig {
     pub insecure_listen: bool,
 }
 
-/// The requirements that the scheme of a listener's address sets.
+/// A listener's TLS and SASL requirements, as selected by the scheme of its address, such as `sasl+tls://`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListenerSecurity {
     pub tls: TlsMode,
@@ -58,7 +58,7 @@ pub enum TlsMode {
     Mutual,
 }
 
-/// The use of TLS between brokers. Brokers with adjacent settings can connect to each other.
+/// The use of TLS between brokers. Two brokers can connect if their settings are equal or adjacent in this list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerTls {
     #[default]
@@ -114,8 +114,9 @@ pub struct ConnectionLimits {
 }
 
 impl SecurityConfig {
-    /// Returns whether any caller that names the cluster is accepted as a broker. Brokers have all permissions, so this
-    /// is never the case if clients of the same port are restricted.
+    /// Returns whether a caller without a broker certificate is accepted as a broker if it knows the cluster's name.
+    /// This is never allowed when clients of the gRPC port are restricted, because brokers have all permissions and a
+    /// client could pose as one.
     #[must_use]
     pub fn accepts_uncertified_peers(&self) -> bool {
         self.peers != PeerTls::Required && self.acls != AclMode::Enforce && !self.grpc.authenticates()

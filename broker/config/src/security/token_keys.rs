@@ -55,12 +55,15 @@ impl TokenKeys {
         loop {
             let trouble = match self.find().await {
                 Ok(keys) => {
-                    let trouble =
-                        keys.is_empty().then(|| format!("every token is rejected (oauth-jwks): {NO_KEYS}"));
+                    let trouble = keys
+                        .is_empty()
+                        .then(|| format!("all bearer tokens are rejected; check --oauth-jwks: {NO_KEYS}"));
                     self.keys.send_replace(Some(Arc::new(keys)));
                     trouble
                 }
-                Err(error) => Some(format!("the keys for tokens (oauth-jwks) cannot be read: {error:#}")),
+                Err(error) => {
+                    Some(format!("the token issuer's public keys (--oauth-jwks) cannot be read: {error:#}"))
+                }
             };
             let every =
                 if trouble.is_none() && is_url(&self.config) { JWKS_FETCH_EVERY } else { FILES_READ_EVERY };

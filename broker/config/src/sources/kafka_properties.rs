@@ -13,13 +13,13 @@ pub(super) fn explain(text: &str) -> Option<String> {
     }
     (!replacements.is_empty()).then(|| {
         format!(
-            "this is Kafka's server.properties, but Raftline reads TOML with its own keys. \
-             `raftline generate config` prints a template.{replacements}"
+            "the file looks like Kafka's server.properties, but Raftline reads TOML with its own keys. `raftline \
+             generate config` prints a template.{replacements}"
         )
     })
 }
 
-/// Kafka's property, and the key that takes its place.
+/// Pairs of a Kafka broker property and the Raftline configuration key that replaces it.
 const REPLACEMENTS: [(&str, &str); 23] = [
     ("node.id", "node-id"),
     ("broker.id", "node-id"),

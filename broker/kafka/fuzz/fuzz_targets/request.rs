@@ -41,7 +41,7 @@ fn connection(bytes: &[u8]) {
     }
 }
 
-/// Checks that a body decodes if and only if it passes the precheck.
+/// Checks that a request body decodes if and only if it passes the precheck, which validates its sizes.
 fn decode(api: Api, version: i16, body: Bytes) {
     let cost = messages::cost(api, version, &body);
     let header = Header { api, version, correlation_id: 0, client_id: None };

@@ -13,11 +13,12 @@ use uuid::Uuid;
 /// The response to a Fetch request, before encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchResponse {
-    /// The time that the client should wait before its next request, in milliseconds. 0 is always valid.
+    /// The quota throttle time: how long the client should wait before its next request, in milliseconds, or 0.
     pub throttle_ms: i32,
     /// The top-level error, which reports problems with the session. Sent from version 7.
     pub error: ErrorCode,
-    /// The session that the next request may continue, or 0 for none, which is always valid. Sent from version 7.
+    /// The id of the fetch session that the client's next request may continue. The broker may always return 0, for no
+    /// session. Sent from version 7.
     pub session_id: i32,
     /// The topics, in request order.
     pub topics: Vec<FetchTopicResponse>,
@@ -41,7 +42,7 @@ pub struct FetchTopicResponse {
 pub struct FetchPartitionResponse {
     /// The partition number from the request.
     pub index: i32,
-    /// The result. Invariant: it satisfies [`ErrorCode::fetch_allowed`].
+    /// The partition's error code. Invariant: it satisfies [`ErrorCode::fetch_allowed`].
     pub error: ErrorCode,
     /// The offset after the last committed record, if known.
     pub high_watermark: Option<Offset>,

@@ -28,13 +28,13 @@ pub struct Field {
 /// The wire type of a field.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// A value of this many bytes.
+    /// A fixed-size value, such as an integer, of this many bytes.
     Fixed(usize),
-    /// A 16-bit or varint size, then UTF-8.
+    /// A string: a 16-bit or varint size, then UTF-8.
     Text,
-    /// A 32-bit or varint size, then bytes.
+    /// A byte field: a 32-bit or varint size, then the bytes.
     Bytes,
-    /// A 32-bit or varint count, then elements.
+    /// An array: a 32-bit or varint count, then the elements.
     Array(Element),
     /// A marker byte, followed by a structure if the marker is 1.
     Optional(&'static Shape),

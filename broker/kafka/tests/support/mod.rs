@@ -108,8 +108,8 @@ pub struct Sampler<'a> {
     pub version: i16,
     pub encoding: Encoding,
     pub output: BytesMut,
-    /// The position, among the non-nullable variable-size fields, of the one to write as null. Becomes `None` once
-    /// written.
+    /// Selects a field to write as null although it is not nullable, by its position among such variable-size fields.
+    /// Becomes `None` once that field is written.
     pub null_at: Option<usize>,
 }
 

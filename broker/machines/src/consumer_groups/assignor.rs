@@ -192,7 +192,8 @@ impl<'a> AssignmentBuilder<'a> {
     }
 }
 
-/// The most balancing passes. Two are enough if all members have the same subscription.
+/// The maximum number of passes that move partitions between members. Two are enough if all members have the same
+/// subscription.
 const BALANCE_ROUNDS_MAX: usize = 16;
 
 #[cfg(test)]

@@ -46,12 +46,12 @@ pub(super) struct ClassicGroup {
     pending: BTreeMap<String, Monotonic>,
     /// The time at which members that have not sent SyncGroup are removed.
     sync_deadline: Option<Monotonic>,
-    /// Whether a record of the group is committed or appended.
+    /// Whether the log has a record of this group, committed or not.
     recorded: bool,
     state_timestamp: Timestamp,
 }
 
-/// Kafka's group states, except `Dropped`: a dead group is removed from the map.
+/// Kafka's states of a classic group, except `Dead`: a dead group is removed from memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClassicState {
     Empty,
@@ -73,7 +73,7 @@ struct JoinPhase {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct InitialDelay {
-    /// The total time by which the deadline may still be extended.
+    /// The total time by which the initial rebalance delay may still be extended while members keep joining.
     remaining: Duration,
     /// Whether a member joined since the deadline was set.
     member_added: bool,
@@ -97,7 +97,8 @@ struct Member {
     rebalance_timeout: Duration,
     protocols: Vec<GroupProtocol>,
     assignment: Vec<u8>,
-    /// The end of the session. `None` while a JoinGroup or SyncGroup waits, except for a new member's first JoinGroup.
+    /// The time at which the member's session expires. `None` while its JoinGroup or SyncGroup waits for a response,
+    /// unless that is a new member's first JoinGroup.
     session: Option<Monotonic>,
     joining: Option<RequestId>,
     syncing: Option<RequestId>,
@@ -252,7 +253,7 @@ impl Member {
 }
 
 /// Returns an upper bound on a member's size in the group's record. `names` are the client id, host and instance id.
-/// They count twice, because the member id includes the client id or the instance id.
+/// Their lengths count twice, because the member id repeats the client id or the instance id.
 fn member_bytes(names: [Option<&String>; 3], protocols: &[GroupProtocol]) -> usize {
     let names: usize = names.into_iter().flatten().map(String::len).sum();
     let said: usize = protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum();

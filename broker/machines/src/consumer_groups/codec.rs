@@ -106,7 +106,7 @@ mod kind {
     pub const CONSUMER_CURRENT: i16 = 8;
 }
 
-/// The value version of offsets and classic groups: the last one that is not flexible.
+/// The version of the record values for offsets and classic groups: the last version before Kafka's flexible encoding.
 const PLAIN_VERSION: i16 = 3;
 
 /// The value version of all records of KIP-848 groups.

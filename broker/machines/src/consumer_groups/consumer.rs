@@ -38,7 +38,7 @@ use topic_tracker::TopicTracker;
 /// The cluster's topics, by name.
 pub(super) type Topics = BTreeMap<String, TopicSummary>;
 
-/// The planned state and the member sessions of one KIP-848 group.
+/// One KIP-848 group on its coordinator: the state including uncommitted records, and the members' sessions.
 #[derive(Debug)]
 pub(super) struct ConsumerGroup {
     id: String,
@@ -86,8 +86,8 @@ impl ConsumerGroup {
         Self { id: id.to_owned(), state: state.clone(), sessions, tracker: following }
     }
 
-    /// Reverts the group to `committed` after a rejected append. The remaining members keep their sessions, and no
-    /// overdue work is retried before `again`.
+    /// Reverts the group to its `committed` state after a rejected append. The remaining members keep their sessions.
+    /// Overdue work, such as removing an expired member, is not retried before the time `again`.
     #[must_use]
     pub fn reverted_to(self, mut committed: Self, again: Monotonic) -> Self {
         for (id, session) in &mut committed.sessions {

@@ -27,12 +27,16 @@ impl Expression {
     /// A human-readable reason if the expression is invalid or too large.
     pub fn compile(text: &str) -> Result<Self, String> {
         if text.len() > EXPRESSION_BYTES_MAX {
-            return Err(format!("it is {} bytes long, and the limit is {EXPRESSION_BYTES_MAX}", text.len()));
+            return Err(format!(
+                "the expression is {} bytes long, and the limit is {EXPRESSION_BYTES_MAX}",
+                text.len()
+            ));
         }
         let expression = parse(&without_quotes(text))?;
         let too_large = || {
             format!(
-                "its automaton would exceed {EXPRESSION_AUTOMATON_BYTES_MAX} bytes or take too long to build"
+                "the expression is too complex: compiling it would exceed {EXPRESSION_AUTOMATON_BYTES_MAX} bytes \
+                 or take too long"
             )
         };
         let states = thompson::Config::new()
@@ -105,7 +109,8 @@ fn without_quotes(text: &str) -> String {
 /// The intermediate NFA may use the automaton's size limit divided by this number.
 const STATES_SHARE: usize = 8;
 
-/// Determinisation may use the automaton's size limit divided by this number, which bounds its time to about 40 ms.
+/// Converting the NFA to a DFA may use the automaton's size limit divided by this number, which bounds its time to
+/// about 40 ms.
 const BUILDING_SHARE: usize = 4;
 
 #[cfg(test)]
@@ -164,7 +169,8 @@ mod tests {
 
     #[test]
     fn oversized_expressions_are_rejected() {
-        let automaton = "its automaton would exceed 1048576 bytes or take too long to build";
+        let automaton = "the expression is too complex: compiling it would exceed 1048576 bytes \
+             or take too long to build";
         let letters: String = ('a'..='z').flat_map(|letter| [letter, '*']).collect();
         for text in [
             "(a{1000}){1000}",
@@ -180,7 +186,7 @@ mod tests {
         assert!(Expression::compile(&nested(50)).is_ok());
         assert_eq!(
             reason(&"a".repeat(EXPRESSION_BYTES_MAX + 1)),
-            "it is 2049 bytes long, and the limit is 2048"
+            "the expression is 2049 bytes long, and the limit is 2048"
         );
         assert!(Expression::compile(&"a".repeat(EXPRESSION_BYTES_MAX)).is_ok());
         // Clients join a list of patterns like this: 60 names of 30 bytes, each with any prefix.

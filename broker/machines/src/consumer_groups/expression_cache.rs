@@ -33,7 +33,7 @@ struct CachedExpression {
     expression: Expression,
     /// The matching topics. `None` if they have not been cached since the topics last changed.
     matched: Option<Arc<TopicNames>>,
-    /// The part of `matched` that each filter allows, oldest first.
+    /// For each cached permission filter, oldest first: the matching topics that the filter allows.
     filtered: Vec<(TopicFilter, Arc<TopicNames>)>,
 }
 

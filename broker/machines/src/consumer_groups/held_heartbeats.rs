@@ -10,13 +10,14 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use raftline_shard::types::RequestId;
 
-/// Waiting requests by group and member, with the epoch that each member knows. Invariants: no inner map is empty, and
-/// each member has at most one request, which bounds the size.
+/// The long-polling HoldHeartbeat requests, by group and member, with the epoch that each member knows. Invariants: no
+/// inner map is empty, and each member has at most one request, which bounds the size.
 #[derive(Debug, Default)]
 pub(super) struct HeldHeartbeats(BTreeMap<String, BTreeMap<String, (RequestId, i32)>>);
 
 impl HeldHeartbeats {
-    /// Parks a request, and completes the member's previous one. The caller must then call [`Self::release`].
+    /// Stores a member's long-polling request, and answers its previous one. The caller must then call
+    /// [`Self::release`].
     pub fn hold(
         &mut self,
         group: &str,
@@ -29,8 +30,8 @@ impl HeldHeartbeats {
         }
     }
 
-    /// Completes the requests of members that have a pending change. If `group` is `None`, because it was deleted or
-    /// became classic, all its requests complete.
+    /// Answers the long-polling requests of members whose next heartbeat would change their epoch or assignment. If
+    /// `group` is `None`, because it was deleted or became classic, all its requests are answered.
     pub fn release(&mut self, id: &str, group: Option<&ConsumerGroup>, turn: &mut CallContext<'_>) {
         let Some(held) = self.0.get_mut(id) else { return };
         let has_news = group.map(ConsumerGroup::change_predicate);

@@ -28,10 +28,10 @@ pub(super) struct LeaderState {
     pub cleanup_at: Monotonic,
 }
 
-/// The groups that have members or a group record. Groups that have only offsets are not included.
+/// The consumer groups that have members or a group record. Groups that have only offsets are not included.
 ///
-/// Invariant: `timers` has one entry for each group whose `armed` is set, and no deadline of a group is before its
-/// timer.
+/// Invariant: `timers` has one entry for each group whose `armed` time is set, and a group's timer never fires later
+/// than its earliest deadline.
 #[derive(Debug, Default)]
 pub(super) struct LiveGroups {
     groups: BTreeMap<String, LiveGroup>,
@@ -46,7 +46,7 @@ pub(super) struct LiveGroup {
     pub body: ProtocolState,
 }
 
-/// A group of either protocol.
+/// A consumer group that uses either the classic or the KIP-848 protocol.
 #[derive(Debug)]
 pub(super) enum ProtocolState {
     Classic(ClassicGroup),
@@ -165,7 +165,7 @@ impl LiveGroups {
         }
     }
 
-    /// Removes and returns the requests that wait in any group, including held heartbeats.
+    /// Removes and returns the requests that wait in any group, including long-polling HoldHeartbeat requests.
     pub fn take_waiting(&mut self) -> Vec<RequestId> {
         self.groups
             .values_mut()
@@ -394,7 +394,7 @@ impl LeaderContext<'_> {
     }
 
     /// Finishes a change to a group. A KIP-848 group with only classic members left is converted to a classic group and
-    /// rebalances. Then the timer is set and held heartbeats are released.
+    /// rebalances. Then the group's timer is set, and the long polls of members with a pending change are answered.
     fn finish_update(&mut self, id: &str) {
         let classic = match self.groups.get(id) {
             Some(ProtocolState::Consumer(group))

@@ -28,11 +28,13 @@ pub struct GroupsConfig {
     pub consumer_session_timeout: Duration,
     /// `group.consumer.heartbeat.interval.ms`, which is sent to KIP-848 members.
     pub consumer_heartbeat_interval: Duration,
-    /// The fewest records between snapshots; see [`SNAPSHOT_AFTER`]. Not a Kafka config.
+    /// The minimum number of log records between two snapshots of the coordinator's state; see [`SNAPSHOT_AFTER`]. Not
+    /// a Kafka config.
     pub snapshot_after: u64,
     /// `group.consumer.migration.policy`: the directions in which a group with members may change protocol.
     pub migration: MigrationPolicy,
-    /// Whether heartbeats carry a topic filter, because ACLs are enforced. Not a Kafka config.
+    /// Whether ACLs are enforced, so that each heartbeat carries the topics that its member may see. Not a Kafka
+    /// config.
     pub filters_topics: bool,
 }
 
@@ -83,8 +85,8 @@ impl MigrationPolicy {
 }
 
 impl GroupsConfig {
-    /// Returns the runtime's settings. The append timeout is shorter than the commit timeout, so that a stuck append is
-    /// rolled back before waiting requests time out with an unknown outcome.
+    /// Returns the settings for the runtime that writes the coordinator's log. The append timeout is shorter than the
+    /// commit timeout, so that a stuck append is rolled back before waiting requests time out with an unknown outcome.
     #[must_use]
     pub fn runtime_config(&self) -> RuntimeConfig {
         RuntimeConfig { append_timeout: self.commit_timeout * 4 / 5, snapshot_after: self.snapshot_after }
@@ -175,7 +177,7 @@ pub const EXPRESSIONS_MAX: usize = 1_000;
 /// names.
 pub const EXPRESSIONS_BYTES_MAX: usize = 16 << 20;
 
-/// The most topic filters for which one regular expression's matches are cached.
+/// The maximum number of permission filters for which one regular expression's matching topics are cached.
 pub const CACHED_FILTERS_MAX: usize = 8;
 
 /// The most partitions of one topic that a KIP-848 member owns. Error: `INVALID_REQUEST`.

@@ -145,7 +145,7 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Returns whether the group is live or has offsets.
+    /// Returns whether the group has members, a group record or offsets.
     pub(super) fn exists(&self, group: &str) -> bool {
         self.groups.get(group).is_some() || self.turn.log.has_planned_offsets(self.store, group)
     }

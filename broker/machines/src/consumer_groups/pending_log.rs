@@ -27,22 +27,22 @@ pub(super) struct CallContext<'a> {
 #[derive(Debug, Default)]
 pub(super) struct PendingLog {
     appended: u64,
-    /// The number of applied or discarded records. Invariant: at most `appended`.
+    /// The number of records of this leadership that were applied or discarded. Invariant: at most `appended`.
     applied: u64,
-    /// The waiters. Invariant: sorted by position, and therefore also by deadline.
+    /// The actions that wait for a commit. Invariant: sorted by log position, and therefore also by deadline.
     withheld: VecDeque<CommitWaiter>,
     /// The offsets that have uncommitted records, by group. Invariant: no inner map is empty.
     offsets: BTreeMap<String, BTreeMap<OffsetKey, PendingOffset>>,
-    /// The number of other uncommitted records of each group. Invariant: no count is zero.
+    /// The number of uncommitted records of each group, excluding offset commits. Invariant: no count is zero.
     groups: BTreeMap<String, u64>,
 }
 
 /// A summary of the uncommitted records that were dropped after a rejected append.
 #[derive(Debug)]
 pub(super) struct DiscardedRecords {
-    /// The groups that lost offset records.
+    /// The groups whose uncommitted offset records were dropped.
     pub offsets: BTreeSet<String>,
-    /// The groups that lost other records.
+    /// The groups whose uncommitted membership or assignment records were dropped.
     pub groups: BTreeSet<String>,
     /// All actions that were waiting for a commit.
     pub withheld: Vec<CommitAction>,
@@ -68,7 +68,7 @@ pub(super) enum CommitAction {
 #[derive(Clone, Copy, Debug)]
 struct PendingOffset {
     count: u32,
-    /// Whether the newest record is a value rather than a tombstone.
+    /// Whether this offset's newest uncommitted record is a value rather than a tombstone.
     last_is_value: bool,
 }
 
@@ -267,7 +267,8 @@ impl PendingLog {
     }
 }
 
-/// Estimates a record's encoded size. A classic group's value is not counted, because it is never appended this way.
+/// Estimates a record's encoded size, for splitting records into batches. A classic group's value is not counted,
+/// because such records are never among those that are split.
 fn record_bytes(record: &GroupRecord) -> usize {
     let value = match record {
         GroupRecord::Offset { topic, value, .. } => {

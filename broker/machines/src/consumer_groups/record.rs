@@ -145,7 +145,7 @@ pub struct ClassicSupport {
     pub protocols: Vec<GroupProtocol>,
 }
 
-/// A member's current assignment and its progress towards the target.
+/// A KIP-848 member's current assignment and its progress towards its target assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CurrentValue {
     /// The member's epoch, or -2 for a static member that has left temporarily.
@@ -194,7 +194,7 @@ impl CurrentValue {
 /// The reconciliation state of a KIP-848 member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// The member has its complete target for its epoch.
+    /// The member owns all partitions of its target assignment for its epoch.
     #[default]
     Stable,
     /// The member must revoke partitions and confirm that.

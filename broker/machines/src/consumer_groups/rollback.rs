@@ -75,8 +75,8 @@ impl LeaderContext<'_> {
     }
 }
 
-/// Returns whether a response depends on discarded records. `offsets` and `records` say whether its group lost offset
-/// records and other records.
+/// Returns whether a response depends on discarded records. `offsets` says whether its group's offset records were
+/// discarded, and `records` whether any of the group's other records were.
 const fn depends_on_discarded(response: &GroupResponse, records: bool, offsets: bool) -> bool {
     match response {
         GroupResponse::Partitions(_) => offsets,

@@ -15,11 +15,13 @@ use core::{fmt, mem};
 use raftline_proto::time::Now;
 use raftline_shard::types::{FetchError, RequestId};
 
-/// The requests that wait for a confirmation. Invariant: one is in flight exactly if `covered` is not empty.
+/// The reads that wait for a majority to confirm this leader. Invariant: a confirmation is in flight exactly if
+/// `covered` is not empty.
 pub(super) struct Reads<R> {
-    /// The reads that arrived before the confirmation in flight was requested.
+    /// The reads that the leadership confirmation in flight will release, because they arrived before it was requested.
     covered: Vec<(RequestId, R)>,
-    /// The reads that arrived later, and share the next confirmation.
+    /// The reads that arrived after the leadership confirmation in flight was requested, and must wait for the next
+    /// one.
     later: Vec<(RequestId, R)>,
 }
 

@@ -25,7 +25,7 @@ struct SnapshotInProgress<P> {
     parts: u32,
     /// The position at which the next part resumes.
     cursor: Option<P>,
-    /// The number of records that these parts represent.
+    /// The number of records that the snapshot's parts so far represent.
     size: u64,
     /// The number of records appended since this snapshot started.
     since: u64,
@@ -74,7 +74,7 @@ impl<P> Snapshots<P> {
         Some(Part { number, is_last, state })
     }
 
-    /// Marks the last part as committed, and completes the snapshot if no part remains.
+    /// Marks the most recently appended snapshot part as committed, and completes the snapshot if no part remains.
     pub fn written(&mut self) {
         self.wrote_part_last = true;
         if let Some(SnapshotInProgress { cursor: None, size, since, .. }) = self.in_progress {
@@ -83,7 +83,8 @@ impl<P> Snapshots<P> {
         }
     }
 
-    /// Abandons the snapshot after a rejected part. The next attempt starts after another full interval.
+    /// Abandons the snapshot after the log rejected one of its parts. The next attempt waits for as many new records as
+    /// a regular snapshot does.
     pub fn refused(&mut self) {
         (self.since, self.in_progress) = (0, None);
     }

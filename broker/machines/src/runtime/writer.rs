@@ -16,7 +16,7 @@ pub(super) struct Writer<R> {
     queued: VecDeque<Vec<R>>,
     /// Batches that rewrite legacy records. They are appended before `queued`.
     rewritten: VecDeque<Vec<KeyValue>>,
-    /// Whether the last append was rejected, so that only changes of this status are reported.
+    /// Whether the last append was rejected. The runtime logs only changes of this status, not every rejection.
     is_refused: bool,
     append_timeout: Duration,
 }
@@ -84,7 +84,9 @@ impl<R: PartialEq> Writer<R> {
         };
         // A late snapshot part is harmless, because it contains no rolled-back changes.
         if is_given_up && what != Appended::Snapshot {
-            return Err(Halt::Append("it was acknowledged after it had timed out".into()));
+            return Err(Halt::Append(
+                "the write committed after it had timed out and been rolled back".into(),
+            ));
         }
         if what == Appended::Rewritten {
             self.rewritten.pop_front();

@@ -86,7 +86,7 @@ impl Client {
         self.subscribed.len() == 2 || !self.regex.is_empty()
     }
 
-    /// Handles a lost response, after which an earlier assignment may be stale.
+    /// Handles a lost heartbeat response. An assignment that was received earlier may now be stale.
     fn is_unsure(&mut self) {
         self.told = None;
         self.full = true;

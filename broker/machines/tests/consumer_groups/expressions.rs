@@ -114,7 +114,7 @@ fn member_can_join_with_only_an_expression() {
     assert_eq!(say(&mut world, nothing), "2:", "it is a member and reads nothing");
 }
 
-/// Kafka does the same, and its clients may depend on it.
+/// Kafka also assigns topics subscribed by name first, and its clients may depend on that order.
 #[test]
 fn named_topics_are_assigned_before_those_of_a_new_expression() {
     let mut world = world();
@@ -244,9 +244,9 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         reason(&mut world, "^.*[0"),
         "the regular expression `^.*[0` is not valid: unclosed character class"
     );
-    assert!(reason(&mut world, "(a{1000}){1000}").contains("its automaton would exceed"));
+    assert!(reason(&mut world, "(a{1000}){1000}").contains("compiling it would exceed"));
     let long = "x".repeat(EXPRESSION_BYTES_MAX + 1);
-    assert!(reason(&mut world, &long).ends_with("it is 2049 bytes long, and the limit is 2048"));
+    assert!(reason(&mut world, &long).ends_with("the expression is 2049 bytes long, and the limit is 2048"));
     assert!(reason(&mut world, &long).len() < 400, "the quoted expression is truncated");
     assert_eq!(
         code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),

@@ -411,8 +411,8 @@ fn static_member_keeps_its_partitions_across_protocols() {
     assert_eq!(code(&answer), 27, "it joins again, as in any classic group: {answer:?}");
 }
 
-/// The leave bumps the group epoch, which the classic members do not know yet. `ILLEGAL_GENERATION` would make them
-/// drop their partitions immediately and join as new members.
+/// When the last KIP-848 member leaves, the group epoch is bumped, and the classic members do not know the new epoch
+/// yet. `ILLEGAL_GENERATION` would make them drop their partitions immediately and join as new members.
 #[test]
 fn classic_members_keep_their_partitions_during_a_downgrade() {
     let mut world = world(8);

@@ -23,7 +23,8 @@ pub struct World {
     pub log: Vec<GroupRecord>,
     /// The records that are appended but not yet committed.
     pub uncommitted: VecDeque<GroupRecord>,
-    /// For each pending batch, the number of uncommitted records and whether any record is committed.
+    /// For each pending batch: the number of its uncommitted records, and whether part of the batch is already
+    /// committed.
     batches: VecDeque<(usize, bool)>,
     /// Whether appends commit immediately.
     pub commits: bool,

@@ -202,8 +202,8 @@ async fn invalid_regex_is_rejected_with_the_reason() {
         ("^.*[0", "unclosed character class"),
         ("(?=a)b", "look-around"),
         (r"(a)\1", "backreferences"),
-        ("(a{1000}){1000}", "its automaton would exceed"),
-        (&"a".repeat(30_000), "it is 30000 bytes long"),
+        ("(a{1000}){1000}", "compiling it would exceed"),
+        (&"a".repeat(30_000), "the expression is 30000 bytes long"),
         (&"(".repeat(2_000), "unclosed group"),
     ] {
         let joining = member.joining(&["orders"], Some(regex));

@@ -1,10 +1,12 @@
-//! Removes what Avro's Java library drops or rewrites when it parses a schema and prints it again, as its serialiser does.
+//! Canonicalises an Avro schema by removing the details that Avro's Java library drops or rewrites. The Java serialiser
+//! parses a schema and prints it again, so its text can differ from the registered one.
 
 use super::{PRIMITIVES, namespace_of};
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 
-/// Rewrites a schema in normal form. `defined` holds the full names of the types that precede it, and gains its own.
+/// Canonicalises a schema that is already in normal form. `defined` holds the full names of the types defined earlier;
+/// the types that this schema defines are added to it.
 pub(super) fn canonicalize(schema: &mut Value, defined: &mut HashSet<String>) {
     match schema {
         Value::String(name) => *name = resolved(name, defined),
@@ -18,7 +20,7 @@ pub(super) fn canonicalize(schema: &mut Value, defined: &mut HashSet<String>) {
     }
 }
 
-/// Returns the schema that replaces the object, if its attributes add nothing to its `type`.
+/// Returns the shorter schema that replaces a JSON object, if the object's other attributes add nothing to its `type`.
 fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) -> Option<Value> {
     let kind = attributes.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
     let own_attributes: &[&str] = match kind.as_str() {
@@ -65,11 +67,11 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
     (attributes.len() == 1).then(|| kind.into())
 }
 
-/// Attributes that Java reads on some types and drops on all others.
+/// The attributes that Avro's Java parser reads on some types and drops on all others.
 const RESERVED: [&str; 9] =
     ["name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
 
-/// Drops a `doc` that is no string and an empty list of aliases, and sorts the aliases.
+/// Drops a `doc` that is not a string, drops an empty list of aliases, and sorts the aliases.
 fn annotations(attributes: &mut Map<String, Value>) {
     if attributes.get("doc").is_some_and(|doc| !doc.is_string()) {
         attributes.remove("doc");
@@ -99,7 +101,7 @@ fn numbers(value: &mut Value) {
     }
 }
 
-/// Falls back to the type without a namespace if the namespace has no type of this name.
+/// Resolves a type name. If its namespace defines no such type, the type of that name without a namespace is used.
 fn resolved(full: &str, defined: &HashSet<String>) -> String {
     let short = full[namespace_of(full).len()..].trim_start_matches('.');
     if !defined.contains(full) && defined.contains(short) { format!(".{short}") } else { full.to_owned() }

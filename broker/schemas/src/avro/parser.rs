@@ -46,7 +46,9 @@ impl AvroReader {
         let mut steps = DEFAULT_STEPS_MAX;
         for (field, of, default) in &self.defaults {
             if !is_valid_default(&graph, *of, default, &mut steps) {
-                return Err(invalid(format!("the default of {field} does not match its type: {default}")));
+                return Err(invalid(format!(
+                    "the default value of the field {field} does not match the field's type: {default}"
+                )));
             }
         }
         Ok(graph)
@@ -119,7 +121,7 @@ impl AvroReader {
                 None => ("", Some(id)),
             };
             if !seen.insert(key) {
-                return Err(invalid(format!("a union has {variant} twice")));
+                return Err(invalid(format!("a union contains the type {variant} twice")));
             }
             ids.push(id);
         }

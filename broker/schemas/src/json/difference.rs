@@ -21,7 +21,8 @@ pub(super) struct JsonDifference<'g> {
     graphs: [&'g JsonGraph; 2],
 }
 
-/// The schema that a node belongs to. It must be tracked, because `not` reverses the direction of the comparison.
+/// Whether a node belongs to the writer's or the reader's schema. This must be tracked, because `not` reverses the
+/// direction of the comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
     Writer = 0,
@@ -77,9 +78,11 @@ impl Rules for JsonDifference<'_> {
             (Shape::String(old), Shape::String(new)) => Ok(strings(old, new, comparison)),
             (Shape::Number(old), Shape::Number(new)) => Ok(numbers(old, new, comparison)),
             (Shape::Const(old), Shape::Const(new)) if old == new => Ok(Vec::new()),
-            (Shape::Const(_), Shape::Const(_)) => {
-                Ok(vec![comparison.incompatibility_at("const", "ENUM_ARRAY_CHANGED", "the constant changed")])
-            }
+            (Shape::Const(_), Shape::Const(_)) => Ok(vec![comparison.incompatibility_at(
+                "const",
+                "ENUM_ARRAY_CHANGED",
+                "the value required by `const` changed",
+            )]),
             (Shape::Enum(old), Shape::Enum(new)) => values(old, new, comparison),
             (Shape::Combined(old, parts), Shape::Combined(new, now_parts)) => {
                 combined((before, *old, parts), (now, *new, now_parts), comparison)
@@ -91,7 +94,7 @@ impl Rules for JsonDifference<'_> {
                 Ok(vec![comparison.incompatibility_at(
                     "not",
                     "NOT_TYPE_EXTENDED",
-                    "more values are now excluded",
+                    "the `not` schema now excludes more values",
                 )])
             }
             (Shape::Object(old), Shape::Object(new)) => {
@@ -114,7 +117,8 @@ impl Rules for JsonDifference<'_> {
     }
 }
 
-/// Returns the pairs to try when only one side is a combinator. One compatible pair is enough.
+/// Returns the pairs of subschemas to compare when only one schema is a combinator (`allOf`, `anyOf` or `oneOf`). One
+/// compatible pair is enough.
 fn alternatives((before, old): (NodeRef, &Shape), (now, new): (NodeRef, &Shape)) -> Vec<(NodeRef, NodeRef)> {
     match (old, new) {
         (Shape::Combined(..), Shape::Combined(..)) => Vec::new(),
@@ -267,9 +271,17 @@ fn combined(
     }
     let mut found = Vec::new();
     if parts.len() < now_parts.len() && new == Criterion::All {
-        found.push(comparison.incompatibility("PRODUCT_TYPE_EXTENDED", "more subschemas must now match"));
+        found.push(
+            comparison.incompatibility(
+                "PRODUCT_TYPE_EXTENDED",
+                "a value must now match more subschemas than before",
+            ),
+        );
     } else if parts.len() > now_parts.len() && old != Criterion::All {
-        found.push(comparison.incompatibility("SUM_TYPE_NARROWED", "there are fewer choices"));
+        found.push(
+            comparison
+                .incompatibility("SUM_TYPE_NARROWED", "the new schema has fewer alternative subschemas"),
+        );
     }
     let mut fits = Vec::with_capacity(parts.len());
     for part in parts {

@@ -113,7 +113,8 @@ fn property(
     }
 }
 
-/// Compares a pair in which one side is a catch-all schema. If they are incompatible, also reports `code`.
+/// Compares two schemas, one of which is a catch-all such as `additionalProperties`. If they are incompatible, also
+/// reports `code`.
 pub(super) fn covered(
     pair: (NodeRef, NodeRef),
     code: &'static str,
@@ -213,10 +214,12 @@ pub(super) fn additional(
 ) -> ComparisonResult {
     comparison.below(keyword, |comparison| match (old, new) {
         (Additional::Closed, _) | (_, Additional::Open) => Ok(Vec::new()),
-        (_, Additional::Closed) => Ok(vec![comparison.incompatibility(removed, "no longer allowed")]),
-        (Additional::Open, Additional::Of(_)) => {
-            Ok(vec![comparison.incompatibility(narrowed, "fewer values are now allowed")])
-        }
+        (_, Additional::Closed) => Ok(vec![
+            comparison.incompatibility(removed, "additional properties or items are no longer allowed"),
+        ]),
+        (Additional::Open, Additional::Of(_)) => Ok(vec![
+            comparison.incompatibility(narrowed, "additional properties or items now accept fewer values"),
+        ]),
         (Additional::Of(old), Additional::Of(new)) => comparison.check((was.to(old), is.to(new))),
     })
 }
@@ -238,11 +241,13 @@ pub(super) fn unevaluated(
     let is_closed = difference.is_nothing(new);
     match old {
         Some(old) if difference.is_nothing(old) || difference.is_anything(new) => Ok(Vec::new()),
-        _ if is_closed => Ok(comparison.below(keyword, misfit(removed, "no longer allowed"))),
+        _ if is_closed => Ok(comparison
+            .below(keyword, misfit(removed, "unevaluated properties or items are no longer allowed"))),
         Some(old) if !difference.is_anything(old) => {
             comparison.below(keyword, |comparison| comparison.check((old, new)))
         }
-        _ => Ok(comparison.below(keyword, misfit(narrowed, "fewer values are now allowed"))),
+        _ => Ok(comparison
+            .below(keyword, misfit(narrowed, "unevaluated properties or items now accept fewer values"))),
     }
 }
 

@@ -8,7 +8,8 @@ use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write as _;
 
-/// Repairs a schema in place. Returns true if it had to remove a keyword for which Confluent's registry would reject the schema.
+/// Adjusts a schema in place so that the JSON Schema library accepts it. Returns true if that required removing a
+/// keyword for which Confluent's registry would reject the schema.
 pub(super) fn repair(schema: &mut Value, draft: Draft) -> bool {
     let mut repairer = Repairer { draft, definition: None, targets: BTreeSet::new(), faults: Vec::new() };
     repairer.schema(schema);
@@ -44,7 +45,7 @@ struct Repairer {
     draft: Draft,
     /// The name of the innermost definition that is being visited, as it appears in a reference.
     definition: Option<String>,
-    /// Every segment of every reference.
+    /// The path segments of every `$ref`, which show the definitions that are in use.
     targets: BTreeSet<String>,
     /// For each keyword of the wrong type, the definition that contains it, if any.
     faults: Vec<Option<String>>,
@@ -53,7 +54,7 @@ struct Repairer {
 /// The action to take on one keyword.
 enum Verdict {
     Keep,
-    /// Confluent's registry tolerates the value, and the meta-schema does not.
+    /// Remove the keyword: Confluent's registry tolerates its value, but the meta-schema does not.
     Drop,
     Fault,
 }
@@ -197,7 +198,7 @@ impl Repairer {
         Verdict::Keep
     }
 
-    /// Encodes the references below an unknown keyword, such as OpenAPI's `components`.
+    /// Percent-encodes the `$ref` values nested in an unknown keyword, such as OpenAPI's `components`.
     fn references_in(&mut self, value: &mut Value) {
         match value {
             Value::Array(items) => items.iter_mut().for_each(|item| self.references_in(item)),

@@ -44,7 +44,7 @@ fn scope(
     }
 }
 
-/// Sorts ranges and joins each with the next if that starts at most `gap` after its end.
+/// Sorts ranges, and merges two neighbours if the second starts at most `gap` after the end of the first.
 fn merge_ranges<T>(
     ranges: &mut Vec<T>,
     gap: i32,

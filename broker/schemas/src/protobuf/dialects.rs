@@ -1,11 +1,14 @@
-//! Rewrites the syntax that protoc or Confluent's registry accepts, and the parser library does not, into syntax that it does.
+//! Rewrites `.proto` syntax that the parser library rejects, but protoc or Confluent's registry accepts, into syntax
+//! that the library accepts.
 //!
-//! Editions become proto2, whose fields may have defaults and extensions. Every token stays on its line, so errors keep their lines.
+//! Editions become proto2, whose fields may have defaults and extensions. Every token stays on its line, so that errors
+//! report the original line numbers.
 
 use super::tokens::Tokens;
 use std::borrow::Cow;
 
-/// The field of an aggregate that wraps an option value which the parser cannot read: a list, `-inf` or a dotted name.
+/// The placeholder field name used to wrap an option value that the parser library cannot read on its own: a list,
+/// `-inf` or a dotted name.
 pub(super) const WRAPPED_VALUE: &str = "wrapped_value__";
 
 /// The placeholder for a type named `map`, which the parser would mistake for the keyword.
@@ -40,7 +43,7 @@ pub(super) fn rewrite(source: &str) -> Rewritten<'_> {
 
 struct Rewriter<'t, 's> {
     tokens: &'t [&'s str],
-    /// The replacement of each token.
+    /// The rewritten text of each source token.
     output: Vec<Cow<'s, str>>,
     edition: Option<&'s str>,
     is_proto3: bool,
@@ -124,7 +127,8 @@ impl<'s> Rewriter<'_, 's> {
         last
     }
 
-    /// Returns the last token's index if the bracket is never closed.
+    /// Returns the index of the token that closes the bracket at `opening`, or of the last token if the bracket is
+    /// never closed.
     fn closing_bracket(&self, opening: usize) -> usize {
         let mut depth = 0_usize;
         let closes = |at: &usize| {

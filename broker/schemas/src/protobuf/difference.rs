@@ -93,10 +93,10 @@ impl ProtobufDifference<'_> {
             (FieldType::Scalar(kind), FieldType::Scalar(_)) => {
                 let is_relabelled = old_label.is_some() && new_label.is_some() && old_label != new_label;
                 if is_relabelled && *kind != ScalarKind::Text {
-                    return Ok(vec![
-                        comparison
-                            .incompatibility("FIELD_NUMERIC_LABEL_CHANGED", "the field's label changed"),
-                    ]);
+                    return Ok(vec![comparison.incompatibility(
+                        "FIELD_NUMERIC_LABEL_CHANGED",
+                        "the field's label (optional, required or repeated) changed",
+                    )]);
                 }
                 Ok(Vec::new())
             }

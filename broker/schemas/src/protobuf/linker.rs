@@ -26,7 +26,8 @@ pub(super) fn resolve(
     Linker::new(references, DescriptorPool::new()).add(source, validation)
 }
 
-/// Returns the pool in which a file's options are defined. Confluent's options are defined even if the file does not import them.
+/// Returns the descriptor pool that defines the options which a file may use. It includes Confluent's options even if
+/// the file does not import them.
 pub(super) fn options_pool(file: &FileDescriptor) -> DescriptorPool {
     let mut linker = Linker::new(&[], file.parent_pool().clone());
     // This fails if the file defines the same names itself; its own definitions then apply.
@@ -95,7 +96,8 @@ impl<'r> Linker<'r> {
         })
     }
 
-    /// Imports the whole chain of `import public`, of which the library follows only the first step.
+    /// Adds the files that are reachable through chains of `import public` as direct imports, because the descriptor
+    /// library follows only one step.
     fn add_public_imports(&self, file: &mut FileDescriptorProto) {
         let mut visible: HashSet<String> = file.dependency.iter().cloned().collect();
         let mut waiting: Vec<_> =

@@ -12,7 +12,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Ref
 pub(super) struct ElementOptions {
     /// The options that have a definition, as protoc encodes them.
     pub(super) defined: DynamicMessage,
-    /// The other options, each as a name and a value.
+    /// The options that have no definition or an invalid value, each as a name and a value.
     undefined: Vec<(String, String)>,
 }
 
@@ -39,7 +39,8 @@ impl ElementOptions {
         Self { defined, undefined }
     }
 
-    /// Returns `name = value` for each option that the printer cannot take from the generated types. Equal options give equal texts.
+    /// Returns `name = value` for each option that has no field in the generated descriptor types, so that it can be
+    /// printed. Equal options give equal texts.
     pub(super) fn assignments(&self) -> Vec<String> {
         let of = self.defined.descriptor();
         let fields = self.defined.fields().filter(|(field, _)| !is_printed(of.name(), field.name()));

@@ -10,7 +10,7 @@ use prost_reflect::prost_types::{
 };
 use std::fmt::Write as _;
 
-/// Returns the options of an element that its generated type has no field for, each as `name = value`.
+/// Returns an element's options that have no field in its generated descriptor type, each as `name = value`.
 macro_rules! assignments {
     ($element:expr) => {
         $element
@@ -21,7 +21,7 @@ macro_rules! assignments {
     };
 }
 
-/// Returns true for the options that the printer takes from the fields of the generated type `of`.
+/// Returns whether the printer reads `option` from a field of the generated options type named `of`.
 pub(super) fn is_printed(of: &str, option: &str) -> bool {
     let printed = match of {
         "FileOptions" => {

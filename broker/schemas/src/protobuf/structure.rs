@@ -65,7 +65,8 @@ pub(super) fn reduce(
 
 struct Relaxer {
     validation: Validation,
-    /// True if the file breaks a rule that the library applies only to proto3.
+    /// True if the file breaks a rule that the descriptor library applies only to proto3, so that it must be resolved
+    /// as proto2.
     needs_proto2: bool,
 }
 
@@ -87,7 +88,8 @@ impl Relaxer {
         }
     }
 
-    /// Allows fields whose names differ only in case or underscores, as the columns of a table may.
+    /// Makes the descriptor library accept fields whose names differ only in case or underscores, as names derived from
+    /// database columns may.
     fn field_names(&mut self, message: &mut DescriptorProto) {
         let (mut folded_names, mut json_names) = (HashSet::new(), HashSet::new());
         for field in &mut message.field {

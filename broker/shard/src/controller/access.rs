@@ -13,7 +13,8 @@ use raftline_proto::limits::SCRAM_ITERATIONS;
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::encode_metadata;
 
-/// Plans all `changes` as one entry, or rejects them all.
+/// Validates the changes to users, ACLs and quotas, and returns their records as one entry. One invalid change rejects
+/// them all.
 pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
     if image.feature_level < ACCESS_LEVEL {
         let why = format!(
@@ -22,13 +23,13 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
         );
         return Err(ControllerError::InvalidFeatureLevel { why });
     }
-    at_most("users, ACLs and quotas changed at once", changes.len(), ACCESS_CHANGES_MAX)?;
+    at_most("number of users, ACLs and quotas changed in one request", changes.len(), ACCESS_CHANGES_MAX)?;
     let mut after = image.access.clone();
     for change in changes {
         check(change).map_err(|why| ControllerError::InvalidAccess { why })?;
         after.apply(change);
     }
-    at_most("users, ACLs and quotas of the cluster", after.count(), ACCESS_RECORDS_MAX)?;
+    at_most("number of users, ACLs and quotas in the cluster", after.count(), ACCESS_RECORDS_MAX)?;
     let records: Vec<_> = changes.iter().cloned().map(MetadataRecord::Access).collect();
     Ok((records, ControllerReply::Done))
 }
@@ -57,13 +58,16 @@ fn check_credential(
     }
     if !SCRAM_ITERATIONS.contains(iterations) {
         return Err(format!(
-            "{iterations} iterations: the number must be from {} to {}",
+            "the SCRAM credential has {iterations} iterations: the number must be from {} to {}",
             SCRAM_ITERATIONS.start(),
             SCRAM_ITERATIONS.end()
         ));
     }
     if !(1..=255).contains(&salt.len()) {
-        return Err(format!("a salt of {} bytes: the length must be from 1 to 255", salt.len()));
+        return Err(format!(
+            "the SCRAM credential has a salt of {} bytes: the length must be from 1 to 255",
+            salt.len()
+        ));
     }
     Ok(())
 }

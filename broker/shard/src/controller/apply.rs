@@ -33,7 +33,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::Broker(broker) => {
             let known = image.brokers.get(&broker.node);
             if known.is_some_and(|known| known.incarnation != broker.incarnation) {
-                return Err("the broker is registered with another disk");
+                return Err("the broker is already registered with a different data directory");
             }
             if image.removed.contains(&(broker.node, broker.incarnation)) {
                 return Err("the broker's disk was removed from the cluster");
@@ -96,8 +96,12 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.topics.insert(Arc::new(placed));
         }
         MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
-            let mut topic =
-                TopicImage::clone(image.topics.get(*id).ok_or("the topic to pin does not exist")?);
+            let mut topic = TopicImage::clone(
+                image
+                    .topics
+                    .get(*id)
+                    .ok_or("the topic whose preferred leaders are to be pinned does not exist")?,
+            );
             match is_pinned {
                 true => topic.pinned.extend(partitions),
                 false => topic.pinned.retain(|index| partitions.binary_search(index).is_err()),
@@ -106,14 +110,16 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         }
         MetadataRecord::FeatureLevel { level } => {
             if *level <= image.feature_level {
-                return Err("the feature level would not increase");
+                return Err("the new feature level is not higher than the current one");
             }
             if *level > FEATURE_LEVEL_MAX {
                 return Err("the cluster's feature level is newer than this version: run a newer Raftline");
             }
             image.feature_level = *level;
         }
-        MetadataRecord::Groups { .. } => return Err("this record is only valid in a snapshot"),
+        MetadataRecord::Groups { .. } => {
+            return Err("a record that is only valid in a metadata snapshot appears outside one");
+        }
         MetadataRecord::ProducerIds { next } => {
             if *next < image.next_producer {
                 return Err("producer ids would be allocated twice");
@@ -129,7 +135,9 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.schemas.remove_version(subject, *version)?;
         }
         MetadataRecord::SubjectConfigured { subject, configs } => image.schemas.configure(subject, configs),
-        MetadataRecord::SchemaIds { .. } => return Err("this record is only valid in a snapshot"),
+        MetadataRecord::SchemaIds { .. } => {
+            return Err("a record that is only valid in a metadata snapshot appears outside one");
+        }
     }
     Ok(())
 }
@@ -165,19 +173,19 @@ fn has_repeats(nodes: &[NodeId]) -> bool {
     nodes.iter().enumerate().any(|(nth, node)| nodes[..nth].contains(node))
 }
 
-/// Validates new partitions and advances the image's next group id past their groups.
+/// Validates new partitions, and advances the next Raft group id to allocate past the ids that they use.
 fn take_groups(image: &mut MetadataImage, partitions: &[PartitionRecord]) -> Result<(), &'static str> {
     let mut next = image.next_group;
     for partition in partitions {
         if partition.group < next || partition.group == GroupId::COORDINATOR {
-            return Err("a group id would be used twice");
+            return Err("a Raft group id would be assigned to two partitions");
         }
         if partition.replicas.is_empty() {
             return Err("a partition has no replicas");
         }
         // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
         if partition.replicas.len() > VOTERS_MAX {
-            return Err("a partition has more replicas than the voter limit");
+            return Err("a partition has more replicas than a Raft group can have voters");
         }
         if has_repeats(&partition.replicas) {
             return Err("a partition has two replicas on one broker");

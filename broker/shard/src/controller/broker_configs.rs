@@ -15,8 +15,8 @@ use raftline_proto::ids::NodeId;
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// The config that cordons a broker (KIP-1066). A broker has one data directory, so any non-empty value cordons all of
-/// it.
+/// The config that cordons a broker, which excludes it from new replicas (KIP-1066). A broker has one data directory,
+/// so any non-empty value cordons the whole broker.
 pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
     name: "cordoned.log.dirs",
     kind: ConfigKind::List,
@@ -79,15 +79,15 @@ pub fn preferred_leader(image: &MetadataImage, partition: &PartitionRecord) -> O
         .min_by_key(|node| Reverse(leader_priority(image, *node)))
 }
 
-/// Returns the record that cordons a broker, or `None` if it is already cordoned.
+/// Returns the record that cordons a broker (excludes it from new replicas), or `None` if it is already cordoned.
 pub(super) fn cordon(image: &MetadataImage, node: NodeId) -> Option<MetadataRecord> {
     let mut configs = image.broker_configs.get(&node).cloned().unwrap_or_default();
     configs.insert(CORDONED_LOG_DIRS.name.into(), "*".into());
     (!is_cordoned(image, node)).then_some(MetadataRecord::BrokerConfigured { node, configs })
 }
 
-/// Plans a change of broker configs. Resetting an unset config always succeeds, because Kafka's tools do so after each
-/// reassignment.
+/// Plans a change of broker configs. Resetting a config that is not set always succeeds, because Kafka's tools reset
+/// throttle configs after each reassignment.
 pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<String, Option<String>>) -> Plan {
     if !image.brokers.contains_key(&node) {
         return Err(ControllerError::UnknownBroker { node });
@@ -99,7 +99,7 @@ pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<Stri
             configs.remove(name);
             continue;
         };
-        at_most("bytes of a config's value", value.len(), TEXT_BYTES_MAX)?;
+        at_most("length of a config value in bytes", value.len(), TEXT_BYTES_MAX)?;
         check(name, value, image.feature_level)
             .map_err(|why| invalid(name, value, ConfigFault::Value(why)))?;
         configs.insert(name.clone(), value.clone());

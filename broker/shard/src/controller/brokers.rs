@@ -1,5 +1,5 @@
-//! Plans the registration, removal and readmission of brokers (docs/decisions/0020), and chooses the metadata group's
-//! voters.
+//! Plans the registration and removal of brokers, and their return with an empty disk (docs/decisions/0020). Also
+//! chooses the metadata group's voters.
 
 use super::broker_configs::{cordon, is_cordoned};
 use super::feature_levels::upgrade_hint;
@@ -24,9 +24,9 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
     let broker = &BrokerRecord { rack, ..broker.clone() };
     let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
     for text in core::iter::once(&broker.grpc_address).chain(listeners).chain(&broker.rack) {
-        at_most("bytes of a broker's address", text.len(), limits::TEXT_BYTES_MAX)?;
+        at_most("length of a broker's address in bytes", text.len(), limits::TEXT_BYTES_MAX)?;
     }
-    at_most("Kafka listeners of a broker", broker.kafka.len(), limits::KAFKA_LISTENERS_MAX)?;
+    at_most("number of Kafka listeners of one broker", broker.kafka.len(), limits::KAFKA_LISTENERS_MAX)?;
     let BrokerRecord { node, incarnation, .. } = *broker;
     if image.removed.contains(&(node, incarnation)) {
         return Err(ControllerError::DiskRemoved { node, incarnation });
@@ -43,7 +43,7 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
         Some(known) if known == broker => records.clear(),
         Some(_) => {}
         None => {
-            at_most("brokers of the cluster", image.brokers.len() + 1, limits::BROKERS_MAX)?;
+            at_most("number of brokers in the cluster", image.brokers.len() + 1, limits::BROKERS_MAX)?;
             check_left_metadata_group(situation, node)?;
         }
     }
@@ -58,8 +58,8 @@ pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
     Ok((Vec::new(), ControllerReply::Admitted(joined)))
 }
 
-/// Fails as busy while a removed broker may still be a member of the metadata group. Otherwise its old disk's
-/// acknowledgements would count for its new disk.
+/// Fails as busy while a removed broker may still be a member of the metadata group. If it rejoined now, entries that
+/// its old disk acknowledged would count as stored on its new, empty disk.
 fn check_left_metadata_group(
     Situation { image, quorum, .. }: Situation<'_>,
     node: NodeId,
@@ -70,8 +70,8 @@ fn check_left_metadata_group(
     }
 }
 
-/// Plans a broker's removal. If its disk is lost, the groups continue without its replicas. Otherwise it must have no
-/// replicas, and the command fails as busy until it is no longer a voter ([`retire_voter`]).
+/// Plans a broker's removal. If its disk is lost, the partitions continue without its replicas. Otherwise the broker
+/// must have no replicas, and the command fails as busy until it is no longer a metadata voter ([`retire_voter`]).
 pub(super) fn remove(
     situation: Situation<'_>,
     (node, incarnation): (NodeId, Incarnation),
@@ -90,7 +90,7 @@ pub(super) fn remove(
         Some(broker) if broker.incarnation == incarnation => {}
         Some(broker) => {
             return refuse(format!(
-                "its disk is {}, and not {incarnation}: check the disk id",
+                "its data directory has the disk id {}, not {incarnation}: check the disk id",
                 broker.incarnation
             ));
         }
@@ -136,7 +136,8 @@ pub(super) fn remove(
             after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
-                "too few metadata voters would be up without it: first start, remove or replace node {}",
+                "without this broker, too few voters of the metadata group would be up for a majority: first \
+                 start, remove or replace node {}",
                 down.join(", ")
             ));
         }
@@ -148,8 +149,9 @@ pub(super) fn remove(
     Ok((change.into_iter().chain([removed]).collect(), ControllerReply::Done))
 }
 
-/// Returns the records that must precede a voter's removal: they replace it, and cordon it so that it is not chosen
-/// again. A removed broker is shut out at once, but the group may need its vote to commit the membership change.
+/// Returns the records that must precede the removal of a metadata voter. They choose a replacement voter, and cordon
+/// the broker so that it is not chosen again. They come first because a removed broker is disconnected at once, while
+/// the membership change may need its vote to commit.
 pub(super) fn retire_voter(situation: Situation<'_>, disk: (NodeId, Incarnation)) -> Vec<MetadataRecord> {
     if remove(situation, disk, Removal::Drained) != Err(ControllerError::Busy) {
         return Vec::new();
@@ -176,7 +178,8 @@ pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
     Ok((voters(situation, VoterChange::Resize(wanted)).into_iter().collect(), ControllerReply::Done))
 }
 
-/// Returns a new voter set if there are too few voters, or if a chosen voter went down before it was promoted.
+/// Returns a record with new metadata voters if there are too few, or if a broker chosen as a voter went down while it
+/// was still a learner.
 pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
     let Situation { image, quorum, .. } = situation;
     let now = image.metadata_voters.as_ref().map_or(quorum.founders.len(), |now| now.voters.len());
@@ -187,7 +190,7 @@ pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
     if is_due { voters(situation, VoterChange::None) } else { None }
 }
 
-/// Returns the metadata group's target voters.
+/// Returns the brokers that should be the metadata group's voters, once any membership change is complete.
 pub(super) fn target_voters(situation: Situation<'_>) -> &[NodeId] {
     situation.image.metadata_voters.as_ref().map_or(situation.quorum.founders, |now| &now.voters)
 }
@@ -200,7 +203,8 @@ pub(super) fn replace_voter(situation: Situation<'_>, node: NodeId) -> Option<Me
     voters(situation, VoterChange::Remove(node)).filter(are_as_many)
 }
 
-/// Returns whether a chosen voter went down before it was promoted. The membership change would wait for it.
+/// Returns whether a broker chosen as a metadata voter went down while it was still a learner. The membership change
+/// cannot complete without it.
 fn is_down_before_promotion(Situation { alive, quorum, .. }: Situation<'_>, node: NodeId) -> bool {
     !alive.contains(&node) && quorum.settled.is_some_and(|members| !members.is_voter(node))
 }
@@ -223,8 +227,8 @@ enum VoterChange {
     Resize(u32),
 }
 
-/// Returns the voter set after `change`, or `None` if it is unchanged. Current voters stay unless they are leaving.
-/// Vacancies are filled with brokers that are up and not cordoned.
+/// Returns a record with the metadata voters after `change`, or `None` if they are unchanged. Current voters stay
+/// unless they are leaving. Vacancies are filled with brokers that are up and not cordoned.
 fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecord> {
     let Situation { image, alive, quorum, .. } = situation;
     if image.feature_level < MOVES_LEVEL || (image.metadata_voters.is_none() && quorum.founders.is_empty()) {

@@ -1,5 +1,5 @@
-//! Handles commands to the controller, and runs its periodic tasks. A command is planned against the planned image,
-//! proposed, and answered once it commits.
+//! Handles commands to the controller, and runs its periodic tasks. A command is validated against the metadata
+//! including uncommitted changes, proposed to Raft, and answered once it commits.
 
 use super::brokers::{more_voters, replace_voter, retire_voter, target_voters};
 use super::placement::Fitness;
@@ -26,7 +26,8 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
 
 impl Controller {
-    /// Plans and proposes a command, and replies or parks the request.
+    /// Turns a command into metadata records and proposes them. Replies at once, or keeps the request waiting for the
+    /// commit.
     pub fn handle_command<P>(
         &mut self,
         request: RequestId,
@@ -168,7 +169,8 @@ impl Controller {
         }
     }
 
-    /// Periodically unblocks rebuilds that wait for a broker which was down at two consecutive checks.
+    /// Periodically unblocks the rebuilds of replicas that wait for a down broker, once that broker was down at two
+    /// consecutive checks.
     pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = self.planned.as_ref().filter(|image| image.feature_level >= ADDING_REPLICAS_LEVEL)
         else {
@@ -223,8 +225,8 @@ impl Controller {
         }
     }
 
-    /// Proposes the records that must come first: the removal of lost disks after an unsafe recovery, and a new
-    /// cluster's id.
+    /// Proposes the records that a new controller must write before any others: the removal of lost brokers after an
+    /// unsafe recovery, and the id of a new cluster.
     pub fn propose_first_records<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if let Some((image, members)) = self.unrecorded_recovery(context) {
             let records = recovery::completion_records(image, members);
@@ -250,8 +252,9 @@ impl Controller {
         recovery::is_under_way(image, members).then_some((image, members))
     }
 
-    /// Proposes `records` as one entry, unless an unsafe recovery is not recorded yet. The old majority could mistake
-    /// an entry between the recovery and its record for one of its own.
+    /// Proposes `records` as one entry. Fails while an unsafe recovery has started but is not yet recorded in the
+    /// metadata: if the old majority returned, it could mistake an entry written in that interval for one from its own
+    /// log.
     fn propose_records<P>(
         &mut self,
         records: Vec<MetadataRecord>,
@@ -280,7 +283,7 @@ impl Controller {
     }
 }
 
-/// Collects the inputs for planning.
+/// Collects the cluster state that is needed to turn a command into metadata records.
 fn situation<'a, P>(image: &'a MetadataImage, context: &'a Context<'_, '_, P>) -> Situation<'a> {
     let config = context.config();
     Situation {

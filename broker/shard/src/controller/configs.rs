@@ -87,7 +87,7 @@ pub enum ValidValues {
     AnyOf(&'static [&'static str]),
     /// Any text. The string describes the expected content.
     Free(&'static str),
-    /// A single value, because the broker supports no other behaviour.
+    /// Only one value is accepted, because the broker supports no other behaviour.
     Only {
         value: &'static str,
         /// The reason why other values are rejected.
@@ -248,8 +248,8 @@ pub fn check_config_combination(
         if usize::try_from(wanted).is_ok_and(|wanted| wanted > awaited) {
             let why = match durability {
                 Durability::Quorum | Durability::Memory => format!(
-                    "acks=all waits for a majority, which is {awaited} of the topic's {replicas} replicas: \
-                     a higher value cannot be guaranteed"
+                    "acks=all waits for a majority, which is {awaited} of the topic's {replicas} replicas: a \
+                     higher value cannot be guaranteed"
                 ),
                 Durability::Leader | Durability::None => format!(
                     "with {}={}, acks=all waits for the leader only: set it to quorum first",

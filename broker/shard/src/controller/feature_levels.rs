@@ -20,7 +20,7 @@ pub fn initial_level(alive: &BTreeSet<NodeId>, conditions: &BTreeMap<NodeId, Con
     known.min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX)
 }
 
-/// Returns an empty plan, or an error if the feature level is too low for metadata snapshots.
+/// Checks that the feature level allows metadata snapshots. On success, the returned plan has no records.
 pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
     match situation.image.feature_level {
         SNAPSHOT_LEVEL.. => Ok((Vec::new(), ControllerReply::Done)),

@@ -1,6 +1,6 @@
-//! The internal topics, whose partitions back the brokers' state machines (docs/decisions/0006). Clients may only read
-//! them: a state machine would trust a client's record as its own, or fail to parse it. Their partition counts are
-//! fixed, because the count determines where each key is stored.
+//! The internal topics, whose partitions store the state of the brokers' state machines, such as the group coordinator
+//! (docs/decisions/0006). Clients may only read them: a state machine would trust a client's record as its own, or fail
+//! to parse it. Their partition counts are fixed, because the count determines where each key is stored.
 
 use super::configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::limits::GROUP_PARTITIONS;
@@ -97,7 +97,8 @@ pub fn is_internal(name: &str) -> bool {
     InternalTopic::named(name).is_some()
 }
 
-/// Checks that a topic may be created. Only brokers are expected to know an internal topic's required configs.
+/// Checks that a topic may be created. An internal topic must be created with its required configs. This keeps clients
+/// from creating one by accident, because only brokers are expected to send those configs.
 ///
 /// # Errors
 /// Fails if the topic is internal and lacks a required config.

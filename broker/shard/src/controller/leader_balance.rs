@@ -52,7 +52,7 @@ pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Ve
 }
 
 /// Returns the record that pins or unpins these partitions, or `None` if nothing changes or the feature level is too
-/// low.
+/// low. The controller never changes a pinned partition's preferred leader.
 pub(super) fn pin(
     image: &MetadataImage,
     id: TopicId,
@@ -72,14 +72,15 @@ pub(super) fn pin(
         .then_some(MetadataRecord::LeadersPinned { id, partitions, is_pinned })
 }
 
-/// Returns the partitions that may be balanced: those that are not pinned, moving, or waiting for a replica.
+/// Returns the partitions whose preferred leader the controller may change: those that an operator has not pinned, that
+/// are not being reassigned, and that are not waiting for a replica to return.
 fn balanceable(topic: &TopicImage) -> impl Iterator<Item = (PartitionIndex, &PartitionRecord)> {
     (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(index, partition)| {
         !topic.pinned.contains(index) && !partition.is_moving() && partition.awaited().next().is_none()
     })
 }
 
-/// Returns the replicas that would be the preferred leader if they were listed first.
+/// Returns the replicas that could become the preferred leader by being moved to the front of the replica list.
 fn alternatives<'a>(
     image: &'a MetadataImage,
     partition: &'a PartitionRecord,

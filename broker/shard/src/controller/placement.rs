@@ -19,7 +19,7 @@ use raftline_proto::metadata::PartitionRecord;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fitness {
     Healthy,
-    /// The broker is up, but its disk is full or its metadata replica is closed.
+    /// The broker is up, but its disk is full or its replica of the metadata is offline after a storage error.
     Unhealthy,
     Down,
     /// An operator has excluded the broker from new replicas.
@@ -38,9 +38,9 @@ impl Situation<'_> {
     }
 }
 
-/// Places `count` new partitions with `replication` replicas each. Less fit brokers are used only if there are too few
-/// others, or to cover another rack, because a placement outlasts an outage. The group id determines where the round
-/// robin starts, so each topic continues where the last one ended.
+/// Places `count` new partitions with `replication` replicas each. Less suitable brokers, such as those that are down,
+/// are used only if there are too few others or to cover another rack, because a placement outlasts an outage. The Raft
+/// group id determines where the round robin starts, so each topic continues where the last one ended.
 ///
 /// The caller has checked that `replication` is at least 1 and at most the number of registered brokers.
 pub(crate) fn place(
@@ -83,7 +83,7 @@ pub(crate) fn assign(
     Ok(assignment.iter().zip(0..).map(record).collect())
 }
 
-/// Checks that all partitions have the same number of replicas, on distinct brokers that satisfy `topic_exists`.
+/// Checks that all partitions have the same number of replicas, on distinct brokers that satisfy `is_there`.
 ///
 /// # Errors
 /// Returns a message that describes the first problem.

@@ -166,7 +166,7 @@ fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Opt
     }
     check_config_combination(&configs, topic.replication())?;
     internal_topics::check_altered(name, &configs)?;
-    at_most("configs of a topic", configs.len(), limits::TOPIC_CONFIGS_MAX)?;
+    at_most("number of configs of one topic", configs.len(), limits::TOPIC_CONFIGS_MAX)?;
     if configs == topic.configs {
         return Ok((Vec::new(), ControllerReply::Done));
     }
@@ -210,7 +210,7 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
 fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<usize, ControllerError> {
     let replication = usize::try_from(asked).unwrap_or(usize::MAX);
     // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
-    at_most("replicas of a partition", replication, limits::VOTERS_MAX)?;
+    at_most("number of replicas of one partition", replication, limits::VOTERS_MAX)?;
     // Consumer groups cannot work without their internal topic, so it may use cordoned brokers.
     let takes = |node: &&NodeId| internal_topics::is_internal(topic) || !is_cordoned(image, **node);
     let takers = image.brokers.keys().filter(takes).count();
@@ -223,7 +223,7 @@ fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<u
 
 fn check_total(image: &MetadataImage, more: u32) -> Result<(), ControllerError> {
     let total = image.topics.partition_count().saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
-    at_most("partitions of the cluster", total, CLUSTER_PARTITIONS_MAX)
+    at_most("number of partitions in the cluster", total, CLUSTER_PARTITIONS_MAX)
 }
 
 fn created(id: TopicId, partitions: usize) -> ControllerReply {

@@ -1,6 +1,6 @@
-//! Plans partition reassignments (docs/decisions/0017). The controller records the target replicas, and keeps the old
-//! ones listed until the partition's group has settled. The group's leader performs the membership changes and reports
-//! when they are done.
+//! Plans partition reassignments (docs/decisions/0017). The controller records the desired replicas, and keeps the old
+//! ones listed until the partition's Raft group has *settled*: its membership equals the desired replicas. The group's
+//! leader performs the membership changes and reports when they are done.
 
 use super::feature_levels::upgrade_hint;
 use super::placement::{check_assignment, check_capacity};
@@ -20,7 +20,7 @@ use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord, ReplicaChanges, UnsafeRecovery};
 
 /// Plans a reassignment to the `wanted` brokers, with the preferred leader first. An empty list cancels the
-/// reassignment, and returns to the last settled replicas.
+/// reassignment, and restores the replicas from before it began.
 pub(super) fn place(
     situation: Situation<'_>,
     name: &str,
@@ -46,9 +46,9 @@ pub(super) fn place(
             Some(_) if is_paused(partition) => partition.replicas.clone(),
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
-                    "a replica of {name}/{index} is being rebuilt, or waits for its broker, and cancelling \
-                     would leave one copy fewer: choose other brokers for it instead (raftline partition \
-                     move --replicas)"
+                    "the reassignment of {name}/{index} cannot be cancelled: a replica is being rebuilt, or waits \
+                     for its broker, and cancelling would leave one copy fewer. To end it, choose other brokers \
+                     for it instead (raftline partition move --replicas)"
                 );
                 return Err(ControllerError::InvalidAssignment { why });
             }
@@ -84,14 +84,16 @@ pub(super) fn place(
     Ok((placement_records(topic, index, placed), ControllerReply::Done))
 }
 
-/// Returns whether a reassignment waits for brokers to return, and the partition has a stand-in replica for each.
+/// Returns whether a reassignment is paused until brokers return, while an old replica is kept in place of each missing
+/// one.
 fn is_paused(partition: &PartitionRecord) -> bool {
     let stand_ins = partition.stand_ins().count();
     !partition.is_moving() && stand_ins > 0 && stand_ins >= partition.awaited().count()
 }
 
-/// Returns the partition's witnesses after adding `new`. A broker keeps its role in a partition forever: it may miss
-/// any metadata change, and a log without records must never be mistaken for a full copy.
+/// Returns the partition's witnesses (voters that store no records) after adding `new`. A broker never changes between
+/// witness and full replica of a partition: it might miss that metadata change, and then treat its log without records
+/// as a full copy.
 fn witnesses(
     partition: &PartitionRecord,
     wanted: &[NodeId],
@@ -134,8 +136,9 @@ fn witnesses(
     }
 }
 
-/// Completes a reassignment whose group now has exactly these `voters`, in `term`. A report for an earlier assignment
-/// epoch is ignored, because the group may have moved away and back since.
+/// Completes a reassignment after the partition's leader in `term` has reported that its Raft group has exactly these
+/// `voters`. A report about an earlier reassignment (an older assignment epoch) is ignored, because the replicas may
+/// have moved away and back since.
 pub(super) fn settle(
     situation: Situation<'_>,
     (id, index): (TopicId, PartitionIndex),
@@ -201,8 +204,8 @@ pub(super) fn placement_records(
     vec![MetadataRecord::PartitionPlaced { id: topic.id, index, partition }]
 }
 
-/// Returns the partition with `wanted` as its target replicas. The other replicas stay, marked as leaving, until the
-/// group has settled.
+/// Returns the partition with `wanted` as its desired replicas. The other replicas stay listed, marked as leaving,
+/// until the Raft membership change is complete.
 pub(super) fn with_target_replicas(partition: &PartitionRecord, wanted: &[NodeId]) -> PartitionRecord {
     let held = &partition.replicas;
     let mut changes = changes_of(partition);
@@ -284,7 +287,7 @@ mod tests {
         decide(image, |situation| place(situation, "t", FIRST, &nodes(wanted), None))
     }
 
-    /// Reports the group as settled under assignment epoch `wish`.
+    /// Reports the membership change as complete, for the reassignment with assignment epoch `wish`.
     fn settles_by(image: &mut MetadataImage, wish: u64, voters: &[u32], term: u64) -> usize {
         let report =
             |situation: Situation<'_>| settle(situation, (TOPIC, FIRST), &nodes(voters), Term(term), wish);

@@ -1,5 +1,6 @@
-//! Handles replicas that are lost with a broker's disk (docs/decisions/0020) or corrupt (0021). The group first removes
-//! such a replica. Once that change has settled, the broker requests a new, empty one.
+//! Handles replicas that are lost with a broker's disk (docs/decisions/0020) or corrupt (0021). The partition's Raft
+//! group first removes such a replica. Once that membership change is complete, the broker requests a new, empty
+//! replica.
 
 use super::reassignment::{changes_of, find_partition, placement_records, with_target_replicas};
 use super::situation::{Plan, Situation};
@@ -15,7 +16,8 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// Plans the next step of a rebuild, unless the report is stale or the group needs the replica for its majority.
+/// Plans the next step of replacing a lost or corrupt replica. Does nothing if the broker's report is stale, or the
+/// Raft group needs the replica for its majority.
 pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: RebuildStep) -> Plan {
     let RebuildStep { id, index, node, assignment_epoch: wish, fate } = report;
     let records = image.topics.get(id).and_then(|topic| {
@@ -39,9 +41,9 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
     Ok((records.unwrap_or_default(), ControllerReply::Done))
 }
 
-/// Returns whether a reassignment must be cancelled so that the corrupt replica on `node` can be rebuilt. The old
-/// replica set must be able to spare it. In addition, either the new set needs it, or it is leaving and waits for a
-/// broker that is down.
+/// Returns whether a reassignment must be cancelled so that the corrupt replica on `node` can be rebuilt. This requires
+/// that the old replica set has a majority without `node`. In addition, either the new replica set needs `node` for its
+/// majority, or `node` cannot leave because a broker being added is down.
 fn does_move_block_rebuild(partition: &PartitionRecord, node: NodeId, alive: &BTreeSet<NodeId>) -> bool {
     let Some(changes) = partition.changes.as_deref() else { return false };
     let is_plain_move = changes.returning.is_empty() && changes.lost.is_empty();
@@ -50,8 +52,9 @@ fn does_move_block_rebuild(partition: &PartitionRecord, node: NodeId, alive: &BT
     is_plain_move && others_are_a_majority && (waits || needs_for_majority(partition, node))
 }
 
-/// Removes adding replicas that are `down` and block a rebuild. A group settles only once all adding replicas have
-/// joined, and a rebuild waits for that. The reassignment resumes when their brokers return and request a replica.
+/// Removes replicas that a reassignment is adding, if their brokers are `down` and this blocks the rebuild of another
+/// replica. A rebuild waits for the membership change to complete, which needs every added replica. The reassignment
+/// resumes when those brokers return and request a replica.
 pub(super) fn remove_blocking_replicas(
     image: &MetadataImage,
     down: &BTreeSet<NodeId>,
@@ -78,7 +81,7 @@ pub(super) fn remove_blocking_replicas(
 }
 
 /// Returns the partition with the replica on `node` marked as leaving. As in any reassignment, its files stay until the
-/// group has settled without it.
+/// Raft group has completed its removal.
 fn with_replica_leaving(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
     let wanted: Vec<NodeId> = partition.wanted().collect();
     let others = wanted.iter().copied().filter(|other| *other != node);
@@ -94,8 +97,8 @@ fn with_replica_leaving(partition: &PartitionRecord, node: NodeId) -> Option<Par
     Some(next)
 }
 
-/// If the replica on `node` is being added, returns a leaving replica that should stay until `node` is rebuilt.
-/// Otherwise the reassignment would end with one copy fewer than it began with.
+/// If a reassignment is adding the replica on `node`, returns a replica that was due to leave and should now stay until
+/// `node` is rebuilt. Otherwise the reassignment would end with one copy fewer than it began with.
 fn stand_in(partition: &PartitionRecord, node: NodeId) -> Option<NodeId> {
     let changes = partition.changes.as_deref().filter(|_| partition.adding().any(|comes| comes == node))?;
     let is_sound = |other: &NodeId| {
@@ -215,9 +218,9 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     })
 }
 
-/// Returns an error message if one of the broker's replicated partitions has no other leader, according to `is_led`.
-/// Even a surviving majority may lack records that the broker acknowledged, if it includes a witness or a replica that
-/// lost its log.
+/// Returns an error message if a replicated partition on this broker has no leader on another broker, according to
+/// `is_led`. A surviving majority alone is not enough: it may lack records that this broker acknowledged, if it
+/// includes a witness (which stores no records) or a replica that lost its log.
 #[must_use]
 pub fn why_irreplaceable(
     image: &MetadataImage,
@@ -235,7 +238,7 @@ pub fn why_irreplaceable(
     })
 }
 
-/// Lists the names of the first few partitions that satisfy `update`.
+/// Lists the names of the first few partitions that satisfy `is_so`.
 fn partition_names(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> String {
     let partitions =
         image.topics.iter().flat_map(|topic| topic.partitions.iter().enumerate().map(move |it| (topic, it)));
@@ -246,5 +249,5 @@ fn partition_names(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bo
 /// The maximum number of partitions listed in an error message.
 const NAMED_MAX: usize = 5;
 
-/// The maximum number of adding replicas that one entry removes.
+/// The maximum number of replicas that one metadata entry removes from reassignments in order to unblock rebuilds.
 const REMOVALS_PER_ENTRY_MAX: usize = 64;

@@ -15,8 +15,8 @@ use raftline_proto::ids::{Incarnation, Membership, NodeId, PartitionIndex, Produ
 use raftline_proto::limits::TERM_MAX;
 use raftline_proto::metadata::{MetadataRecord, UnsafeRecovery};
 
-/// Reassigns the partition to the survivor alone. The other replicas keep their files until the survivor leads, and
-/// then rejoin as new replicas.
+/// Plans an unsafe recovery, which reassigns the partition to the surviving replica alone. The other replicas keep
+/// their files until the survivor leads, and then rejoin as new replicas.
 pub(super) fn recover_partition(
     situation: Situation<'_>,
     (name, index): (&str, PartitionIndex),
@@ -28,7 +28,8 @@ pub(super) fn recover_partition(
     let before = changes_of(partition);
     if before.wish != wish {
         return Err(refused(format!(
-            "the replicas of {name}/{index} have changed meanwhile: check them and try again"
+            "the replicas of {name}/{index} have changed meanwhile, so the recovery may no longer be needed: \
+             check them and try again"
         )));
     }
     // The replica that the operator saw may have been removed since, which means that the others have a leader.
@@ -68,25 +69,27 @@ pub(super) fn recover_partition(
     Ok((placement_records(topic, index, next), ControllerReply::Done))
 }
 
-/// Returns the first term of the recovery epoch that follows `term`.
+/// Returns the Raft term in which a group continues after an unsafe recovery in `term`. It is far above any term that
+/// the old majority can reach.
 pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, ControllerError> {
     if image.feature_level < RECOVERY_LEVEL {
         return Err(refused(upgrade_hint(RECOVERY_LEVEL, image.feature_level)));
     }
     if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
         return Err(refused(
-            "the group has been recovered so often that its term numbers are exhausted".into(),
+            "the Raft group cannot be recovered again: each recovery raises its term, and the term numbers are \
+             exhausted".into(),
         ));
     }
     Ok(Term(term.0 + RECOVERY_TERMS))
 }
 
-/// Checks that `lost` lists exactly the brokers that are down. An unlisted broker that returned later might hold
-/// metadata that is lost here.
+/// Checks that `lost` lists exactly the brokers that are down. If an unlisted broker returned later, it might hold
+/// metadata that the recovery discards.
 ///
-/// The operator saw this replica's committed image, which may be empty after a power loss. Each listed disk must appear
-/// in that image or in `whole`, which covers the entire log. Otherwise the command may be a delayed one from an earlier
-/// recovery.
+/// The operator chose the list from this replica's committed metadata, which may be empty after a power loss. Each
+/// listed disk must therefore appear either there or in `whole`, the metadata of the entire log. A command that lists
+/// another disk may be a delayed one from an earlier recovery.
 pub(super) fn check_lost(
     situation: Situation<'_>,
     whole: &MetadataImage,
@@ -111,9 +114,10 @@ pub(super) fn check_lost(
     Ok(())
 }
 
-/// Returns the membership with which the survivor takes over the metadata group. It encodes the operator's whole
-/// decision, so that a restart can finish the recovery: non-members are removed, and `wish` is the recovery's number.
-/// The image must cover the survivor's entire log.
+/// Returns the Raft membership with which the surviving broker takes over the metadata group in an unsafe recovery. The
+/// membership encodes the operator's whole decision, so that a restart can finish the recovery: brokers that are not
+/// members must be removed, and `wish` is the recovery's number. The metadata image must include the survivor's entire
+/// log.
 pub(super) fn recovered_membership(situation: Situation<'_>, own: NodeId, before: &Membership) -> Membership {
     let Situation { image, alive, .. } = situation;
     let learners =
@@ -122,12 +126,12 @@ pub(super) fn recovered_membership(situation: Situation<'_>, own: NodeId, before
     Membership { learners, wish, ..Membership::of_voters(vec![own]) }
 }
 
-/// Returns whether `members` come from a recovery that the metadata does not record yet.
+/// Returns whether `members` was set by an unsafe recovery that is not yet recorded in the metadata.
 pub(super) const fn is_under_way(image: &MetadataImage, members: &Membership) -> bool {
     members.wish > image.recoveries
 }
 
-/// Returns the records that complete a recovery. The survivor writes them before any others.
+/// Returns the metadata records that complete an unsafe recovery. The surviving broker writes them before any others.
 pub(super) fn completion_records(image: &MetadataImage, members: &Membership) -> Vec<MetadataRecord> {
     let lost = image.brokers.values().filter(|broker| !members.contains(broker.node));
     let removed = lost
@@ -141,8 +145,9 @@ pub(super) fn completion_records(image: &MetadataImage, members: &Membership) ->
     removed.chain(rest).collect()
 }
 
-/// Answers a metadata recovery command on a leader. It succeeds if the `lost` disks are no longer registered, and is
-/// rejected as unnecessary otherwise.
+/// Answers a command to recover the metadata group when this replica already leads it. The command succeeds if the
+/// `lost` disks are no longer registered, because the recovery is then complete. Otherwise it is rejected as
+/// unnecessary.
 pub(super) fn confirm_metadata_recovery(image: &MetadataImage, lost: &[(NodeId, Incarnation)]) -> Plan {
     match image.brokers.values().any(|broker| lost.contains(&(broker.node, broker.incarnation))) {
         true => Err(has_majority()),
@@ -158,7 +163,8 @@ pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
 }
 
 pub(super) fn has_majority() -> ControllerError {
-    refused("a majority of the metadata voters is responding: for a lost broker run `raftline cluster replace NODE`".into())
+    refused("the metadata group needs no recovery, because a majority of the metadata voters is responding: for a lost \
+     broker run `raftline cluster replace NODE`".into())
 }
 
 const fn refused(why: String) -> ControllerError {

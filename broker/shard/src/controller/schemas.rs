@@ -120,7 +120,7 @@ fn register(
     if versions.is_some_and(|versions| versions.get(&version).is_some_and(|known| known.id != id)) {
         return Err(ControllerError::SchemasChanged);
     }
-    at_most("versions of a subject", versions.map_or(0, BTreeMap::len) + 1, SUBJECT_VERSIONS_MAX)?;
+    at_most("number of versions of a subject", versions.map_or(0, BTreeMap::len) + 1, SUBJECT_VERSIONS_MAX)?;
     records.push(MetadataRecord::SubjectVersion {
         subject: subject.to_owned(),
         version,
@@ -146,7 +146,7 @@ fn check_settings(
     configs: &BTreeMap<String, String>,
 ) -> Result<(), ControllerError> {
     at_most(
-        "bytes of a subject's setting",
+        "length of a subject's setting in bytes",
         configs.values().map(String::len).max().unwrap_or(0),
         TEXT_BYTES_MAX,
     )?;
@@ -169,8 +169,9 @@ fn check_subject_count(schemas: &Schemas) -> Result<(), ControllerError> {
     at_most("subjects", schemas.subject_count() + 1, SUBJECTS_MAX)
 }
 
-/// Only the controller checks the limits, and only for growth. Replicas apply every committed record, so a registry that is
-/// already past a limit still loads.
+/// Checks that the registry stays within its memory limit after adding `added_bytes`. Only the controller checks this,
+/// and only for changes that add data. Replicas apply every committed record, so a registry that is already past the
+/// limit still loads.
 fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), ControllerError> {
     let asked = schemas.bytes() + added_bytes;
     if added_bytes > 0 && asked > SCHEMAS_BYTES_MAX {
@@ -227,5 +228,5 @@ fn check_unreferenced(
 }
 
 fn check_name(subject: &str) -> Result<(), ControllerError> {
-    at_most("bytes of a subject's name", subject.len(), TEXT_BYTES_MAX)
+    at_most("length of a subject's name in bytes", subject.len(), TEXT_BYTES_MAX)
 }

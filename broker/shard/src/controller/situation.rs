@@ -1,4 +1,5 @@
-//! The input and output types of the controller's planners, and the checks that several planners share.
+//! The input and output types of the planners, which turn controller commands into metadata records, and the checks
+//! that several of them share.
 
 use crate::config::TopicDefaults;
 use crate::image::{MetadataImage, TopicImage};
@@ -10,7 +11,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{Membership, NodeId, Term};
 use raftline_proto::metadata::MetadataRecord;
 
-/// The cluster state that planners may read.
+/// The cluster state that is available when a controller command is turned into metadata records.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
     /// The metadata image, including all proposed records.
@@ -30,7 +31,7 @@ pub struct Quorum<'a> {
     pub term: Term,
     /// The voters that the cluster was founded with.
     pub founders: &'a [NodeId],
-    /// The current membership, if it is committed and no change is in progress.
+    /// The metadata group's current Raft membership, if it is committed and no membership change is in progress.
     pub settled: Option<&'a Membership>,
 }
 

@@ -26,9 +26,9 @@ pub(super) struct Snapshots {
     last: Option<Index>,
     /// The first entry of the snapshot before the latest. The log is kept from this entry on.
     kept: Option<Index>,
-    /// The first entry id and the parts so far of an incomplete snapshot.
+    /// The snapshot that is being read: the id of its first entry, and its parts so far.
     reading: Option<(EntryId, Vec<SnapshotPart>)>,
-    /// The total [`weight`] of the changes since the latest complete snapshot.
+    /// The estimated cost of replaying the metadata changes since the latest complete snapshot; see [`weight`].
     changes: usize,
 }
 
@@ -55,8 +55,8 @@ impl Snapshots {
     }
 }
 
-/// Applies the next log entry to `image`, and calls `ignored` for each invalid record. An image that lacks earlier
-/// entries waits for a snapshot.
+/// Applies the next log entry to the metadata `image`, and calls `ignored` for each invalid record. If the image has
+/// missed earlier entries, changes are skipped until a snapshot restores it.
 pub(super) fn apply_entry(
     image: &mut MetadataImage,
     snapshots: &mut Snapshots,
@@ -106,8 +106,8 @@ impl Controller {
         }
     }
 
-    /// Proposes all parts of a snapshot in one turn, so that no change comes between them. Returns the last entry, or
-    /// `None` if a snapshot is not possible now.
+    /// Proposes all parts of a metadata snapshot consecutively, so that no change comes between them. Returns the last
+    /// entry, or `None` if a snapshot is not possible now.
     pub(super) fn snapshot<P>(&mut self, context: &mut Context<'_, '_, P>) -> Option<EntryId> {
         let admission = context.admission();
         let is_snapshot = |entry: &TailEntry| matches!(entry.body, TailBody::Snapshot(_));
@@ -224,7 +224,8 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     parts
 }
 
-/// Returns the records that create a topic, followed by those that restore its reassignments and pins.
+/// Returns the records that create a topic, followed by those that restore its reassignments and its pinned preferred
+/// leaders.
 fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '_ {
     let made = |partition: &PartitionRecord| PartitionRecord {
         group: partition.group,
@@ -346,14 +347,16 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
                 // This record directly follows its topic's record.
                 let topic = topics.last_mut().filter(|topic| topic.id == *id);
                 place_partition(
-                    Arc::make_mut(topic.ok_or("a snapshot reassigns a partition of an unknown topic")?),
+                    Arc::make_mut(
+                        topic.ok_or("a metadata snapshot reassigns a partition of an unknown topic")?,
+                    ),
                     *index,
                     partition,
                 )?;
             }
             MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
                 let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
-                Arc::make_mut(topic.ok_or("a snapshot pins a partition of an unknown topic")?)
+                Arc::make_mut(topic.ok_or("a metadata snapshot pins a leader in an unknown topic")?)
                     .pinned
                     .extend(partitions);
             }
@@ -373,7 +376,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             | MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::PartitionsAdded { .. }
             | MetadataRecord::FeatureLevel { .. } => {
-                return Err("a snapshot contains a record that is only valid as a change");
+                return Err("a metadata snapshot contains a record that is not valid in a snapshot");
             }
         }
     }

@@ -8,7 +8,7 @@ use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 /// Returns the rule that the name violates.
 pub fn check_topic_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
-        return Err("a topic name has at least one character");
+        return Err("a topic name must have at least one character");
     }
     if name == "." || name == ".." {
         return Err("\".\" and \"..\" are not topic names");

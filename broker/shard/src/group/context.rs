@@ -49,7 +49,7 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.turn.admission
     }
 
-    /// Returns the group, for code that is also called outside a turn.
+    /// Returns the Raft group, for code that is also called when no event is being handled.
     pub fn group(&self) -> &Group {
         self.group
     }
@@ -82,8 +82,8 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.group.status()
     }
 
-    /// Returns the status, tail and effect list needed to answer a read. Fails if this replica is a witness or is not
-    /// open.
+    /// Returns the Raft status, the end of the log and the effect list, which are needed to answer a read. Fails if
+    /// this replica is not open, or is a witness and so stores no records.
     pub fn read_access(&mut self) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
         match &self.group.stage {
             Stage::Open(raft) if self.group.is_witness(self.group.node) => {
@@ -98,7 +98,7 @@ impl<'a, 't, P> Context<'a, 't, P> {
         }
     }
 
-    /// Emits an effect for the executor.
+    /// Queues an effect: an action, such as a write or a send, that the executor performs after the shard returns.
     pub fn effect(&mut self, effect: Effect<P>) {
         self.turn.effects.push(effect);
     }
@@ -119,8 +119,8 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.group.propose(body, payload, self.turn)
     }
 
-    /// Starts a leadership check, and returns the round that a majority must confirm. Returns `None` if this replica
-    /// does not consider itself the leader.
+    /// Starts a check that this replica still leads, and returns the check's number, which a majority must confirm.
+    /// Returns `None` if this replica does not consider itself the leader.
     pub fn confirm(&mut self) -> Option<Round> {
         let Stage::Open(raft) = &mut self.group.stage else { return None };
         raft.confirm(self.turn.outputs).ok()

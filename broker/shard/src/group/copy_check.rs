@@ -1,7 +1,9 @@
-//! Holds back a move that leaves a partition with fewer copies, until the remaining copies are verified.
+//! Delays a reassignment that leaves a partition with fewer replicas, until the remaining replicas are checked for
+//! corruption.
 //!
-//! Corruption in a sealed segment stays unnoticed until the segment is read. Deleting the other copies first would delete the only source
-//! for its repair. A move that adds a copy needs no check, because that copy is made from checksummed reads.
+//! Corruption in a sealed segment stays unnoticed until the segment is read. Deleting the other replicas first could
+//! delete the only source for its repair. A reassignment that adds a replica needs no check, because copying the log
+//! verifies its checksums.
 
 use super::{Group, Turn};
 use crate::types::{CopyCheck, Effect};
@@ -10,17 +12,17 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 
-/// A verification that the current assignment still waits for.
+/// A pending check of the remaining replicas for corruption, which delays the current reassignment.
 #[derive(Debug)]
 pub(super) struct PendingCopyCheck {
     remaining: Vec<NodeId>,
-    /// The term in which this replica, as the leader, last requested it.
+    /// The term in which this replica, as the leader, last requested the check.
     requested_in: Option<Term>,
 }
 
 impl PendingCopyCheck {
-    /// Returns `None` unless the partition's assignment only removes copies. Rebuilds and recoveries are exempt: they remove replicas that
-    /// are lost or corrupt.
+    /// Returns a pending corruption check if the partition's reassignment only removes replicas, and otherwise `None`.
+    /// Rebuilds and recoveries need no check: they remove replicas that are lost or corrupt.
     pub(super) fn of(partition: &PartitionRecord) -> Option<Box<Self>> {
         let changes = partition.changes.as_deref()?;
         let is_repair = !changes.returning.is_empty()
@@ -34,7 +36,8 @@ impl PendingCopyCheck {
 }
 
 impl Group {
-    /// Requests the verification, once per term, if this replica leads and its assignment waits for one.
+    /// Asks for the remaining replicas to be checked for corruption, once per term, if this replica leads and a
+    /// reassignment waits for that check.
     pub fn request_verification<P>(
         &mut self,
         (topic, index): (TopicId, PartitionIndex),
@@ -56,7 +59,8 @@ impl Group {
         }
     }
 
-    /// Lets the move continue, unless the assignment has changed since the verification was requested.
+    /// Lets the reassignment continue after its remaining replicas were found intact, unless the desired replicas have
+    /// changed since the check was requested.
     pub fn copies_verified(&mut self, assignment: u64) {
         if self.pending_assignment == Some(assignment) {
             self.copy_check = None;

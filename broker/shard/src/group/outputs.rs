@@ -1,5 +1,5 @@
-//! Feeds a group's Raft instance and turns its outputs into effects for the executor. Outputs that concern the group's
-//! kind are returned as [`KindNotice`].
+//! Feeds a group's Raft instance and turns its outputs into effects for the executor. Outputs that concern the
+//! partition or controller are returned as [`KindNotice`].
 
 use super::tail::{TailEntry, TailError};
 use super::{Group, Stage, Turn};
@@ -19,11 +19,11 @@ pub(crate) struct Received<P> {
     pub payload: P,
 }
 
-/// The meaning of a Raft output for the group's kind.
+/// A Raft output, translated for the partition or controller that uses the Raft group.
 pub(crate) enum KindNotice {
-    /// The output does not concern the kind.
+    /// The output does not concern the partition or controller.
     None,
-    /// These entries were truncated, listed last first.
+    /// These entries were truncated from the log. The newest is listed first.
     Dropped(Vec<TailEntry>),
     /// The leader orders the log to be discarded and restarted, with this membership in force.
     Reset(LogStart, Option<Box<Membership>>),
@@ -31,7 +31,7 @@ pub(crate) enum KindNotice {
     Committed(Index),
     /// A majority holds the entries through this index in memory.
     Received(Index),
-    /// A majority confirmed this leader in this round.
+    /// A majority confirmed that this replica still leads, in the leadership check with this number.
     Confirmed(Round),
     /// This replica gained or lost leadership, or leads in a new term.
     Leadership { leader: Option<NodeId>, leads: Option<Term> },
@@ -40,7 +40,7 @@ pub(crate) enum KindNotice {
 }
 
 impl Group {
-    /// Feeds an input to Raft, whose outputs go to the turn's buffer. Returns false if the group is not open.
+    /// Feeds an input to Raft, which appends its outputs to `turn.outputs`. Returns false if the group is not open.
     pub fn step<P>(&mut self, input: Input<'_>, turn: &mut Turn<'_, P>) -> bool {
         let Stage::Open(raft) = &mut self.stage else { return false };
         raft.step(turn.now.monotonic, input, turn.outputs);
@@ -54,8 +54,9 @@ impl Group {
         }
     }
 
-    /// On the leader, takes the next step towards the target membership. Once that is reached and the controller awaits
-    /// a report, returns the voters, term and assignment epoch, once per term.
+    /// On the leader, takes the next step of a membership change. Once the desired membership is reached, returns the
+    /// voters, term and assignment epoch to report to the controller. It does so once per term, and only if the
+    /// controller awaits the report.
     pub fn pursue_membership<P>(&mut self, turn: &mut Turn<'_, P>) -> Option<(Vec<NodeId>, Term, u64)> {
         let (Some(wanted), Stage::Open(raft), Some(term)) = (&self.wanted, &mut self.stage, self.leading)
         else {
@@ -82,14 +83,14 @@ impl Group {
         }
     }
 
-    /// Makes Raft send the messages that accumulated during this turn.
+    /// Makes Raft send the messages that accumulated while the current batch of events was handled.
     pub fn flush<P>(&mut self, turn: &mut Turn<'_, P>) {
         if let Stage::Open(raft) = &mut self.stage {
             raft.flush(turn.now.monotonic, turn.outputs);
         }
     }
 
-    /// Proposes an entry. If the entry does not follow the tail, the group will be closed.
+    /// Proposes an entry. If its index or offset does not continue the log, the replica will be taken offline.
     pub fn propose<P>(
         &mut self,
         body: EntryBody,
@@ -241,7 +242,7 @@ impl Group {
     ) -> KindNotice {
         let Some(Received { entries, payload }) = received else {
             return KindNotice::Failed(ShardAlarm::Unexpected(
-                "Raft accepted entries that were not received",
+                "Raft asked to append entries that no message from the leader contained",
             ));
         };
         let (skipped, taken) = entries.split_at(skip.min(entries.len()));
@@ -259,10 +260,11 @@ impl Group {
         KindNotice::None
     }
 
-    /// Returns true if this follower must stop copying records, to keep the last half of its disk reserve for metadata and votes.
+    /// Returns true if this follower must stop replicating records, because its disk is nearly full. The last half of
+    /// the disk reserve is kept for metadata and votes.
     ///
-    /// It still copies from a leader whose disk is full too. That leader accepts no new records, and its last ones must commit before
-    /// retention or a new leader's first entry can.
+    /// The follower still replicates from a leader whose disk is full too. That leader accepts no new records, and its
+    /// last ones must commit before a retention command or a new leader's first entry can commit.
     fn must_spare_disk<P>(&self, turn: &Turn<'_, P>) -> bool {
         matches!(turn.admission.disk, DiskSpace::Low { free_bytes, reserve_bytes } if free_bytes < reserve_bytes / 2)
             && self
@@ -279,7 +281,7 @@ impl Group {
         }
     }
 
-    /// Discards the log and restarts it at `start`. Returns the unapplied entries, last first.
+    /// Discards the log and restarts it at `start`. Returns the entries that were not applied yet, newest first.
     pub fn reset<P>(
         &mut self,
         start: LogStart,
@@ -298,7 +300,9 @@ impl From<TailError> for ShardAlarm {
     fn from(error: TailError) -> Self {
         match error {
             TailError::Offset { entry, expected, found } => Self::OffsetGap { entry, expected, found },
-            TailError::Index { .. } => Self::Unexpected("an entry's index does not follow the previous one"),
+            TailError::Index { .. } => Self::Unexpected(
+                "a log entry could not be appended, because its index is not the next index of the replica's log",
+            ),
         }
     }
 }

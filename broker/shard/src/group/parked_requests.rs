@@ -36,7 +36,7 @@ impl<T> Default for Parking<T> {
 }
 
 impl<T> Parking<T> {
-    /// Parks `request` until `entry` is reached or `deadline` passes.
+    /// Stores `request` until the caller takes it, when `entry` is reached or `deadline` passes.
     pub fn park(&mut self, request: RequestId, entry: EntryId, deadline: Monotonic, what: T) {
         let all = self.0.get_or_insert_with(|| {
             Box::new(ParkedRequests { waiting: BTreeMap::new(), deadlines: BTreeSet::new() })

@@ -1,8 +1,7 @@
 //! Linearizable reads on any replica, using ReadIndex (section 6.4 of Ongaro's thesis; docs/decisions/0023).
 //!
-//! 1. A follower or learner sends its leader one request for all reads of a turn.
-//! 2. The leader confirms its leadership with a majority, once for all requests of a turn, and returns its commit
-//!    index.
+//! 1. A follower or learner sends its leader one request for all reads that arrived in the same batch of events.
+//! 2. The leader confirms its leadership with a majority, once per batch of events, and returns its commit index.
 //! 3. The read proceeds when the replica has applied that index.
 
 use super::{Group, Stage, Turn};
@@ -29,9 +28,9 @@ enum Reader {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
-    /// The read waits for a leader to ask.
+    /// The read waits until a leader is known, which can then be asked for its commit index.
     Leader,
-    /// The read waits for this term's leader to answer this ticket.
+    /// The read waits for the leader of this term to answer the ReadIndex request with this id.
     Answer(Term, u64),
     /// The read waits for a majority to confirm this replica as the term's leader.
     Majority(Term, Round),
@@ -81,7 +80,8 @@ impl Group {
         self.barriers.push(Barrier { reader, awaits: Awaited::Leader, deadline });
     }
 
-    /// Starts confirmation for the reads that are new or whose term has ended. Must run before Raft is flushed.
+    /// Starts a leadership check for the reads that are new, or whose earlier check belongs to a past term. Must run
+    /// before Raft sends its queued messages.
     pub fn confirm_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &mut self.stage else { return };
         let term = raft.term();

@@ -20,13 +20,15 @@ use raftline_proto::time::Monotonic;
 pub(super) struct RepairProgress {
     /// The damaged range that is requested from the other replicas.
     range: Option<EntryRange>,
-    /// The ticket for this repair's ReadIndex requests.
+    /// The request id that this repair uses in its ReadIndex requests.
     ticket: u64,
     /// The number of times that the range has been requested.
     asked: u32,
-    /// True if a leader answered the ReadIndex while the executor was busy.
+    /// True if a leader answered the repair's ReadIndex request while a repair step was still running on disk. The
+    /// answer proves that the other replicas form a majority.
     has_majority: bool,
-    /// When to send the next request. `None` while the executor is busy, or if there is nothing to request.
+    /// When to send the repair's next request. `None` while a repair step is running on disk, or if there is nothing to
+    /// request.
     pub(super) due: Option<Monotonic>,
 }
 
@@ -38,7 +40,7 @@ impl RepairProgress {
         Self { range: None, ticket, asked: 0, has_majority: false, due: None }
     }
 
-    /// Returns whether the range requests have failed often enough to call for a rebuild.
+    /// Returns whether requests for the damaged range have failed so often that the whole replica should be rebuilt.
     pub(super) const fn is_exhausted(&self) -> bool {
         self.asked > RANGE_REQUESTS_MAX
     }
@@ -49,7 +51,7 @@ impl Group {
         self.stage.closed_mut()?.repair.as_deref_mut()
     }
 
-    /// Handles the result of a repair step that left the log incomplete.
+    /// Handles the result of a repair step after which the log still cannot be reopened.
     pub fn on_repair_outcome(&mut self, outcome: RepairOutcome, now: Monotonic, wait: core::time::Duration) {
         let may_discard = self.id == GroupId::COORDINATOR;
         let Some(healing) = self.repair_progress() else { return };
@@ -75,7 +77,7 @@ impl Group {
         }
     }
 
-    /// Handles another replica's response to a range request.
+    /// Handles another replica's response to a request for the damaged range of entries.
     pub fn on_range<P>(&mut self, range: EntryRange, entries: Option<P>, turn: &mut Turn<'_, P>) {
         if self.awaits(|healing| healing.range == Some(range)) {
             match entries {
@@ -91,8 +93,8 @@ impl Group {
         }
     }
 
-    /// Handles a ReadIndex response. If this closed metadata replica sent the request, the others form a majority, and
-    /// its log can be discarded.
+    /// Handles a ReadIndex response during a repair. If this corrupt metadata replica sent the request, the response
+    /// proves that the other replicas form a majority, so its log can be discarded.
     pub fn on_majority_confirmed<P>(&mut self, ticket: u64, turn: &mut Turn<'_, P>) {
         let group = self.id;
         let Some(healing) =
@@ -157,7 +159,7 @@ fn send<P>(group: GroupId, nodes: &[NodeId], message: SideMessage, turn: &mut Tu
     turn.effects.extend(understand.map(|to| Effect::SendSide { group, to: *to, message }));
 }
 
-/// The number of range requests before a rebuild: two to each of two other replicas.
+/// The number of requests for a damaged range before the whole replica is rebuilt: two to each of two other replicas.
 const RANGE_REQUESTS_MAX: u32 = 4;
-/// The longest pause between two requests, in election timeouts.
+/// The longest pause between two repair requests, in election timeouts.
 const WAITS_MAX: u32 = 10;

@@ -17,23 +17,23 @@ use core::time::Duration;
 use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment, Term};
 use raftline_proto::time::Monotonic;
 
-/// The state of shipping segments to one follower. It is dropped when the follower holds an entry or goes down, or the
-/// term changes.
+/// The progress of copying sealed segment files to one follower. It is dropped when the follower holds an entry or goes
+/// down, or the term changes.
 #[derive(Debug)]
 pub(super) struct Shipment {
     to: NodeId,
     term: Term,
     previous: Index,
     phase: ShipmentPhase,
-    /// The segments from the latest listing, in log order.
+    /// The segments to copy, in log order, as the executor last listed them.
     segments: Vec<SegmentProgress>,
-    /// The number of rejected chunks and changed segments.
+    /// The number of times that the follower rejected a chunk, or a segment changed while it was being copied.
     failures: u32,
     /// The number of consecutive timeouts.
     timeouts: u32,
     /// When to resend the unanswered messages.
     resend_at: Option<Monotonic>,
-    /// When to ask the pacer again.
+    /// When to ask the catch-up rate limiter again for permission to send.
     paced_until: Option<Monotonic>,
 }
 
@@ -42,7 +42,7 @@ enum ShipmentPhase {
     Unlisted,
     Listing,
     Sending(EntryRange),
-    /// Shipping was abandoned in favour of normal replication.
+    /// Copying segment files was abandoned, and the follower receives entries through normal replication.
     GivenUp,
 }
 
@@ -120,10 +120,10 @@ impl Shipment {
     }
 }
 
-/// The leader's side.
+/// The leader's side of copying segment files to a follower.
 impl Group {
-    /// Returns whether the follower gets segments instead of the entries from `from` on. Starts a shipment if it
-    /// qualifies.
+    /// Returns whether the follower is sent whole segment files instead of the entries from `from` on. Starts copying
+    /// them if the follower qualifies.
     pub fn ships<P>(&mut self, to: NodeId, from: Index, turn: &Turn<'_, P>) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         let (term, previous) = (raft.term(), raft.start().previous.index);
@@ -151,13 +151,13 @@ impl Group {
         true
     }
 
-    /// Returns the followers that have a shipment.
+    /// Returns the followers to which segment files are being copied.
     pub fn shipment_targets(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.shipments.iter().map(|shipment| shipment.to)
     }
 
-    /// Advances all shipments, limiting those to `paced` followers by the pacer. Returns the bytes sent to each
-    /// follower.
+    /// Sends the next chunks of all segment files that are being copied. Followers in `paced` are subject to the
+    /// catch-up rate limit. Returns the bytes sent to each follower.
     pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
         let Stage::Open(raft) = &self.stage else { return Vec::new() };
         let previous = raft.start().previous.index;
@@ -181,7 +181,7 @@ impl Group {
         sent.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
-    /// Handles the executor's list of segments, or its report that they have changed.
+    /// Handles the executor's list of the sealed segments to copy to a follower, or its report that they have changed.
     pub fn on_sealed(&mut self, to: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)>) {
         let Some(shipment) = self.shipment(to) else { return };
         shipment.resend_at = None;
@@ -223,7 +223,7 @@ impl Group {
         (shipment.timeouts, shipment.resend_at) = (0, None);
     }
 
-    /// Returns how many bytes of its shipment a follower has stored.
+    /// Returns how many bytes of copied segment files a follower has stored.
     pub(super) fn bytes_shipped(&self, to: NodeId) -> u64 {
         let under_way =
             self.shipments.iter().filter(|it| it.to == to && !matches!(it.phase, ShipmentPhase::GivenUp));
@@ -235,7 +235,7 @@ impl Group {
     }
 }
 
-/// The follower's side.
+/// The follower's side of copying segment files from the leader.
 impl Group {
     /// Stores a received chunk, or rejects it if the log is not empty or disk space is low.
     pub fn on_chunk<P>(&self, from: NodeId, chunk: SegmentChunk, bytes: Option<P>, turn: &mut Turn<'_, P>) {
@@ -247,14 +247,14 @@ impl Group {
         });
     }
 
-    /// Returns whether shipped segments may replace the log. A late or duplicate order must not remove entries
-    /// acknowledged since.
+    /// Returns whether segment files copied from the leader may replace the log. A late or duplicate install message
+    /// must not remove entries that were acknowledged in the meantime.
     pub fn may_install(&self, from: NodeId, term: Term, range: EntryRange) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         (raft.leader(), raft.term()) == (Some(from), term) && raft.last().index <= range.previous.index
     }
 
-    /// Replaces the log with the shipped segments. The replica is inactive until it reopens.
+    /// Replaces the log with the segment files copied from the leader. The replica is inactive until it reopens.
     pub fn install<P>(&mut self, range: EntryRange, manifest: P, turn: &mut Turn<'_, P>) {
         self.refuse_reads(turn);
         self.stage = Stage::Opening(Replayed::default());

@@ -100,7 +100,8 @@ impl<'a> RaftStatus<'a> {
         self.raft.membership().is_voter(node)
     }
 
-    /// Returns whether this replica does not count towards a majority yet, regardless of the membership.
+    /// Returns whether this replica is still joining: it does not count towards a majority yet, even if the membership
+    /// lists it as a voter.
     pub fn is_joining(&self) -> bool {
         self.raft.hard_state().joining
     }

@@ -23,7 +23,7 @@ pub(crate) struct Tail {
     applied: Index,
     end_offset: Offset,
     pending: VecDeque<TailEntry>,
-    /// The number of entries at the end of `pending` that the group's kind has not seen yet.
+    /// The number of entries at the end of `pending` that the partition or controller has not processed yet.
     unseen: usize,
 }
 
@@ -38,7 +38,8 @@ pub(crate) struct TailEntry {
 /// The content that is applied when an entry commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TailBody {
-    /// A no-op, membership or gap entry, which needs no action from the shard.
+    /// An entry that needs no action when it commits: a no-op, a membership change, or a placeholder for compacted
+    /// entries.
     Plain,
     Data(BatchInfo),
     Metadata(Vec<MetadataRecord>),
@@ -46,12 +47,12 @@ pub(crate) enum TailBody {
     Snapshot(SnapshotPart),
 }
 
-/// The reason why an entry cannot be appended to the tail.
+/// The reason why an entry does not continue the log, and so cannot be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TailError {
-    /// The entry's index is not the next one.
+    /// The entry's index is not the log's next index.
     Index { expected: Index, found: Index },
-    /// The entry's base offset is not the tail's end offset.
+    /// The entry's base offset is not the offset at which the log ends.
     Offset { entry: EntryId, expected: Offset, found: Offset },
 }
 
@@ -77,7 +78,8 @@ impl Tail {
         (self.applied, self.trimmed_to) = (applied, trimmed_to);
     }
 
-    /// Skips the entries before `header` that a replay omitted. They are committed and affect no remembered state.
+    /// Skips the entries before `header`, which were left out when the log was replayed at startup. They are committed,
+    /// and do not affect any state that is kept in memory.
     pub fn skip_to(&mut self, header: &EntryHeader) {
         if self.pending.is_empty() && header.id.index > self.last.index.next() {
             self.applied = Index(header.id.index.get() - 1);
@@ -168,8 +170,8 @@ impl Tail {
         dropped
     }
 
-    /// Records that the log now begins at `start`. An earlier start is a late report from before a reset, and is
-    /// ignored.
+    /// Records that the log now begins at `start`. A `start` below the current one is ignored, because it is a late
+    /// result of a trim from before the log was discarded.
     pub fn trimmed(&mut self, start: LogStart) {
         if start.previous.index >= self.start.previous.index {
             self.start = start;

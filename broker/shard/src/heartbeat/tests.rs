@@ -121,7 +121,7 @@ fn a_broken_connection_has_a_grace_period_but_a_refused_one_does_not() {
     assert_eq!(tested.told(), []);
 }
 
-/// A machine can be paused, and its clock changed, while a process starts.
+/// A virtual machine can be paused, and its clock changed, while the broker is starting.
 #[test]
 fn a_clock_that_jumps_before_the_first_heartbeat_is_distrusted() {
     let mut tested = Tested::new();

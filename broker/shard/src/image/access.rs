@@ -16,7 +16,8 @@ use rpds::RedBlackTreeMapSync;
 /// All ACLs, SCRAM credentials and quotas. Clones share their common structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// The pointer changes whenever an ACL changes, so a cached decision is valid while the pointer is the same.
+    /// All ACLs. The `Arc` is replaced whenever an ACL changes, so a cached authorisation decision is valid while the
+    /// pointer is the same.
     pub acls: Arc<Acls>,
     pub credentials: RedBlackTreeMapSync<(Arc<str>, ScramMechanism), ScramCredential>,
     pub quotas: RedBlackTreeMapSync<(QuotaEntity, QuotaKind), QuotaRate>,
@@ -34,7 +35,7 @@ pub struct Acls {
 /// The result of evaluating the ACLs for one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling<'a> {
-    /// This ACL decides: its permission allows or denies the operation.
+    /// This ACL determines the result: it either allows or denies the operation.
     By(&'a Acl),
     /// Some ACLs cover the resource, but none applies to this client and operation.
     NoneApplies,

@@ -107,7 +107,8 @@ impl Schemas {
         self.schema_count == 0
     }
 
-    /// Estimates the memory of all schemas, versions and subjects, in bytes. Contexts are bounded by their number instead.
+    /// Estimates the memory of all schemas, versions and subjects, in bytes. Schema contexts are not counted, because
+    /// their number has its own limit.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes

@@ -169,7 +169,8 @@ impl fmt::Debug for Topics {
     }
 }
 
-/// The number of changes that are remembered. Readers that see nearly every image need only a few.
+/// The number of recent topic changes that are remembered for comparing two metadata images. A few are enough for
+/// callers that see nearly every image.
 const CHANGES_KEPT: u64 = 1024;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Protects replicas that are added to a compacted partition (docs/decisions/0007). A tombstone is removed once every
-//! member has it, but an adding replica was not a member then:
+//! Protects *adding replicas*, which a reassignment adds to a compacted partition (docs/decisions/0007). A tombstone is
+//! removed once every member has it, but an adding replica was not a member at that time:
 //!
 //! 1. The replica holds a value, from an earlier membership or from a leader that had not compacted yet.
 //! 2. The value and its tombstone are removed from the leader's log.
@@ -25,15 +25,16 @@ pub(crate) struct AddingReplica {
     node: NodeId,
     /// Whether its broker has had a replica of this partition before.
     is_former: bool,
-    /// The offset below which tombstones were removed when this leader sent the replica the log's first entry. `None`
-    /// if this leader did not send it.
+    /// The offset below which tombstones had been removed when this leader started sending the log to the new replica.
+    /// `None` if this leader did not send the log's first entry.
     begun_with: Option<Offset>,
-    /// The assignment epoch under which to report the replica if it is outdated. `None` once it has been reported.
+    /// The assignment epoch (the partition's reassignment counter) to name if the replica must be reported for joining
+    /// with an old log. `None` once it has been reported.
     assignment_epoch: Option<u64>,
 }
 
 impl Partition {
-    /// Updates the list of adding replicas from the metadata.
+    /// Updates the list of replicas that a reassignment is adding, from the metadata.
     pub fn place(&mut self, partition: &PartitionRecord, feature_level: u32) {
         let changes = partition.changes.as_deref().filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
         let Some(changes) = changes else { return };
@@ -50,8 +51,8 @@ impl Partition {
         self.compaction.check_soon();
     }
 
-    /// Returns whether the leader may now send `to` the entries from `from` on. Reports the replica for a rebuild if
-    /// that will never be safe.
+    /// Returns whether the leader may now send the entries from index `from` on to the follower `to`. If that will
+    /// never be safe, asks the controller to rebuild the follower's replica.
     pub fn may_send<P>(&mut self, to: NodeId, from: Index, context: &mut Context<'_, '_, P>) -> bool {
         let Some(newcomer) = self.adding_replicas.iter_mut().find(|newcomer| newcomer.node == to) else {
             return true;

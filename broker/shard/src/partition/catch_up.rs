@@ -1,5 +1,5 @@
-//! Decides which followers are paced, and measures their catch-up rate. A follower is paced if it is out of sync and
-//! commits do not depend on it.
+//! Decides which followers catch up under a rate limit, and measures their catch-up rate. A follower is limited if it
+//! is out of sync and commits do not depend on it.
 
 use super::Partition;
 use crate::group::status::RaftStatus;
@@ -9,12 +9,12 @@ use core::time::Duration;
 use raftline_proto::ids::{Index, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// The measurements that a leader takes during one term.
+/// The commit latency and follower catch-up rates that a leader measures during one term.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     /// An uncommitted entry whose commit latency is being measured, and the time of its append.
     timed: Option<(Index, Monotonic)>,
-    /// The value of [`Partition::committed_bytes`] at the end of the last turn.
+    /// The value of [`Partition::committed_bytes`] after the previous batch of events.
     committed_bytes: Option<u64>,
     copies: BTreeMap<NodeId, CopyRate>,
 }
@@ -23,7 +23,7 @@ pub(crate) struct CatchUp {
 struct CopyRate {
     since: Monotonic,
     bytes: u64,
-    /// The rate during the period that ended at `since`.
+    /// The follower's catch-up rate in the last complete measurement period, which ended at `since`.
     bytes_per_second: u64,
 }
 
@@ -53,7 +53,8 @@ impl Partition {
         !self.in_sync.has(node) && status.is_majority(|voter| self.in_sync.has(voter))
     }
 
-    /// Reports the committed bytes and the commit latency to the pacer, at the end of a leader's turn.
+    /// Reports the committed bytes and the commit latency to the catch-up rate limiter. The leader calls this after
+    /// each batch of events.
     pub fn update_pacer(&mut self, pacer: &mut Pacer, status: &RaftStatus<'_>, now: Monotonic) {
         let CatchUp { timed, committed_bytes, copies } = &mut self.catch_up;
         if let Some((_, since)) = timed.take_if(|(index, _)| *index <= status.commit) {

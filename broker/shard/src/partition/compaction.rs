@@ -24,21 +24,22 @@ use raftline_proto::time::{Monotonic, Now};
 pub(crate) struct Compaction {
     /// The last compaction command that this replica has seen committed.
     ordered: Option<CompactionOrder>,
-    /// The rule by which this replica's log was last compacted, or `None` if that is unknown.
+    /// The bounds with which this replica's log was last compacted, or `None` if they are unknown.
     done: Option<CompactionRule>,
     work: JobState,
-    /// The backoff after the latest consecutive failure. A success resets it to `None`.
+    /// The delay that was used after the latest failed compaction job. A success resets it to `None`.
     waited: Option<Duration>,
-    /// The compaction points and when each committed here. Tombstones below a point older than `delete.retention.ms`
-    /// may be removed. A restart resets these times, which only delays the removal.
+    /// The log positions through which compactions were ordered, and when each order committed on this replica.
+    /// Tombstones below a position older than `delete.retention.ms` may be removed. A restart resets these times, which
+    /// only delays the removal.
     points: Marks,
     /// Samples of when the leader saw each commit index, used for `min.compaction.lag.ms`.
     ages: Marks,
-    /// The partition's `committed_bytes` at the leader's last check.
+    /// The partition's `committed_bytes` when the leader last checked whether to compact.
     bytes_seen: Option<u64>,
-    /// The earliest time for the next check, if the log has grown.
+    /// The earliest time at which the leader checks again whether to compact, if the log has grown.
     due: Monotonic,
-    /// The time of the next check even if the log has not grown.
+    /// The time at which the leader checks again whether to compact, even if the log has not grown.
     again: Option<Monotonic>,
 }
 
@@ -83,12 +84,13 @@ impl Compaction {
         }
     }
 
-    /// Returns the rule of the last committed compaction command.
+    /// Returns the bounds of the last committed compaction command: how far to compact, and which tombstones to remove.
     pub fn rule(&self) -> CompactionRule {
         self.ordered.unwrap_or_default().rule
     }
 
-    /// Returns whether this replica is known to have removed the tombstones that the last command allows it to.
+    /// Returns whether this replica is known to have removed all tombstones that the last compaction command allows to
+    /// be removed.
     pub fn has_dropped_tombstones(&self) -> bool {
         self.done.map_or(Offset::ZERO, |done| done.tombstones_before) >= self.rule().tombstones_before
     }
@@ -97,8 +99,8 @@ impl Compaction {
         self.ordered.map(|ordered| ordered.rule).filter(|rule| self.done != Some(*rule))
     }
 
-    /// Returns when to retry a failed job. Returns `None` if the job waits for an fsync, whose completion is an event
-    /// anyway.
+    /// Returns when to retry a failed compaction job. Returns `None` if the job waits for an fsync: no timer is needed
+    /// then, because the fsync's completion is an event.
     pub fn deadline(&self, durable: Index) -> Option<Monotonic> {
         match self.work {
             JobState::Waiting { again } => {
@@ -113,7 +115,7 @@ impl Compaction {
         self.done = None;
     }
 
-    /// Schedules an early check, after an election or a config change.
+    /// Schedules an early check of whether to compact, after an election or a config change.
     pub fn check_soon(&mut self) {
         (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
     }
@@ -158,7 +160,7 @@ impl Partition {
         }
     }
 
-    /// Starts the compaction job that the log calls for, if this replica can run it now.
+    /// Starts the compaction that the last committed command orders, if this replica can run it now.
     pub fn compact_if_ready<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(status) = context.status() else { return };
         let durable = status.durable;
@@ -240,11 +242,13 @@ impl Partition {
 }
 
 fn ignored_command<P>(context: &mut Context<'_, '_, P>) {
-    context.alarm(ShardAlarm::Unexpected("a committed command refers to a later part of the log"));
+    context.alarm(ShardAlarm::Unexpected(
+        "a committed command refers to a log position after the command itself",
+    ));
 }
 
-/// Returns the compaction point and the command to propose, if one is needed. `held` is the last entry that every
-/// replica is known to have.
+/// Returns the index through which to compact and the command to propose, if a compaction is needed. `held` is the last
+/// entry that every replica is known to have.
 fn next_compaction(
     partition: &mut Partition,
     facts: &CompactionFacts,
@@ -310,12 +314,13 @@ fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// The minimum number of dirty bytes for a compaction, or one segment if that is smaller, because each compaction adds
-/// a segment. `max.compaction.lag.ms` overrides this minimum.
+/// The minimum number of uncompacted bytes that starts a compaction, or the segment size if that is smaller. There is a
+/// minimum because each compaction adds a segment. `max.compaction.lag.ms` overrides it.
 const DIRTY_BYTES_MIN: u64 = 1 << 20;
 
-/// The longest backoff after a failed job, in retention intervals.
+/// The longest backoff after a failed compaction job, in multiples of the retention check interval.
 const FAILED_WAITS_MAX: u32 = 16;
 
-/// How often the leader checks whether a replica that delays tombstone removal has caught up.
+/// How often the leader checks whether a lagging replica has caught up. Tombstones are not removed until every replica
+/// has them.
 const LAGGING_REPLICA_WAIT: Duration = Duration::from_secs(600);

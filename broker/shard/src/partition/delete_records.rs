@@ -111,7 +111,7 @@ impl Partition {
         }
     }
 
-    /// Asks the executor to remove all applied segments that hold only deleted records.
+    /// Asks the executor to remove the segments whose entries are all applied and whose records are all deleted.
     pub fn trim_applied<P>(&self, context: &mut Context<'_, '_, P>) {
         self.trim_files(context.tail().applied().next(), context);
     }

@@ -29,7 +29,7 @@ pub(crate) struct ParkedFetches {
 /// Whether a fetch may still wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitPolicy {
-    /// The fetch may be parked.
+    /// The fetch may wait for more records.
     Wait,
     /// The fetch must return the available records, because its deadline has passed or the broker is stopping.
     Answer,
@@ -89,7 +89,8 @@ impl ParkedFetches {
 }
 
 impl WaitPolicy {
-    /// Returns a function that gives the policy for a deadline. No fetch waits while the broker is stopping.
+    /// Returns a function that decides, from a fetch's deadline, whether the fetch may still wait. No fetch waits while
+    /// the broker is stopping.
     pub fn now<P>(context: &Context<'_, '_, P>) -> impl Fn(Monotonic) -> Self + use<P> {
         let (now, draining) = (context.now().monotonic, context.admission().draining);
         move |deadline| if deadline <= now || draining { Self::Answer } else { Self::Wait }
@@ -110,7 +111,8 @@ impl Partition {
         }
     }
 
-    /// Handles a read that found only `bytes`. The fetch waits for the rest, unless more was committed meanwhile.
+    /// Handles a read that found only `bytes`, fewer than the fetch's minimum. The fetch waits for the rest, unless
+    /// more was committed meanwhile.
     pub fn read_short<P>(&mut self, read: &LogRead, bytes: u64, context: &mut Context<'_, '_, P>) {
         let LogRead { fetch: want, up_to, .. } = *read;
         if needs_confirmed_leader(&want, context) {
@@ -136,7 +138,7 @@ impl Partition {
         }
     }
 
-    /// Serves, parks or rejects a fetch.
+    /// Serves a fetch, makes it wait for more records, or rejects it.
     pub fn serve<P>(
         &mut self,
         want: FetchRequest,
@@ -183,7 +185,7 @@ impl Partition {
         self.fetches.park(want, self.committed_bytes.saturating_add(bytes_missing));
     }
 
-    /// Serves the parked fetches for which enough bytes have been committed.
+    /// Serves the waiting fetches for which enough bytes have been committed.
     pub fn wake_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Ok((status, tail, effects)) = context.read_access() else { return };
         while let Some(want) = self.fetches.take_enough(self.committed_bytes) {
@@ -214,7 +216,7 @@ impl Partition {
         }
     }
 
-    /// Answers all parked fetches with the available records.
+    /// Answers all waiting fetches with the available records.
     pub fn answer_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if let Ok((status, tail, effects)) = context.read_access() {
             while let Some(want) = self.fetches.take_any() {
@@ -223,7 +225,7 @@ impl Partition {
         }
     }
 
-    /// Fails all parked fetches with `why`, after the loss of leadership or of the group.
+    /// Fails all waiting fetches with `why`, after this replica has lost the leadership, failed or been deleted.
     pub fn refuse_fetches<P>(&mut self, why: &FetchError, effects: &mut Vec<Effect<P>>) {
         while let Some(want) = self.fetches.take_any() {
             let reply = Reply::Fetched(Err(why.clone()));

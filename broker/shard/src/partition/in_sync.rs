@@ -30,8 +30,8 @@ pub(crate) struct InSync {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
-    /// A time since the follower's broker came up, and the leader's last index at that time. Once the follower reaches
-    /// that index, it counts as caught up at that time.
+    /// A sample of a time, taken since the follower's broker came up, and the leader's last index at that time. Once
+    /// the follower reaches that index, it counts as having been caught up at that time.
     mark: Option<(Monotonic, Index)>,
     caught_up: Option<Monotonic>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct InSyncCheck {
     pub changed: Option<Vec<NodeId>>,
     /// The number of entries that each lagging follower lacks, if that changed.
     pub behind: Option<Vec<(NodeId, u64)>>,
-    /// True if the result cannot change until the group has another event.
+    /// True if the in-sync replicas cannot change until the group has another event, so that no timer is needed.
     pub settled: bool,
 }
 
@@ -118,8 +118,8 @@ impl InSync {
 }
 
 impl Partition {
-    /// Returns whether the check can wait until it is due, because all voters are in sync and up. Called on every turn
-    /// of a busy group.
+    /// Returns whether the in-sync replicas need not be recomputed until their next scheduled check, because all voters
+    /// are in sync and up. Called after every batch of events of a busy group.
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
         let Some(status) = group.status() else { return true };
         let Some(term) = group.leading else { return self.in_sync.since.is_none() };

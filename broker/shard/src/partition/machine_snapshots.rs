@@ -1,5 +1,6 @@
-//! Tracks the snapshots of a partition's state machine, if it has one. The shard remembers where the parts of the last
-//! complete snapshot are, and does not parse them. Snapshots only save time: the log before them gives the same state.
+//! Tracks the snapshots of the state machine, such as the group coordinator, that a partition may have. The shard
+//! remembers where the parts of the last complete snapshot are, and does not parse them. Snapshots only save time:
+//! replaying the log before them gives the same state.
 
 use super::Partition;
 use super::produce::{Receipt, not_proposed, refuse};
@@ -36,7 +37,8 @@ impl MachineSnapshots {
         }
     }
 
-    /// Forgets the snapshots that start at or below `through`, because compaction removes those commands.
+    /// Forgets the snapshots that start at or below the index `through`, because compaction removes their entries from
+    /// the log.
     pub fn compacted(&mut self, through: Index) {
         let goes = |first: Option<Index>| first.is_some_and(|first| first <= through);
         if goes(self.last.first().copied()) {

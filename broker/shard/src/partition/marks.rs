@@ -14,7 +14,7 @@ pub(crate) struct Mark {
     pub at: Monotonic,
 }
 
-/// A bounded list of marks.
+/// A bounded list of marks: samples of a log position and the time when it was reached.
 ///
 /// Invariant: the marks ascend in index and time, and there are at most [`MARKS_MAX`].
 #[derive(Debug, Default)]
@@ -23,8 +23,8 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Adds a mark. If it is less than `age / 8` after the second to last mark, it replaces the last one. This keeps
-    /// the list short, and never replaces a mark older than `age`.
+    /// Adds a sample of the log's position. If it was taken less than `age / 8` after the second to last sample, it
+    /// replaces the last one. This keeps the list short, and never replaces a sample older than `age`.
     pub fn note(&mut self, mark: Mark, age: Duration) {
         let count = self.marks.len();
         if self.marks.back().is_some_and(|last| last.index >= mark.index) {
@@ -38,24 +38,25 @@ impl Marks {
         self.marks.push_back(mark);
     }
 
-    /// Returns the last mark at or below `through` that is at least `age` old.
+    /// Returns the last sampled log position at or below `through` that is at least `age` old.
     pub fn older(&self, age: Duration, now: Monotonic, through: Index) -> Option<Mark> {
         let fits = |mark: &&Mark| mark.at + age <= now && mark.index <= through;
         self.marks.iter().rev().find(fits).copied()
     }
 
-    /// Returns when the first mark above `index` will be `age` old.
+    /// Returns when the first sampled log position above `index` will be `age` old.
     pub fn next(&self, age: Duration, index: Index) -> Option<Monotonic> {
         self.marks.iter().find(|mark| mark.index > index).map(|mark| mark.at + age)
     }
 
-    /// Removes the marks that satisfy `gone`.
+    /// Removes the sampled log positions that satisfy `gone`.
     pub fn forget(&mut self, gone: impl Fn(&Mark) -> bool) {
         self.marks.retain(|mark| !gone(mark));
     }
 }
 
-/// The maximum number of marks, which is more than twice the number that fit into one `age`.
+/// The maximum number of sampled log positions. It is more than twice the number that one retention period (`age`) can
+/// contain.
 const MARKS_MAX: usize = 20;
 
 #[cfg(test)]

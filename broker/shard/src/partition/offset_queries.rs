@@ -22,7 +22,7 @@ use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Round;
 
-/// A request that needs confirmed leadership.
+/// A request that may be answered only after a majority has confirmed that this replica still leads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeaderQuery {
     /// A fetch whose offset may be out of range, or whose leader is too new or has no majority.
@@ -36,11 +36,11 @@ pub(crate) enum LeaderQuery {
 /// Invariant: `by_request` and `by_deadline` have exactly one item for each item of `waiting`.
 #[derive(Debug, Default)]
 pub(crate) struct ParkedQueries {
-    /// The queries and their deadlines, ordered by the confirmation round that each needs.
+    /// The queries and their deadlines, ordered by the number of the leadership check that each waits for.
     waiting: BTreeMap<(Round, RequestId), (LeaderQuery, Monotonic)>,
     by_request: BTreeMap<RequestId, Round>,
     by_deadline: BTreeSet<(Monotonic, Round, RequestId)>,
-    /// The latest confirmed round in the current term of leadership.
+    /// The number of the latest leadership check that a majority confirmed in the current term.
     confirmed: Round,
 }
 
@@ -139,7 +139,7 @@ impl Partition {
         self.park_query(LeaderQuery::Offset(request, query), context);
     }
 
-    /// Parks a query until this replica's leadership is confirmed.
+    /// Makes a query wait until a majority has confirmed that this replica still leads.
     pub fn park_query<P>(&mut self, question: LeaderQuery, context: &mut Context<'_, '_, P>) {
         let refusal = match context.read_access() {
             Err(why) => Some(why),
@@ -169,13 +169,14 @@ impl Partition {
         self.queries.park(question, round, deadline);
     }
 
-    /// Records that a majority confirmed this leader in round `through`, and answers the queries that waited for it.
+    /// Records that a majority confirmed the leadership checks numbered up to `through`, and answers the queries that
+    /// waited for them.
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         self.queries.confirmed = through;
         self.answer_queries(context);
     }
 
-    /// Answers the queries whose round is confirmed, once the commit index is known.
+    /// Answers the queries whose leadership check has been confirmed, once the commit index is known.
     pub fn answer_queries<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let (group, policy) = (context.id(), WaitPolicy::now(context));
         let Ok((status, tail, effects)) = context.read_access() else { return };
@@ -202,8 +203,8 @@ pub(crate) fn peek_offset<P>(request: RequestId, query: OffsetQuery, context: &m
     }
 }
 
-/// Returns whether this leader knows the commit index and has applied it. Raft is ahead of the tail while its outputs
-/// are being processed.
+/// Returns whether this leader knows the commit index and has applied all entries through it. Raft's commit index can
+/// be ahead of the applied entries while its outputs are being processed.
 fn is_commit_applied(status: &RaftStatus<'_>, tail: &Tail) -> bool {
     status.knows_commit() && tail.applied() >= status.commit
 }
@@ -232,7 +233,7 @@ fn offset<P>(group: GroupId, request: RequestId, query: OffsetQuery, term: Term,
 }
 
 impl Partition {
-    /// Resets the confirmed round, because rounds restart with each leadership.
+    /// Forgets the last confirmed leadership check, because the checks are numbered from the start in each term.
     pub fn forget_rounds(&mut self) {
         self.queries.confirmed = Round(0);
     }

@@ -18,7 +18,7 @@ use raftline_proto::ids::{EntryId, Index, NodeId, Offset, Term};
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, ProposeError};
 
-/// The details that a parked produce's acknowledgement will carry.
+/// The details that a waiting produce request will return in its acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {
     pub base_offset: Offset,
@@ -32,15 +32,15 @@ pub(crate) struct Receipt {
 pub(crate) enum Admission {
     /// The batch should be proposed.
     Append,
-    /// The batch is a duplicate, and its acknowledgement depends on the existing entry.
+    /// The batch is a retry of this earlier batch, and is acknowledged once the earlier one is.
     Known(Batch),
     /// The batch is rejected with this error.
     Refused(ProduceError),
 }
 
 impl WriteAdmission {
-    /// Adjusts the admission for the request's sender. State machines, which set `in_term`, may use part of the disk
-    /// reserve.
+    /// Adjusts the write conditions for the request's sender. State machines such as the group coordinator, whose
+    /// requests set `in_term`, may use part of the reserved disk space.
     fn of(mut self, request: &ProduceRequest) -> Self {
         if request.in_term.is_some() {
             self.disk = self.disk.for_group_coordinators();
@@ -142,7 +142,7 @@ impl Partition {
         self.check_writable(&request.batch, admission.of(request)).is_err()
     }
 
-    /// Acknowledges the produce if its durability is already reached, and parks it otherwise.
+    /// Acknowledges the produce if its requested durability is already reached, and otherwise makes it wait.
     fn answer_or_park<P>(
         &mut self,
         request: &ProduceRequest,
@@ -184,8 +184,8 @@ impl Partition {
         }
     }
 
-    /// Acknowledges the produces whose memory or leader durability is reached. Comparing indexes is enough, because
-    /// only a leader has such produces and its log is never truncated.
+    /// Acknowledges the produces that wait only for a majority's memory or the leader's fsync, once that is reached.
+    /// Their terms need not be compared, because only a leader has such produces and its log is never truncated.
     pub fn acknowledge_held<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if !(self.memory.is_empty() && self.leader.is_empty())
             && let Ok((status, _, effects)) = context.read_access()
@@ -203,7 +203,7 @@ impl Partition {
         }
     }
 
-    /// Fails all parked produces with `why`, after the loss of leadership or of the group.
+    /// Fails all waiting produces with `why`, after this replica has lost the leadership, failed or been deleted.
     pub fn refuse_produces<P>(&mut self, why: &ProduceError, effects: &mut Vec<Effect<P>>) {
         self.refuse_produces_from(Index::ZERO, why, effects);
     }

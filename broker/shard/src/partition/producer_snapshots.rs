@@ -20,7 +20,8 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
 
 impl Partition {
-    /// Ensures that the log has a snapshot above `through`, before a compaction through that index is proposed.
+    /// Ensures that the log has a snapshot of the idempotent producers' state above `through`, before a compaction
+    /// through that index is proposed.
     ///
     /// If an earlier snapshot exists, a new one is written even when no producer is left. Otherwise a restart would
     /// revive expired producers from their remaining batches, with stale sequences.
@@ -36,8 +37,8 @@ impl Partition {
         if wanted { self.propose_producer_snapshot(context) } else { Ok(()) }
     }
 
-    /// Ensures that the log has a snapshot at or above `offset`, before the deletion of the records below it is
-    /// proposed. Their segments are kept until such a snapshot exists.
+    /// Ensures that the log has a snapshot of the idempotent producers' state at or above `offset`, before the deletion
+    /// of the records below it is proposed. Their segments are kept until such a snapshot exists.
     pub fn producer_snapshot_above_offset<P>(
         &mut self,
         offset: Offset,
@@ -48,7 +49,8 @@ impl Partition {
         if producers.is_empty() || stands { Ok(()) } else { self.propose_producer_snapshot(context) }
     }
 
-    /// Handles the executor's report that only the last committed snapshot prevented a trim below `up_to`.
+    /// Handles the executor's report that segments below `up_to` were kept only because the last producer snapshot is
+    /// in them or before them.
     pub fn trim_held<P>(&mut self, up_to: Index, context: &mut Context<'_, '_, P>) {
         if !context.is_open() {
             return;
@@ -67,7 +69,7 @@ impl Partition {
         }
     }
 
-    /// Applies a committed snapshot, and resumes any retention that waited for it.
+    /// Applies a committed snapshot of the idempotent producers' state, and resumes any retention that waited for it.
     pub fn producer_snapshot_committed<P>(
         &mut self,
         place: SnapshotPosition,

@@ -44,8 +44,8 @@ pub(crate) struct Producers {
 /// The producer state derived from a sequence of entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ProducerTable {
-    /// Invariant: at most [`PRODUCERS_MAX`]; each has 1 to [`BATCHES_REMEMBERED`] batches, all of the same, latest epoch.
-    /// Sorted by id. Most partitions have one producer, for which a tree takes ten times the memory.
+    /// Each producer's last 1 to [`BATCHES_REMEMBERED`] batches, all of its latest epoch. At most [`PRODUCERS_MAX`]
+    /// producers, sorted by id. A `Vec`, because a tree takes ten times the memory for the usual single producer.
     producers: Vec<(ProducerId, VecDeque<Batch>)>,
 }
 
@@ -140,7 +140,7 @@ impl Producers {
         }
     }
 
-    /// Folds a committed batch into the state. Must be called once per entry, in log order.
+    /// Applies a committed batch to the producer state. Must be called once per entry, in log order.
     pub fn committed(&mut self, entry: EntryId, base_offset: Offset, info: &BatchInfo) {
         let Some(stamp) = info.producer else { return };
         if let Some(batches) = self.pending.get_mut(&stamp.id) {
@@ -167,8 +167,8 @@ impl Producers {
         self.snapshot = Some(place);
     }
 
-    /// Forgets all state, because the log restarts after entries that were never folded here. A snapshot in the new log
-    /// restores it.
+    /// Forgets all state, because the log restarts after entries that this replica never applied. A snapshot in the new
+    /// log restores it.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
@@ -249,7 +249,7 @@ impl Producers {
         of_snapshot.chain(committed.into_iter().flatten().copied())
     }
 
-    /// Returns the index through which `settled` already covers the pending batches.
+    /// Returns the index through which uncommitted batches are already included in the result of `settled`.
     fn settled_through(&self) -> Index {
         self.pending_snapshots.back().map_or(Index::ZERO, |snapshot| snapshot.place.index)
     }

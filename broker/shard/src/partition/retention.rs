@@ -21,10 +21,10 @@ use raftline_proto::time::{Monotonic, Timestamp};
 /// The schedule and state of a partition's retention checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetentionState {
-    /// The partition's `committed_bytes` at the last size check, since only growth can exceed the limit. `None` after
-    /// the configs changed.
+    /// The partition's `committed_bytes` when `retention.bytes` was last checked. No new check is needed until the log
+    /// grows. `None` after the configs changed.
     bytes_seen: Option<u64>,
-    /// When to check next for age, or for size after growth.
+    /// When to check next for records beyond `retention.ms`, or beyond `retention.bytes` if the log has grown.
     due: Monotonic,
     /// Whether deleted segments may still be on disk.
     pub held: PendingTrim,
@@ -40,7 +40,7 @@ impl Default for RetentionState {
 }
 
 impl RetentionState {
-    /// Schedules an early check, after an election or a config change.
+    /// Schedules an early retention check, after an election or a config change.
     pub fn check_soon(&mut self) {
         (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
     }
@@ -49,16 +49,17 @@ impl RetentionState {
 /// The state of segments that should have been removed but may still be on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PendingTrim {
-    /// No such segments are known.
+    /// No segments are known to be awaiting removal.
     No,
-    /// The segments wait for a newer producer snapshot. Only the leader keeps checking, since it must write that
-    /// snapshot.
+    /// The segments cannot be removed until the log has a newer snapshot of the idempotent producers' state. Only the
+    /// leader keeps checking, since it must write that snapshot.
     ForSnapshot,
-    /// The removal is in progress. One more check follows, because a file write may fail.
+    /// The segments are being removed. One more retention check follows, because the removal needs a file write, which
+    /// may fail.
     Recheck,
 }
 
-/// The groups that run their retention check.
+/// The selection of partitions that run their retention check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CleanupScope {
     /// Only the groups whose check is due.
@@ -104,14 +105,14 @@ impl Partition {
         (!empty && (by_age || (by_growth && grown) || again)).then_some(self.retention.due)
     }
 
-    /// Resumes retention after the snapshot that it waited for has committed.
+    /// Resumes retention after the producer state snapshot that it waited for has committed.
     pub fn resume_retention<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.retain(context);
         self.retention.held = PendingTrim::No;
         self.schedule_recheck(context);
     }
 
-    /// Schedules one more check, to verify that a removal has completed.
+    /// Schedules one more retention check, to verify that the removal of segments has completed.
     pub fn schedule_recheck<P>(&mut self, context: &Context<'_, '_, P>) {
         if self.retention.held != PendingTrim::ForSnapshot {
             self.retention.held = PendingTrim::Recheck;

@@ -1,8 +1,9 @@
 //! Drains a shard before shutdown: leaderships are transferred, so that followers need not detect the broker's absence
 //! first.
 //!
-//! Groups that transfer together share their fsyncs, so each waits for the work of all. Groups therefore pass through a
-//! bounded window, and accept records until they enter it (docs/decisions/0031).
+//! Groups that transfer at the same time share their fsyncs, so each waits for the work of all. Only a limited number
+//! of groups (the *window*) therefore transfer at once. The others accept records until their transfer starts
+//! (docs/decisions/0031).
 
 use crate::group::WriteAdmission;
 use crate::kind::GroupKind;
@@ -15,7 +16,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 
-/// The state of a drain that has started.
+/// The state of a drain: the transfer of a shard's leaderships before shutdown.
 #[derive(Debug)]
 pub(crate) enum Drain {
     /// The drain waits until this shard leads no group.
@@ -24,16 +25,16 @@ pub(crate) enum Drain {
     Done,
 }
 
-/// The progress of a drain through the groups, in id order.
+/// The progress of the leadership transfers before shutdown, which go through the groups in id order.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// When the drain ends, even if it is incomplete.
+    /// When the shard stops transferring leaderships before shutdown, even if some remain.
     limit: Monotonic,
     /// When the next transfers start.
     next: Monotonic,
     /// The groups whose transfer has started and whose new leader is not known yet.
     under_way: Vec<GroupId>,
-    /// The first group that the drain has not reached. It and later groups are served normally.
+    /// The first group whose leadership transfer has not started. It and later groups are served normally.
     untouched: Option<GroupId>,
 }
 
@@ -57,7 +58,7 @@ impl Drain {
 }
 
 impl Shard {
-    /// Starts a drain, which rejects writes, answers parked fetches and transfers leaderships.
+    /// Starts preparing for shutdown: rejects writes, answers waiting fetches and transfers leaderships.
     pub(crate) fn begin_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         if self.drain.is_some() {
             return;
@@ -79,8 +80,9 @@ impl Shard {
         }
     }
 
-    /// Fills the window, with all remaining groups if time is running out. After a full pass, all transfers are
-    /// requested again, because Raft abandons a failed transfer after an election timeout.
+    /// Starts leadership transfers up to the concurrency limit, or for all remaining groups if time is running out.
+    /// After a full pass, all transfers are requested again, because Raft abandons a failed transfer after an election
+    /// timeout.
     fn hand_over_next<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(window)) = &mut self.drain else { return };
         if !window.has_capacity() {
@@ -107,7 +109,8 @@ impl Shard {
         }
     }
 
-    /// Advances the window if it has capacity, and reports the drain as complete once nothing is left to wait for.
+    /// Starts more leadership transfers if the concurrency limit allows, and reports the shard as ready to stop once
+    /// nothing is left to wait for.
     pub(crate) fn end_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(window)) = &mut self.drain else { return };
         let alive = self.peers.alive();

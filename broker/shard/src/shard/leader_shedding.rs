@@ -26,7 +26,8 @@ impl Shard {
         })
     }
 
-    /// Re-evaluates whether this broker is fit to lead, and starts shedding leaderships if it is not.
+    /// Re-evaluates whether this broker should lead partitions, and starts transferring its leaderships away if it
+    /// should not.
     pub(crate) fn update_shedding<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let is_fit =
             self.disk == DiskSpace::Enough && is_willing_to_lead(self.config.node, &self.image, &self.peers);
@@ -34,7 +35,7 @@ impl Shard {
         self.tick_shedding(now, effects);
     }
 
-    /// Transfers this shard's leaderships to fitter brokers, if an attempt is due.
+    /// Transfers this shard's leaderships to brokers that are better able to lead, if an attempt is due.
     pub(crate) fn tick_shedding<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         if self.shedding_due.is_none_or(|at| at > now.monotonic) {
             return;
@@ -53,8 +54,8 @@ impl Shard {
     }
 }
 
-/// Returns the best successor among the followers that are fitter than this replica: by leader priority, then by log
-/// length.
+/// Returns the best new leader among the followers whose brokers are better able to lead than this one: by leader
+/// priority, then by log length.
 fn successor<P>(
     Replica { group, kind }: &Replica,
     image: &MetadataImage,

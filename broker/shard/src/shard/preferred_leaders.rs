@@ -18,12 +18,14 @@ use core::time::Duration;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 
-/// The schedule for the partitions that this shard leads in place of their preferred leader.
+/// The schedule for returning leadership to the preferred leaders of partitions that this shard leads.
 #[derive(Debug, Default)]
 pub(crate) struct PreferredTransfers {
-    /// When to check them next. `None` while none are known, or all wait for unhealthy brokers.
+    /// When to check next for leaderships to return. `None` while none are known, or all their preferred leaders are
+    /// unhealthy.
     due: Option<Monotonic>,
-    /// The retry time and the last backoff of each group whose transfer was started but that is still led here.
+    /// The retry time and the last backoff of each partition that this broker still leads after starting a transfer to
+    /// its preferred leader.
     tried: BTreeMap<GroupId, (Monotonic, Duration)>,
 }
 
@@ -38,7 +40,7 @@ impl PreferredTransfers {
 }
 
 impl Shard {
-    /// Schedules a check if the group is now led here in place of its preferred leader.
+    /// Schedules a check for leaderships to return, if this broker now leads the group and is not its preferred leader.
     pub(crate) fn schedule_preferred_check(&mut self, now: Now, id: GroupId) {
         let Some(after) = self.config.timings.preferred_after else { return };
         let at = now.monotonic + after;

@@ -94,7 +94,7 @@ impl Shard {
         self.delete_leftovers(&image, effects);
     }
 
-    /// Reopens a closed replica whose log was repaired, as after a restart.
+    /// Reopens a replica that was taken offline and whose log has been repaired, in the same way as after a restart.
     pub(super) fn reopen<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
         let Some(closed) = self.groups.remove(&id) else { return };
         self.timers.rearm(id, closed.group.armed, None);
@@ -124,7 +124,7 @@ impl Shard {
         }
     }
 
-    /// Updates the metadata group's target membership. Every broker replicates the metadata, so that it can operate
+    /// Updates the metadata group's desired membership. Every broker replicates the metadata, so that it can operate
     /// whichever peers are reachable.
     fn follow_brokers(&mut self, image: &MetadataImage) {
         let group = GroupId::COORDINATOR;
@@ -158,8 +158,8 @@ impl Shard {
         effects.push(Effect::Delete { group, followed: self.image.applied });
     }
 
-    /// Deletes the files found at startup that belong to deleted topics. Only a committed deletion counts: a group that
-    /// the image does not know is kept.
+    /// Deletes the files found at startup that belong to deleted topics. Only a committed deletion counts: the files of
+    /// a Raft group that the metadata does not mention are kept.
     fn delete_leftovers<P>(&mut self, image: &MetadataImage, effects: &mut Vec<Effect<P>>) {
         let deleted = &image.deleted_groups;
         self.found.retain(|group| {
@@ -170,7 +170,8 @@ impl Shard {
         });
     }
 
-    /// Deletes this broker's former replica of a partition, if it had one. The group has settled without it.
+    /// Deletes this broker's former replica of a partition, if it had one. The partition's Raft group has already
+    /// completed the replica's removal.
     fn delete_former_replica<P>(
         &mut self,
         now: Now,
@@ -266,7 +267,8 @@ mod tests {
     use alloc::vec;
     use raftline_proto::ids::{Index, NodeId, TopicId};
 
-    /// If the metadata starts with a snapshot, for example, no earlier image shows that this broker had a replica.
+    /// The broker may never see metadata that lists its former replica, for example if its metadata log starts with a
+    /// snapshot.
     #[test]
     fn a_replica_removed_while_the_broker_was_down_is_deleted_at_startup() {
         let changes = |former| ReplicaChanges { former, ..ReplicaChanges::default() };

@@ -9,15 +9,16 @@ use raftline_proto::time::Monotonic;
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     groups: BTreeSet<(Monotonic, GroupId)>,
-    /// The groups whose commit hint must be saved at `note_at`. Invariant: `note_at` is `Some` exactly if there are
-    /// any.
+    /// The groups whose commit index must be saved to disk at `note_at`. Invariant: `note_at` is `Some` exactly if
+    /// there are any.
     notes: BTreeSet<GroupId>,
     note_at: Option<Monotonic>,
     retention_at: Option<Monotonic>,
     /// The groups whose in-sync check is due at `look_at`. Invariant: `look_at` is `Some` exactly if there are any.
     looks: BTreeSet<GroupId>,
     look_at: Option<Monotonic>,
-    /// The groups whose Raft timer has expired, and that wait for the stagger limit.
+    /// The groups whose Raft timer has expired, but that must wait because only a limited number may campaign or probe
+    /// per interval.
     queued: BTreeSet<(Monotonic, GroupId)>,
     /// The end of the current [`STAGGER_INTERVAL`], and the number of groups ticked in it.
     stagger: (Monotonic, usize),
@@ -61,7 +62,8 @@ impl Timers {
         self.queued.insert((since, group));
     }
 
-    /// Takes the longest-queued group that still `is_due`, unless the current interval's limit is reached.
+    /// Takes the group that has waited longest for its Raft timer to be handled and still `is_due`, unless the limit of
+    /// groups per interval is reached.
     pub fn pop_queued(
         &mut self,
         now: Monotonic,
@@ -80,18 +82,18 @@ impl Timers {
         None
     }
 
-    /// Schedules saving the group's commit hint. All scheduled hints are saved together.
+    /// Schedules saving the group's commit index to disk. All scheduled groups are saved together.
     pub fn schedule_commit_hint(&mut self, group: GroupId, at: Monotonic) {
         self.notes.insert(group);
         self.note_at.get_or_insert(at);
     }
 
-    /// Returns whether the commit hints are due to be saved.
+    /// Returns whether it is time to save the scheduled groups' commit indexes to disk.
     pub fn are_commit_hints_due(&mut self, now: Monotonic) -> bool {
         self.note_at.is_some_and(|at| at <= now)
     }
 
-    /// Takes the groups whose commit hint must be saved.
+    /// Takes the groups whose commit index must be saved to disk.
     pub fn take_commit_hints(&mut self) -> BTreeSet<GroupId> {
         self.note_at = None;
         core::mem::take(&mut self.notes)

@@ -14,8 +14,8 @@ use raftline_proto::ids::{
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::Role;
 
-/// Identifies a client's request until its [`Effect::Reply`]. The driver allocates ids, and never reuses one within a
-/// process.
+/// The id of a client's request, which its [`Effect::Reply`] repeats. The shard's caller allocates ids, and never
+/// reuses one within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
@@ -39,8 +39,8 @@ pub struct ProduceRequest {
     pub request: RequestId,
     /// The partition's group.
     pub group: GroupId,
-    /// If set, the batch is appended only while this replica leads in this term. State machines use it for writes based
-    /// on that term's log.
+    /// If set, the batch is appended only while this replica leads in this term. State machines such as the group
+    /// coordinator set it, because their writes depend on the log that they loaded in that term.
     pub in_term: Option<Term>,
     /// The summary of the batch's header.
     pub batch: BatchInfo,
@@ -52,7 +52,7 @@ pub struct ProduceRequest {
 /// A request from a state machine's leader to append one part of its snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotWrite {
-    /// The id for the reply, which is the same as for a produce.
+    /// The request's id. The reply has the same form as the reply to a produce.
     pub request: RequestId,
     /// The partition's group.
     pub group: GroupId,
@@ -83,8 +83,8 @@ pub struct FetchRequest {
     /// When to reply with the available records, even if there are none.
     pub deadline: Monotonic,
     pub served_by: ServedBy,
-    /// The leader epoch that the client knows. The fetch fails once the replica is in a later term, even while it is
-    /// parked, because the client would take that term's records for a sign of truncation.
+    /// The leader epoch that the client knows. The fetch fails once the replica is in a later term, even while the
+    /// fetch is waiting, because the client would mistake records of a newer epoch for a sign of log truncation.
     pub known_term: Option<Term>,
 }
 
@@ -97,7 +97,7 @@ pub enum ServedBy {
     AnyReplica,
 }
 
-/// An order to read a fetch's records from the log.
+/// An instruction to the executor to read a fetch's records from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRead {
     pub fetch: FetchRequest,
@@ -108,7 +108,7 @@ pub struct LogRead {
     pub start_offset: Offset,
 }
 
-/// The bound of a record deletion.
+/// The offset below which a DeleteRecords request deletes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeleteUpTo {
     /// Deletes the records below this offset.
@@ -190,7 +190,7 @@ pub struct Produced {
 /// Why a produce was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProduceError {
-    /// The group is not on this shard.
+    /// This shard has no replica of the partition.
     UnknownGroup,
     /// This replica is not the leader. The batch was not appended.
     NotLeader {
@@ -247,7 +247,7 @@ pub struct EmptyFetch {
 /// Why a fetch or an offset query failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchError {
-    /// The group is not on this shard.
+    /// This shard has no replica of the partition.
     UnknownGroup,
     /// This replica is not the leader, or could not confirm that it is.
     NotLeader {
@@ -281,7 +281,7 @@ pub enum FetchError {
 /// Why records were not deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeleteError {
-    /// The group is not on this shard.
+    /// This shard has no replica of the partition.
     UnknownGroup,
     /// This replica is not the leader. Nothing was deleted.
     NotLeader {
@@ -318,7 +318,8 @@ pub struct ReplicaDescription {
     /// The topic and partition index, or `None` for the metadata group.
     pub partition: Option<(TopicId, PartitionIndex)>,
     pub role: Role,
-    /// True if the replica lost its votes or replaces an earlier replica, and does not count towards a majority yet.
+    /// True if the replica does not count towards a majority yet, because it lost its saved Raft votes or replaces an
+    /// earlier replica.
     pub is_joining: bool,
     pub term: Term,
     /// The leader, if known.
@@ -341,7 +342,7 @@ pub struct ReplicaDescription {
     pub end_offset: Offset,
     /// The leader's view of its followers. Empty on other replicas.
     pub followers: Vec<FollowerDescription>,
-    /// The reason why the replica is closed, if it is.
+    /// The reason why the replica was taken offline, if it was.
     pub failure: Option<String>,
 }
 
@@ -353,7 +354,8 @@ pub struct FollowerDescription {
     pub matched: Index,
     /// The follower's approximate lag in bytes. Only the executor knows it, and fills it in.
     pub bytes_behind: u64,
-    /// The bytes of shipped segments that the follower has stored. They do not count as lag.
+    /// The bytes of segment files copied to the follower that it has stored but not installed yet. They do not count as
+    /// lag.
     pub bytes_shipped: u64,
     /// The follower's recent catch-up rate, or zero if it is not catching up.
     pub bytes_per_second: u64,

@@ -6,7 +6,8 @@ use raftline_proto::ids::GroupId;
 /// A broker's self-reported health and capabilities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// The broker's number of shards, or zero if unknown. Group `g` is on shard `g % shards`.
+    /// The number of shards (sets of Raft groups) on the broker, or zero if unknown. Raft group `g` is on shard `g %
+    /// shards`.
     pub shards: u32,
     /// The shards whose thread or disk hangs, in ascending order.
     pub stuck: Vec<u32>,
@@ -18,7 +19,8 @@ pub struct Condition {
     pub stopping: bool,
     /// Whether the wall clock is distrusted, which pauses time-based retention.
     pub clock_off: bool,
-    /// Whether the broker's metadata replica is closed, so that it cannot open new partitions.
+    /// Whether the broker's replica of the metadata is offline after a failure, so that the broker cannot open new
+    /// partitions.
     pub metadata_closed: bool,
     /// The maximum number of replicas that the broker can hold, or zero if unknown.
     pub replicas_max: u32,

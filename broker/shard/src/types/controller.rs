@@ -14,12 +14,13 @@ use raftline_proto::metadata::{BrokerRecord, Schema};
 /// A request for the controller to change or confirm the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControllerCommand {
-    /// Registers a broker's addresses. Rejected if the broker is registered with a different incarnation.
+    /// Registers a broker's addresses. Rejected if the broker is registered with a different data directory id.
     RegisterBroker(BrokerRecord),
     /// Removes a broker from the cluster.
     RemoveBroker {
         node: NodeId,
-        /// The disk to remove. The broker may be back with another disk when a duplicate of this command arrives.
+        /// The id of the data directory to remove. A delayed duplicate of this command then cannot remove a broker that
+        /// has returned with a new disk.
         incarnation: Incarnation,
         removal: Removal,
     },
@@ -45,7 +46,8 @@ pub enum ControllerCommand {
         replication: Option<u32>,
         /// The topic's configs, under Kafka's names.
         configs: BTreeMap<String, String>,
-        /// Each partition's replicas, which override both counts. If empty, the controller places them.
+        /// Each partition's replicas, which override the partition count and the replication factor. If empty, the
+        /// controller places them.
         assignment: Vec<Vec<NodeId>>,
     },
     /// Deletes a topic and its data.
@@ -68,9 +70,9 @@ pub enum ControllerCommand {
     PlacePartition {
         name: String,
         index: PartitionIndex,
-        /// The target replicas, with the preferred leader first. An empty list cancels the current reassignment.
+        /// The desired replicas, with the preferred leader first. An empty list cancels the current reassignment.
         replicas: Vec<NodeId>,
-        /// A target replica that stores no records.
+        /// The replica, among the desired ones, that votes but stores no records.
         witness: Option<NodeId>,
         pinning: Pinning,
     },
@@ -92,9 +94,11 @@ pub enum ControllerCommand {
         name: String,
         index: PartitionIndex,
         survivor: NodeId,
-        /// The survivor's term. With zero, the broker need not have a replica, and the partition restarts there empty.
+        /// The Raft term of the surviving replica. If zero, the chosen broker need not have a replica, and the
+        /// partition restarts there empty.
         term: Term,
-        /// The last assignment epoch that the operator saw, which prevents a duplicate recovery.
+        /// The partition's assignment epoch (its reassignment counter) when the operator inspected it. A recovery
+        /// changes the epoch, so a duplicate command is rejected.
         assignment_epoch: u64,
     },
     /// Recovers the metadata group from the receiving replica's log. Fails as busy until that replica leads.
@@ -113,7 +117,8 @@ pub enum ControllerCommand {
     },
     /// Changes schemas, if the subjects that the change was validated against are unchanged.
     ChangeSchemas {
-        /// The expected state of those subjects, by name. A missing subject is [`SubjectImage::default`].
+        /// The state of each subject that the change was validated against, by name. A subject that did not exist is
+        /// [`SubjectImage::default`].
         expected_subjects: BTreeMap<String, SubjectImage>,
         change: SchemaChange,
     },
@@ -121,13 +126,15 @@ pub enum ControllerCommand {
     ConfirmMetadata,
 }
 
-/// A step in rebuilding a replica (docs/decisions/0021). The broker reports again whenever the partition's record changes.
+/// A broker's report to the controller about a replica that must be rebuilt (docs/decisions/0021). The broker reports
+/// again whenever the partition's metadata changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RebuildStep {
     pub id: TopicId,
     pub index: PartitionIndex,
     pub node: NodeId,
-    /// The last assignment epoch that the broker knows. A report for any epoch but the current one is ignored.
+    /// The latest assignment epoch (the partition's reassignment counter) that the broker knows. A report for any epoch
+    /// but the current one is ignored.
     pub assignment_epoch: u64,
     pub fate: ReplicaFate,
 }
@@ -144,7 +151,7 @@ pub enum Removal {
 }
 
 impl Removal {
-    /// Converts the two flags with which both protocols encode a removal.
+    /// Converts the two flags with which requests on the wire encode the reason for a broker's removal.
     #[must_use]
     pub const fn from_flags(is_lost: bool, accepts_loss: bool) -> Self {
         match (is_lost, accepts_loss) {
@@ -171,10 +178,11 @@ pub enum Pinning {
 pub enum ReplicaFate {
     /// The replica is closed because of corruption, and the group should remove it.
     Damaged,
-    /// The leader reports that the replica joined with an old log, which may hold values whose tombstones are gone.
-    /// Since feature level 8.
+    /// The leader reports that the replica joined with an old log, which may hold deleted keys whose tombstones
+    /// compaction has already removed. Used from feature level 8.
     Outdated,
-    /// The group has settled without the replica, and the broker has deleted it. The broker should get a new one.
+    /// The Raft group has removed the replica, and the broker has deleted its files. The broker should get a new
+    /// replica.
     Gone,
 }
 
@@ -202,7 +210,8 @@ pub enum SchemaChange {
 pub enum ControllerReply {
     /// The change is committed.
     Done,
-    /// The broker may start. If it was a member before, it starts from the given metadata position.
+    /// The broker with an empty disk may start. If it was a member before, it ignores metadata older than the given
+    /// position.
     Admitted(Option<Joined>),
     /// The topic was created.
     TopicCreated {
@@ -270,7 +279,7 @@ pub enum ControllerError {
     /// The replication factor is zero, or exceeds the number of brokers.
     InvalidReplication {
         asked: u32,
-        /// The number of registered brokers that are not cordoned.
+        /// The number of registered brokers that may receive new replicas, which excludes cordoned ones.
         brokers: u32,
     },
     /// The requested replica assignment is not possible.
@@ -292,7 +301,8 @@ pub enum ControllerError {
         held: u64,
         /// The number of replicas that would be added.
         asked: u64,
-        /// The number reserved for the consumer offsets topic, which does not exist yet.
+        /// The number of replicas reserved on the broker for `__consumer_offsets`, because that topic does not exist
+        /// yet.
         kept: u64,
         /// The broker's replica limit.
         max: u64,
@@ -424,8 +434,9 @@ impl fmt::Display for ControllerError {
             }
             Self::IncarnationMismatch { node, known, found } => write!(
                 formatter,
-                "node {node} is registered with the disk {known}, but comes with the disk {found}: its data directory was \
-                 emptied or swapped. Put the right one back; if that is lost, run `raftline cluster replace {node}` and start it again"
+                "node {node} is registered with the disk {known}, but started with the disk {found}: its data \
+                 directory was emptied or swapped. Put the right one back; if that is lost, run `raftline cluster \
+                 replace {node}` and start it again"
             ),
             Self::DiskRemoved { node, incarnation } => write!(
                 formatter,

@@ -33,19 +33,20 @@ pub enum Effect<P> {
         /// The new storage settings.
         config: LogConfig,
     },
-    /// Record, with the next sync round, that images older than this metadata index must be ignored. The next start
+    /// Save, with the next batch of fsyncs, that metadata images older than this index must be ignored. The next start
     /// passes the index to [`crate::Shard::found`].
     Followed { through: Index },
     /// Close the group's log and delete its directory, as the committed metadata requires.
     Delete {
         group: GroupId,
-        /// The metadata index that justifies the deletion. It must be durable before the directory is deleted, and the
-        /// next start passes it to [`crate::Shard::found`].
+        /// The index of the metadata that requires the deletion. The index must be saved durably before the directory
+        /// is deleted, and the next start passes it to [`crate::Shard::found`].
         followed: Index,
     },
-    /// Save the hard state with the next sync round; answer [`Event::HardStateDurable`].
+    /// Save the Raft term and vote with the next batch of fsyncs; answer [`Event::HardStateDurable`].
     SaveHardState { group: GroupId, hard_state: HardState },
-    /// Save the commit index with some later sync round, as a hint for the next start. There is no answer.
+    /// Save the commit index with any later batch of fsyncs, so that a restart knows which entries were committed.
+    /// There is no answer.
     NoteCommit {
         group: GroupId,
         /// The last committed entry.
@@ -59,12 +60,13 @@ pub enum Effect<P> {
         /// The record batch of a data entry.
         payload: Option<P>,
     },
-    /// Append a leader's entries, byte for byte. The answers are the same as for `Append`.
+    /// Append entries received from the leader, byte for byte. The executor answers with the same events as for
+    /// `Append`.
     Accept {
         group: GroupId,
         /// The headers of the entries to append.
         entries: Vec<EntryHeader>,
-        /// The number of payload bytes before the first of these entries.
+        /// The number of bytes to skip in `payload` before the first entry to append.
         skip_bytes: u64,
         /// The encoded entries.
         payload: P,
@@ -96,25 +98,25 @@ pub enum Effect<P> {
         bytes_max: u64,
         /// The append message that carries the entries.
         message: Message,
-        /// Whether to send a gap entry in place of each batch, because the peer is a witness.
+        /// Whether to replace each batch with a placeholder entry, because the peer is a witness and stores no records.
         headers_only: bool,
         urgency: Urgency,
     },
-    /// Send a message to a peer's replica of the group. Votes and similar messages overtake bulk data. An
-    /// [`AppendReply`](Message::AppendReply) that reports a match vouches for the entries of all earlier effects. They
-    /// must be written, though not necessarily fsynced, before it is sent, and it must be dropped if the disk rejected
-    /// them.
+    /// Send a Raft message to a peer's replica of the group. Votes and similar messages overtake bulk data. A
+    /// successful [`AppendReply`](Message::AppendReply) tells the leader that the entries of all earlier effects are in
+    /// the log. Those entries must therefore be written, though not necessarily fsynced, before the reply is sent, and
+    /// the reply must be dropped if the disk rejected them.
     Send { group: GroupId, to: NodeId, message: Message, urgency: Urgency },
-    /// Send a side message to a peer's replica of the group.
+    /// Send a non-Raft message, for a read, a repair or a segment copy, to a peer's replica of the group.
     SendSide { group: GroupId, to: NodeId, message: SideMessage },
     /// Perform one step of the repair of a corrupt log.
     Repair { group: GroupId, order: RepairOrder<P> },
-    /// Perform one step of shipping segments to or from a peer.
+    /// Perform one step of copying segment files to or from a peer.
     Ship { group: GroupId, peer: NodeId, order: ShipOrder<P> },
     /// Send a reply to a client's request.
     Reply { request: RequestId, reply: Reply },
     /// Answer a fetch with whole entries, from the one that holds `from` through the last that ends at or below
-    /// `up_to`. If the read is not forced and finds fewer than `bytes_min`, answer [`Event::ReadShort`] instead.
+    /// `up_to`. If fewer than `bytes_min` are available and `force` is not set, answer [`Event::ReadShort`] instead.
     Read(LogRead),
     /// Answer an offset query by searching the log between `from` and `up_to`.
     FindOffset {
@@ -145,8 +147,8 @@ pub enum Effect<P> {
         /// Segments that hold an entry at or above this index never expire.
         up_to: Index,
     },
-    /// Remove whole segments that hold only deleted records. Answer [`Event::Trimmed`] once that is durable, and
-    /// [`Event::TrimHeld`] if `kept_from` prevented removing more.
+    /// Remove whole segments that hold only deleted records. Answer [`Event::Trimmed`] once that is durable. Also
+    /// answer [`Event::TrimHeld`] if more segments were kept only for the last producer snapshot (`kept_from`).
     Trim {
         group: GroupId,
         /// The bounds of the removal.
@@ -154,8 +156,9 @@ pub enum Effect<P> {
     },
     /// Measure how much of the log is compacted. Answer [`Event::Surveyed`].
     Survey { group: GroupId },
-    /// Compact the log by this rule, whose `through` is committed and durable here. Jobs are slow, and should run one
-    /// at a time on another thread. Answer once, with [`Event::Compacted`] or [`Event::CompactionFailed`].
+    /// Compact the log through the rule's index `through`, which is committed and fsynced on this replica. Jobs are
+    /// slow, and should run one at a time on another thread. Answer once, with [`Event::Compacted`] or
+    /// [`Event::CompactionFailed`].
     Compact {
         group: GroupId,
         /// The rule that determines which records are kept.
@@ -176,10 +179,11 @@ pub enum Effect<P> {
     FirstCommit { group: GroupId, term: Term },
     /// Reports, for operators, that a stopping broker no longer accepts records for a group that it leads.
     HandingOver { group: GroupId },
-    /// Fails this turn's further appends to the log as a full disk would. Answered by [`Event::AppendFailed`].
+    /// Reject the remaining appends to this log in the current list of effects, as a full disk would. Answered by
+    /// [`Event::AppendFailed`].
     RefuseAppends { group: GroupId },
-    /// This replica leads a partition that is to lose copies. Before it does, the logs on `nodes` must be read in full and found intact.
-    /// Answered by [`Event::CopiesVerified`], unless the assignment or the leader changes first.
+    /// Check the logs on `nodes` for corruption by reading them in full, before a reassignment removes the partition's
+    /// other replicas. Answered by [`Event::CopiesVerified`], unless the desired replicas or the leader change first.
     VerifyCopies(Box<CopyCheck>),
     /// Reports that the replica was closed after a storage error or a broken invariant.
     Closed { group: GroupId, reason: String },
@@ -197,12 +201,13 @@ pub enum Effect<P> {
     Report(Box<ControllerCommand>),
     /// Reports a broken invariant, which must be shown to the operator.
     Alarm { group: GroupId, alarm: ShardAlarm },
-    /// The answer to [`Event::Drain`]: the shard leads no group and has no parked request, or further waiting is
-    /// useless.
+    /// The answer to [`Event::Drain`]: the shard is ready to stop. It leads no group and has no waiting request, or
+    /// further waiting would not help.
     Drained,
 }
 
-/// The copies that remain after a partition's replication factor is lowered.
+/// The replicas to check for corruption, because they are the ones that remain after a partition's replication factor
+/// is lowered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyCheck {
     pub group: GroupId,

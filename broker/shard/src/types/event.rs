@@ -44,7 +44,7 @@ pub enum Event<P> {
     Barrier {
         request: RequestId,
         group: GroupId,
-        /// The weakest assurance that the reader accepts.
+        /// The weakest proof of up-to-date state that the reader accepts: a leader lease, or a majority's confirmation.
         assurance: Assurance,
     },
     /// A client's request to delete a partition's oldest records. Answered with [`Reply::RecordsDeleted`] once the
@@ -115,8 +115,8 @@ pub enum Event<P> {
     /// Entries read from the log while a group opens, in order. Sent any number of times before [`Event::Opened`].
     Replay {
         group: GroupId,
-        /// As in [`OpenedGroup`]. Entries through this index are applied at once. Among them, batches may be omitted
-        /// unless they are among an idempotent producer's last ones.
+        /// An index known to be committed, as in [`OpenedGroup`]. Entries through it are applied at once. The replay
+        /// may omit batches through this index, except each idempotent producer's last ones.
         commit_hint: Index,
         entries: Vec<EntryInfo>,
     },
@@ -151,17 +151,18 @@ pub enum Event<P> {
     },
     /// Ends a fetch's wait early. It is answered with the available records, unless it was already answered.
     CompleteFetch { group: GroupId, request: RequestId },
-    /// Answer to an unforced [`Effect::Read`] that found fewer than `bytes_min`. It returns the order, so that the
-    /// shard need not remember the reads that the executor answers itself.
+    /// Answer to an [`Effect::Read`] without `force` that found fewer than `bytes_min`. It includes the original read,
+    /// so that the shard need not keep track of reads in progress.
     ReadShort {
-        /// The original read order.
+        /// The read that the shard requested.
         read: LogRead,
         /// The number of bytes that are available.
         bytes: u64,
     },
     /// Answer to [`Effect::Repair`].
     Repaired { group: GroupId, outcome: RepairOutcome },
-    /// Answer to [`Effect::Ship`]: the segments for that peer and their entry range, if they are worth shipping.
+    /// Answer to [`Effect::Ship`]: the sealed segments to copy to that peer and their entry range, or `None` if copying
+    /// files is not worthwhile.
     Sealed { group: GroupId, peer: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)> },
     /// Answer to [`Effect::Survey`].
     Surveyed { group: GroupId, facts: CompactionFacts },
@@ -185,20 +186,22 @@ pub enum Event<P> {
         /// The log's new start.
         start: LogStart,
     },
-    /// Answer to [`Effect::Trim`]: only `kept_from` prevented removing the entries below `up_to`.
+    /// Answer to [`Effect::Trim`]: the entries below `up_to` were kept only for the last producer snapshot
+    /// (`kept_from`).
     TrimHeld {
         group: GroupId,
-        /// The first entry that would have remained.
+        /// The entry at which the log would start if the producer snapshot did not have to be kept.
         up_to: Index,
     },
-    /// Answer to [`Effect::VerifyCopies`]: the copies that remain under this assignment epoch are intact.
+    /// Answer to [`Effect::VerifyCopies`]: the replicas that remain after the reassignment with this assignment epoch
+    /// are intact.
     CopiesVerified { group: GroupId, assignment: u64 },
-    /// Free space on the data directory's disk crossed the reserve.
+    /// The free space on the data directory's disk fell below the configured reserve, or rose above it again.
     DiskSpace(DiskSpace),
-    /// Shard 0 published a new image (sent to the other shards).
+    /// A new metadata image. Shard 0, which runs the metadata group, publishes it to the other shards.
     Image(Arc<MetadataImage>),
-    /// Ends the readmission of a shard that lost its votes and its list of groups. Images are followed from this
-    /// metadata index on.
+    /// A shard that lost its state file, with its votes and its list of groups, has recovered that list. From now on it
+    /// acts on metadata images at or after this index.
     GroupsKnown { followed: Index },
     /// The broker is shutting down, so the shard must transfer its leaderships and reject new writes.
     Drain,
@@ -209,7 +212,7 @@ pub enum Event<P> {
 pub enum FailureCause {
     /// Durable bytes are missing, altered or unreadable. The replica is repaired or rebuilt from the others.
     Damage,
-    /// A copy would fail too, or the files must be kept as evidence: another version's format, an unwritable directory,
-    /// or a bug.
+    /// A failure that a fresh copy would not fix, or whose files must be kept as evidence: another version's format, an
+    /// unwritable directory, or a bug.
     Other,
 }

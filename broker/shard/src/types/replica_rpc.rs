@@ -1,5 +1,5 @@
-//! The non-Raft messages between replicas, for linearizable reads, repairs and segment shipping, and the related
-//! executor orders.
+//! The non-Raft messages between replicas, for linearizable reads, repairs and the copying of segment files, and the
+//! related instructions to the executor.
 
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryRange, Index, NodeId, SealedSegment, Term};
@@ -9,7 +9,7 @@ use raftline_proto::ids::{EntryRange, Index, NodeId, SealedSegment, Term};
 pub enum SideMessage {
     /// Asks the leader for its current commit index.
     ReadIndex {
-        /// An id that the broker never reuses, even across restarts.
+        /// The request's id, which the reply repeats. The broker never reuses one, even across restarts.
         ticket: u64,
     },
     /// Returns the commit index, after a majority confirmed the sender's leadership following the request.
@@ -18,28 +18,30 @@ pub enum SideMessage {
     FetchRange(EntryRange),
     /// Answers `FetchRange`. The payload holds the first entries of the range, and is absent if the sender lacks them.
     Range(EntryRange),
-    /// Announces that the sender's closed replica has reopened, which an idle leader would not notice.
+    /// Announces that the sender's replica is back online after a repair. An idle leader sends no messages, and would
+    /// not notice otherwise.
     Reopened,
     /// Carries a chunk of one of the leader's segments as its payload.
     Chunk(SegmentChunk),
-    /// Answers `Chunk` with the number of bytes stored of that segment, or zero if the sender rejects the shipment.
+    /// Answers `Chunk` with the number of bytes of that segment that the follower has stored, or zero if it declines
+    /// the segment files.
     Stored { chunk: SegmentChunk, bytes: u64 },
     /// An order from the leader of `term` to replace the log with the segments named in the payload, which hold these
     /// committed entries.
     Install { term: Term, range: EntryRange },
 }
 
-/// The position of a chunk within a shipped segment.
+/// The position of a chunk within a segment file that is being copied to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentChunk {
-    /// The entry before the shipment's first.
+    /// The index of the entry just before the first segment that is being copied.
     pub previous: Index,
     pub segment: SealedSegment,
     /// The chunk's byte position in the file.
     pub at: u64,
 }
 
-/// A step of shipping segments to a peer, or from it (docs/decisions/0028).
+/// A step of copying segment files to or from a peer (docs/decisions/0028).
 #[derive(Clone, Debug)]
 pub enum ShipOrder<P> {
     /// List the sealed segments through this committed entry. Answer `Event::Sealed`.
@@ -68,10 +70,11 @@ pub enum RepairOrder<P> {
     Locate,
     /// Overwrite the damaged range with these entries.
     Patch(P),
-    /// Raise the term and stop voting ([`raftline_proto::ids::HardState::joining`]). Once that is durable, empty the
-    /// log.
+    /// Raise the term and stop voting ([`raftline_proto::ids::HardState::joining`]), because the replica is about to
+    /// forget entries that it acknowledged. Once that is durable, empty the log.
     Discard,
-    /// Close an intact log and replace it with shipped segments. Answered with `Done` whether or not that succeeds.
+    /// Close an intact log and replace it with segment files copied from the leader. Answered with `Done` whether or
+    /// not that succeeds.
     Install { range: EntryRange, manifest: P },
     /// Answer another replica's [`SideMessage::FetchRange`].
     Serve { to: NodeId, range: EntryRange },
@@ -83,6 +86,6 @@ pub enum RepairOutcome {
     Lacks(EntryRange),
     /// The log may be opened again.
     Done,
-    /// No range of entries can repair the damage, or the disk failed.
+    /// The repair failed: the damage cannot be fixed by fetching a range of entries, or the disk failed.
     Failed,
 }

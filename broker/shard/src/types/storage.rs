@@ -31,7 +31,7 @@ pub struct OpenedGroup {
     pub start_membership: Option<Membership>,
     /// The last entry; equal to `start.previous` if there is none.
     pub last: EntryId,
-    /// Whether a torn tail followed the last entry and was truncated.
+    /// Whether an incomplete write, left by a crash, followed the last entry and was truncated.
     pub torn: bool,
     /// The first entry of each term in the log.
     pub term_starts: Vec<EntryId>,
@@ -60,7 +60,8 @@ pub struct ExpiredPrefix {
 pub struct Trim {
     /// All records below this offset are deleted.
     pub below: Offset,
-    /// The reason for the deletion, as far as it is known. `None` for a log without records, which a snapshot trims.
+    /// The reason why the records were deleted, as far as it is known. `None` for the metadata log, which has no
+    /// records and is trimmed after a snapshot.
     pub reason: Option<TrimReason>,
     /// Entries at or above this committed index are kept.
     pub up_to: Index,
@@ -82,11 +83,11 @@ pub struct CompactionFacts {
 /// Whether the disk has enough free space for writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskSpace {
-    /// Free space is above the reserve.
+    /// Free disk space is above the configured reserve.
     Enough,
-    /// Free space is below the reserve. Produces are rejected, and everything else continues. Group coordinators may
-    /// still use the reserve's upper half: they write little, and consumers could otherwise neither join nor commit
-    /// offsets.
+    /// Free disk space is below the configured reserve. Produces are rejected, and everything else continues. Group
+    /// coordinators may still use half of the reserve: they write little, and consumers could otherwise neither join
+    /// nor commit offsets.
     Low {
         free_bytes: u64,
         /// The disk space that must stay free.
@@ -164,14 +165,16 @@ impl fmt::Display for ShardAlarm {
             Self::OffsetGap { entry, expected, found } => write!(
                 formatter,
                 "entry {entry} begins at offset {found}, but the previous entry ends at {expected}: a disk or a \
-                 peer has changed it, or this is a bug; keep the log"
+                 peer has corrupted the log, or this is a bug; keep the log files for a bug report"
             ),
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
                 "a metadata change in entry {entry} was skipped on all brokers ({reason}): this is a bug, keep \
-                 the log"
+                 the log files for a bug report"
             ),
-            Self::Unexpected(what) => write!(formatter, "{what}: this is a bug, keep the log"),
+            Self::Unexpected(what) => {
+                write!(formatter, "{what}: this is a bug, keep the log files for a bug report")
+            }
         }
     }
 }

@@ -24,7 +24,7 @@ struct Waiting {
     request: RequestId,
     text: String,
     records: u32,
-    /// After this time no reply will come, because the process died with the request.
+    /// The time after which the client gives up on the reply, because the broker must have died with the request.
     until: Monotonic,
 }
 

@@ -53,7 +53,7 @@ fn orders(world: &World, node: NodeId, group: GroupId) -> Vec<CompactionRule> {
     mine.map(|(_, rule)| *rule).collect()
 }
 
-/// Longer than the retention interval, and shorter than the tombstone retention.
+/// A wait that is long enough for one retention check, and shorter than the tombstone retention.
 const ONE_CHECK: Duration = Duration::from_secs(31);
 
 #[test]

@@ -175,7 +175,7 @@ fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles
     assert!(failure.contains("the disk lost acknowledged entries"), "{failure}");
 }
 
-/// The leader loses its majority in between, and is elected again.
+/// The leader loses its majority while a follower loses entries, and is then elected again.
 #[test]
 fn entries_lost_while_the_group_had_no_leader_are_detected() {
     let (mut world, group) = World::with_topic();

@@ -38,7 +38,8 @@ impl World {
     }
 }
 
-/// Found by simulator seed 700896: a learner does not campaign, so nothing told it who the leader was.
+/// A learner never campaigns, so after a disconnect it must learn the leader in another way. Simulator seed 700896
+/// found this case.
 #[test]
 fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
     let mut world = World::registered();

@@ -24,7 +24,7 @@ pub enum Answer {
     Snapshot(Command),
 }
 
-/// The outputs of a node's turn.
+/// The messages and replies that a node produces in one step.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     pub messages: Vec<(NodeId, PeerMessage)>,
@@ -45,7 +45,7 @@ pub struct Process {
     pub log_configs: BTreeMap<GroupId, LogConfig>,
     dirty: BTreeSet<GroupId>,
     saves: Vec<(GroupId, HardState)>,
-    /// The sync round in progress.
+    /// The batch of fsyncs in progress.
     round: Option<Round>,
 }
 
@@ -66,7 +66,7 @@ pub struct Node {
     pub hung: BTreeMap<usize, Monotonic>,
     /// If true, the disk is full and rejects appends.
     pub full: bool,
-    /// The duration of a sync round, in microseconds.
+    /// The duration of a batch of fsyncs, in microseconds.
     pub sync_us: u64,
     /// If true, no segment is ever removed.
     pub keeps_files: bool,
@@ -230,7 +230,7 @@ impl Node {
         shards.chain(round).chain([process.pulse.deadline()]).min().map(|at| at.max(now))
     }
 
-    /// Runs one turn of every shard that has work.
+    /// Lets every shard that has work handle one batch of events.
     pub fn turn(&mut self, now: Now, out: &mut Outgoing) {
         let now = self.clocks(now);
         self.finish_round(now);

@@ -118,7 +118,8 @@ fn a_flapping_broker_gets_no_leaderships() {
     world.assert_no_alarms();
 }
 
-/// The replica's node is healthy, so it could be offered leadership repeatedly, blocking produces each time.
+/// The preferred replica is offline but its node is healthy, so it could be offered leadership repeatedly, blocking
+/// produces each time.
 #[test]
 fn leadership_is_not_offered_to_a_closed_preferred_replica() {
     let (mut world, groups) = wide();

@@ -7,7 +7,7 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_shard::types::{DeleteUpTo, Event, ProduceError, Reply};
 use std::time::Duration;
 
-/// Longer than the retention interval.
+/// A wait that is long enough for one retention check.
 const ONE_CHECK: Duration = Duration::from_secs(31);
 
 fn topic(configs: &[(&str, &str)]) -> (World, GroupId) {

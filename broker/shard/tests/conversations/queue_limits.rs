@@ -10,7 +10,8 @@ use raftline_shard::types::{
 };
 use std::time::Duration;
 
-/// Sends one request more than `fits`, and checks that only the last is answered. Returns it and the waiting ones.
+/// Sends one request more than the queue's limit `fits`, and checks that only the last is answered. Returns that answer
+/// and the waiting requests.
 fn overflow(
     world: &mut World,
     fits: usize,

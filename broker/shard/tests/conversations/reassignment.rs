@@ -130,7 +130,8 @@ fn a_replica_removed_while_its_node_was_down_is_deleted_on_restart() {
     }
 }
 
-/// Found by simulator seed 710339: a restarted node knows the metadata only up to its last commit hint.
+/// A restarted node knows the metadata only up to the last commit index that it saved. Simulator seed 710339 found this
+/// case.
 #[test]
 fn stale_metadata_does_not_delete_a_replica_that_was_added_back() {
     let (mut world, group) = World::placed(&[N1, N2]);
@@ -194,7 +195,8 @@ fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
     world.assert_no_alarms();
 }
 
-/// Found by simulator seed 1001630: the followers were not told of the death of a leader that was no longer a member.
+/// Followers must learn that their leader is down even if it is no longer a member. Simulator seed 1001630 found this
+/// case.
 #[test]
 fn followers_notice_a_leader_that_dies_while_removing_itself() {
     let (mut world, group) = World::placed(&ALL);

@@ -30,7 +30,7 @@ fn recover(world: &mut World, group: GroupId, wish: u64) -> ControllerCommand {
     }
 }
 
-/// Creates five nodes, and a partition that has settled on `replicas`.
+/// Creates five nodes, and a partition whose reassignment to `replicas` is complete.
 fn of_five_nodes_on(replicas: &[NodeId]) -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     for node in [N4, N5] {

@@ -46,9 +46,9 @@ pub struct World {
     pub network_faults: Option<NetworkFaults>,
     pub answers: BTreeMap<RequestId, Answer>,
     pub alarms: Vec<(GroupId, ShardAlarm)>,
-    /// The shards' reports, which are delivered once there is a controller.
+    /// The commands that shards sent to the controller. They are delivered once there is a controller.
     reports: Vec<ControllerCommand>,
-    /// If true, reports are not delivered.
+    /// If true, the shards' commands to the controller are not delivered.
     pub holds_reports: bool,
     pub drained: usize,
     requests: u64,

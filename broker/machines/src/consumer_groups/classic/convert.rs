@@ -42,8 +42,8 @@ impl ClassicGroup {
         self.members.len()
     }
 
-    /// Builds the classic group that replaces a KIP-848 group. `offers` holds each member's full protocol list, which
-    /// `value` lacks. The caller must start a rebalance.
+    /// Builds the classic group that replaces a KIP-848 group. `offers` holds every protocol that each member supports,
+    /// because `value` stores only the selected one. The caller must start a rebalance.
     pub fn from_consumer(
         id: &str,
         value: &ClassicValue,

@@ -212,5 +212,6 @@ impl ClassicGroup {
     }
 }
 
-/// The minimum time between checks of a group of absent static members, whatever their rebalance timeouts.
+/// The minimum time before a rebalance checks again whether any member has rejoined, when only absent static members
+/// remain. It applies even if their rebalance timeouts are shorter.
 const SILENT_WAIT_MIN: Duration = Duration::from_secs(1);

@@ -65,8 +65,8 @@ pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, Reco
     Ok(records)
 }
 
-/// Builds the batches that rewrite in Kafka's format those committed `records` whose legacy keys are in `earlier`. Each
-/// batch is small enough for any log, and leaves the state unchanged.
+/// Builds batches that rewrite legacy records in Kafka's format. Only the committed `records` whose legacy keys are in
+/// `earlier` are rewritten. Each batch is small enough for any log, and leaves the state unchanged.
 #[must_use]
 pub fn rewrite_batches(
     records: impl Iterator<Item = GroupRecord>,
@@ -143,14 +143,15 @@ mod kind {
     pub const CONSUMER_CURRENT: u8 = 6;
 }
 
-/// The default version, stored in the first byte of a value.
+/// The version of a legacy record value that needs no newer feature. It is stored in the value's first byte.
 const VALUE_VERSION: u8 = 1;
 
-/// The value version of a member that has a regular expression.
+/// The legacy value version for a member that subscribes by regular expression.
 const MEMBER_VERSION_WITH_EXPRESSION: u8 = 2;
 
-/// The value version of a member that uses the classic protocol. Such a member has no regular expression.
+/// The legacy value version for a classic member of a KIP-848 group. Such a member has no regular expression.
 const MEMBER_VERSION_WITH_CLASSIC: u8 = 3;
 
-/// The value version of a current assignment that has partitions from an earlier epoch.
+/// The legacy value version for a member's current assignment, if the member received some of its partitions in an
+/// earlier epoch.
 const CURRENT_VERSION_WITH_EPOCHS: u8 = 2;

@@ -94,8 +94,8 @@ pub(super) fn compact_list<T>(
     items(reader, count, max, item_bytes_min, read)
 }
 
-/// Reads the tagged fields at the end of a structure. `known` must read a field completely, or return `false` to skip
-/// it.
+/// Reads the tagged fields at the end of a structure. The callback `known` must either read a field completely, or
+/// return `false` to skip it.
 pub(super) fn tagged_fields<'a>(
     reader: &mut Reader<'a>,
     mut known: impl FnMut(u32, &mut Reader<'a>) -> Read<bool>,

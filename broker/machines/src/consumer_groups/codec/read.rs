@@ -189,7 +189,8 @@ fn classic_support(reader: &mut Reader<'_>) -> Read<Option<ClassicSupport>> {
 struct TopicPartitions {
     name: String,
     partitions: Vec<i32>,
-    /// The assignment epoch of each partition, in the same order. Empty if all equal the member's current epoch.
+    /// The epoch in which the member received each partition, in the order of the partitions. Empty if all equal the
+    /// member's current epoch.
     epochs: Vec<i32>,
 }
 

@@ -170,7 +170,7 @@ fn tombstone_has_the_same_key_as_its_record() {
     }
 }
 
-/// Otherwise compaction would replace one entity's record with another's.
+/// If two offsets, groups or members shared a key, compaction would replace one's record with the other's.
 #[test]
 fn distinct_entities_have_distinct_keys() {
     let mut keys = BTreeSet::new();
@@ -218,7 +218,7 @@ fn truncated_records_are_rejected() {
     }
 }
 
-/// A count without the bytes to back it must not cause an allocation.
+/// An element count that exceeds the remaining bytes must not cause an allocation.
 #[test]
 fn huge_counts_are_rejected() {
     let key = [&[0, 2, 0, 1][..], b"g"].concat();
@@ -354,7 +354,7 @@ fn unknown_tags_are_skipped_and_unknown_versions_rejected() {
     assert!(format!("{kind}").contains("kind 16: run a newer Raftline"));
 }
 
-/// Kafka's own coordinator writes such records.
+/// Kafka's own coordinator writes records that have a topic id but no topic name.
 #[test]
 fn topic_without_a_name_is_rejected() {
     let key = [0, 7, 0, 1, b'g', 0, 1, b'm'];

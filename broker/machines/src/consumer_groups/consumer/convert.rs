@@ -120,9 +120,10 @@ impl ConsumerGroup {
         Some(ClassicGroup::from_consumer(&self.id, &value, offers.collect(), turn.now.monotonic))
     }
 
-    /// Returns the generation of the converted group: the newest epoch that any member knows. Those members then get
-    /// `REBALANCE_IN_PROGRESS` and keep their partitions until they rejoin. The group epoch would be wrong: it was
-    /// bumped when the last KIP-848 member left, so every member would get `ILLEGAL_GENERATION`.
+    /// Returns the generation for the classic group that replaces this one: the newest epoch that any member knows.
+    /// Members with that epoch then get `REBALANCE_IN_PROGRESS` and keep their partitions until they rejoin. The group
+    /// epoch would be wrong: it was bumped when the last KIP-848 member left, so every member would get
+    /// `ILLEGAL_GENERATION`.
     fn generation(&self) -> i32 {
         let known = self.state.currents.values().map(|current| current.member_epoch).max();
         known.filter(|epoch| *epoch > 0).unwrap_or_else(|| self.group_value().epoch)

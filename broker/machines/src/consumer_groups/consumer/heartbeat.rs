@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat: identifies the member, updates its subscription and the target, and reconciles the member.
+//! Handles ConsumerGroupHeartbeat: identifies the member, updates its subscription and the group's target assignment,
+//! and moves the member towards that assignment.
 
 use super::convert::session_ends;
 use super::reconcile::reconcile;
@@ -123,7 +124,7 @@ impl ConsumerGroup {
         Err(GroupError::FencedMemberEpoch)
     }
 
-    /// Transfers a static member's subscription, target and partitions to its new member id.
+    /// Transfers a static member's subscription, target assignment and current partitions to its new member id.
     pub(super) fn replace(&mut self, old_id: &str, id: &str, plan: &mut Vec<GroupRecord>) {
         let member = self.state.members.get(old_id).cloned();
         let target = self.state.targets.get(old_id).cloned();
@@ -199,7 +200,7 @@ impl ConsumerGroup {
         self.plan(GroupRecord::ConsumerTargetEpoch { group, value: Some(epoch) }, plan);
     }
 
-    /// Reconciles the member one step towards its target. Returns its state before and after.
+    /// Moves the member one step towards its target assignment. Returns its state before and after.
     pub(super) fn step(
         &mut self,
         id: &str,

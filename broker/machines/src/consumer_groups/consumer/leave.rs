@@ -40,7 +40,8 @@ impl ConsumerGroup {
         turn.respond_committed(request, &self.id, GroupResponse::ConsumerHeartbeat(answer));
     }
 
-    /// Removes members whose deadlines have passed, and checks the topics when the cooldown ends.
+    /// Removes members whose deadlines have passed, and checks for new topics once the cooldown between topic-triggered
+    /// rebalances has ended.
     pub fn tick(&mut self, catalog: &mut Catalog<'_>, turn: &mut CallContext<'_>) {
         let now = turn.now.monotonic;
         let due = self.sessions.iter().filter(|(_, session)| {

@@ -1,4 +1,5 @@
-//! Computes a member's next step from its current assignment to its target (KIP-848, "member reconciliation").
+//! Computes a member's next step from its current assignment to its target assignment (KIP-848, "member
+//! reconciliation").
 
 use crate::consumer_groups::record::{Assignment, CurrentValue, MemberState};
 

@@ -23,12 +23,14 @@ pub(in crate::consumer_groups) enum TopicsChange {
 /// A group's in-memory state for regex subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct TopicTracker {
-    /// Expressions that take effect at the next heartbeat. Topics named together with them are assigned first, because
-    /// Kafka's clients may depend on that order.
+    /// New regular expressions, which take effect only at the next heartbeat. Topics that the member subscribed to by
+    /// name in the same request are assigned first, because Kafka's clients may depend on that order.
     unresolved: BTreeSet<String>,
-    /// The end of the cooldown, during which new topics do not bump the epoch.
+    /// The end of the cooldown: a period after a rebalance for changed topics, during which new topics do not bump the
+    /// group epoch.
     cooldown_until: Option<Monotonic>,
-    /// Whether topics were created during the cooldown.
+    /// Whether topics were created during the cooldown between topic-triggered rebalances, and still have to be
+    /// assigned.
     is_behind: bool,
     /// The permissions of members with a regular expression, by member id. A member without an entry may see every topic.
     visibility: BTreeMap<String, Visibility>,
@@ -38,13 +40,14 @@ pub(super) struct TopicTracker {
 #[derive(Debug, PartialEq, Eq)]
 enum Visibility {
     Filtered(TopicFilter),
-    /// The member has not sent a heartbeat to this coordinator yet. It keeps matching the topics that the group is assigned, so a
-    /// failover causes no rebalance.
+    /// The member's permissions are unknown, because it has not sent a heartbeat to this coordinator yet. Its
+    /// expression may match the topics already assigned in the group, so that a failover causes no rebalance.
     Unknown,
 }
 
 impl TopicTracker {
-    /// Creates the state for a loaded group, whose members have not sent their permissions yet.
+    /// Creates the tracker for a group loaded from the log. Its members' topic permissions are unknown until their next
+    /// heartbeats.
     pub fn awaiting_filters(members: &BTreeMap<String, ConsumerMemberValue>) -> Self {
         let with_regex = members.iter().filter(|(_, member)| member.subscribed_regex.is_some());
         Self {
@@ -66,7 +69,8 @@ impl TopicTracker {
         self.is_behind = true;
     }
 
-    /// Returns the end of the cooldown, if a check of the topics is due then.
+    /// Returns when the group must next check for new topics, which is at the end of its cooldown. `None` if no check
+    /// is pending.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.cooldown_until.filter(|_| self.is_behind)
     }
@@ -101,7 +105,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns whether new topics are waiting for the end of the cooldown.
+    /// Returns whether new topics wait to be assigned until the cooldown between topic-triggered rebalances ends.
     pub fn is_behind(&self) -> bool {
         self.tracker.is_behind
     }
@@ -149,7 +153,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Records the permissions that a heartbeat brings. Returns whether they change the topics that the member matches.
+    /// Stores the member's topic permissions, which each heartbeat carries. Returns whether they change the topics that
+    /// its regular expression matches.
     pub(super) fn update_filter(
         &mut self,
         member_id: &str,
@@ -171,12 +176,13 @@ impl ConsumerGroup {
         before != self.visible(member_id, text, catalog)
     }
 
-    /// Puts all pending expressions into effect. Returns whether there were any.
+    /// Activates the regular expressions that were delayed until the next heartbeat. Returns whether there were any.
     pub(super) fn resolve_expressions(&mut self) -> bool {
         !core::mem::take(&mut self.tracker.unresolved).is_empty()
     }
 
-    /// Delays an expression that is new to the group, if the member also subscribes to topics by name.
+    /// Delays a regular expression that is new to the group until the next heartbeat, if the member also subscribes to
+    /// topics by name. Those topics are then assigned first, as in Kafka.
     pub(super) fn note_unresolved(&mut self, member: &ConsumerMemberValue) {
         if let Some(text) = &member.subscribed_regex
             && !member.subscribed_topics.is_empty()

@@ -28,7 +28,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns whether every member has reached its target.
+    /// Returns whether every member has reached its target assignment.
     pub(super) fn is_reconciled(&self) -> bool {
         self.state.currents.values().all(|current| {
             current.state == MemberState::Stable && current.member_epoch == self.target_epoch()
@@ -155,7 +155,8 @@ impl ConsumerGroup {
 }
 
 impl CurrentValue {
-    /// Returns whether the commit has an older epoch, and the member has owned all its partitions since that epoch.
+    /// Returns whether the offset commit has an older member epoch, and the member has owned all the committed
+    /// partitions since that epoch.
     fn covers_commit(&self, commit: &OffsetCommit) -> bool {
         let mut partitions = commit.offsets.iter().map(|offset| &offset.topic_partition);
         commit.generation < self.member_epoch

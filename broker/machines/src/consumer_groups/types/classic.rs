@@ -25,7 +25,7 @@ pub enum MemberIdRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinGroup {
     pub group: String,
-    /// Empty for a new member.
+    /// The sender's member id. Empty for a new member.
     pub member_id: String,
     /// The `group.instance.id` of a static member (KIP-345).
     pub instance_id: Option<String>,
@@ -41,7 +41,7 @@ pub struct JoinGroup {
     pub protocol_type: String,
     /// The supported protocols, in order of preference.
     pub protocols: Vec<GroupProtocol>,
-    /// Determined by the request's version.
+    /// Whether a new member must first obtain a member id, which depends on the JoinGroup version.
     pub member_id_rule: MemberIdRule,
     /// True from v9, in which a restarted static leader can be told to skip the assignment (KIP-814).
     pub can_skip_assignment: bool,
@@ -85,9 +85,9 @@ pub struct SyncGroup {
     pub instance_id: Option<String>,
     /// The generation that the member joined.
     pub generation: i32,
-    /// Sent from v5. It must match the group's protocol type.
+    /// The sender's protocol type, which must match the group's. Sent from v5.
     pub protocol_type: Option<String>,
-    /// Sent from v5. It must match the selected protocol.
+    /// The sender's protocol, which must match the one selected for the group. Sent from v5.
     pub protocol: Option<String>,
     /// The assignments by member id. Empty unless the sender is the leader.
     pub assignments: Vec<(String, Vec<u8>)>,
@@ -125,7 +125,7 @@ pub struct LeaveGroup {
 /// A member to remove, identified by member id, instance id, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
-    /// Empty if only the instance id is known.
+    /// The id of the member to remove. Empty if only its instance id is known.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
@@ -145,7 +145,7 @@ pub struct LeftMember {
 /// The current state of a classic group, as DescribeGroups reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicDescription {
-    /// One of `Empty`, `PreparingRebalance`, `CompletingRebalance` and `Stable`.
+    /// The group's state: `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
     pub state: String,
     /// The members' protocol type. Empty if the group never had members.
     pub protocol_type: String,

@@ -26,7 +26,7 @@ pub struct ConsumerHeartbeat {
     pub subscribed_regex: Option<String>,
     /// The topics that the regular expression may match. `None` allows all topics.
     pub topic_filter: Option<TopicFilter>,
-    /// `uniform` or `range`, or `None` if unchanged.
+    /// The requested server-side assignor, `uniform` or `range`, or `None` if unchanged.
     pub server_assignor: Option<String>,
     /// The partitions that the member owns, or `None` if unchanged.
     pub owned: Option<Assignment>,
@@ -55,7 +55,7 @@ pub struct ConsumerHeartbeatAnswer {
 /// The current state of a KIP-848 group, as ConsumerGroupDescribe reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerDescription {
-    /// One of `Empty`, `AssignmentProgress`, `Reconciling` and `Stable`.
+    /// The group's state: `Empty`, `Assigning`, `Reconciling` or `Stable`.
     pub state: String,
     /// A counter that increases with every change of members or subscriptions.
     pub group_epoch: i32,

@@ -89,7 +89,7 @@ pub struct ListGroups {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     pub group: String,
-    /// Always `consumer` for KIP-848 groups. Empty for a group that never had members.
+    /// The members' protocol type. Always `consumer` for KIP-848 groups, and empty for a group that never had members.
     pub protocol_type: String,
     /// The state as Kafka spells it.
     pub state: String,
@@ -100,7 +100,7 @@ pub struct GroupListing {
 /// The rebalance protocol that a group uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupType {
-    /// JoinGroup and SyncGroup. A group that has only offsets also counts as classic.
+    /// The classic protocol, with JoinGroup and SyncGroup. A group that has only offsets also counts as classic.
     Classic,
     /// ConsumerGroupHeartbeat (KIP-848).
     Consumer,

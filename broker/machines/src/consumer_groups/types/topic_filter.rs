@@ -4,14 +4,14 @@ use alloc::sync::Arc;
 use core::fmt;
 use core::net::IpAddr;
 
-/// A snapshot of the topics that a client may describe. It is never written to the log, because every heartbeat carries
-/// a current one.
+/// The topics that a client is permitted to describe, at one point in time. The filter is never written to the log,
+/// because every heartbeat carries a current one.
 #[derive(Clone)]
 pub struct TopicFilter {
     /// The client's identity, so that another broker can build the filter for a forwarded heartbeat.
     pub principal: Arc<str>,
     pub address: Option<IpAddr>,
-    /// Filters that exist at the same time and have the same version allow the same topics.
+    /// A number for comparing filters cheaply: two live filters with the same version allow the same topics.
     pub version: u64,
     pub allows: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }

@@ -10,11 +10,12 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PatternAcls {
     all: RedBlackTreeSetSync<Acl>,
-    /// The same ACLs by principal and hosts. Invariant: every list is sorted and not empty.
+    /// The pattern's ACLs, indexed by principal and host range. Invariant: every list is sorted and not empty.
     by_client: RedBlackTreeMapSync<(String, Subnet), Vec<Acl>>,
 }
 
-/// A range of addresses. IPv4 and IPv6 ranges may collide, which only adds candidates.
+/// A range of IP addresses, used as an index key. An IPv4 and an IPv6 range may get the same key, which is harmless: a
+/// lookup then returns extra ACLs, which are checked anyway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Subnet {
     host_bits: u32,

@@ -123,7 +123,7 @@ pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Ea
     Ok(GroupRecord::ConsumerCurrent { group, member_id, value })
 }
 
-/// Decodes a complete value of the default version. Returns `None` for a tombstone.
+/// Decodes a whole record value, which must have version 1. Returns `None` for a tombstone.
 fn value<T>(
     bytes: Option<&[u8]>,
     read: impl FnOnce(&mut Reader<'_>) -> EarlierRead<T>,

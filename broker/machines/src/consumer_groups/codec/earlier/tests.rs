@@ -188,7 +188,7 @@ fn legacy_byte_layout_is_stable() {
     assert_eq!(decode(&key, Some(&[2])), Err(RecordError::Version { found: 2 }));
 }
 
-/// A member without a regular expression must keep version 1.
+/// Only members with a regular expression use value version 2; the others must keep version 1.
 #[test]
 fn member_with_a_regex_uses_version_2() {
     let member = |subscribed_regex: Option<&str>| {
@@ -228,7 +228,7 @@ fn classic_member_uses_version_3() {
     assert_eq!(decode(&key, value.as_deref()), Ok(vec![record]));
 }
 
-/// A current assignment without earlier epochs must keep version 1.
+/// Only assignments with partitions from earlier epochs use value version 2; the others must keep version 1.
 #[test]
 fn assignment_with_earlier_epochs_uses_version_2() {
     let current = |earlier_epochs: PartitionEpochs| {
