@@ -234,7 +234,8 @@ fn parse_topic_id(id: &str) -> Result<TopicId, Error> {
     })
 }
 
-/// Parses a broker's incarnation (its disk id) in the hexadecimal form that metadata replies use.
+/// Parses a broker's incarnation (the random id of its data directory) in the hexadecimal form that metadata replies
+/// use.
 fn parse_incarnation(name: &str) -> Result<Incarnation, Error> {
     u64::from_str_radix(name, 16).map(Incarnation).map_err(|_| {
         let text =

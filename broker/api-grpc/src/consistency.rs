@@ -5,8 +5,8 @@ use raftline_proto::api::Consistency;
 use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Assurance, FetchError};
 
-/// Waits until the local replica can be read at the level `asked`, a [`Consistency`], and returns the level reached. An
-/// unknown level is treated as linearizable.
+/// Waits until the local replica is fresh enough for `asked`, a [`Consistency`] level, and returns the level reached.
+/// An unknown level is treated as linearizable.
 pub(crate) async fn await_consistency(
     broker: &Broker,
     group: GroupId,

@@ -130,7 +130,7 @@ pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> 
 pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
     let message = match leader {
         Some(leader) => {
-            format!("{what} is led by node {leader}, not by this one: send the request to the leader")
+            format!("{what} is led by node {leader}, not by this broker: send the request to the leader")
         }
         None => format!("{what} has no leader that this node knows of: try again in a moment"),
     };
@@ -149,13 +149,16 @@ pub(crate) fn stopping() -> Error {
     )
 }
 
-/// Returns the error for a request that the gate denied.
+/// Returns the error for a request that the embedding program's admission hook (the gate) denied.
 pub(crate) fn denied(context: &RequestContext) -> Error {
     error(ErrorCode::NotAuthorized, format!("{} is not authorized for {}", context.principal, context.api))
 }
 
 pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
-    error(ErrorCode::StorageError, format!("internal error: unexpected response {found:?}"))
+    error(
+        ErrorCode::StorageError,
+        format!("internal error: the partition returned an unexpected response: {found:?}"),
+    )
 }
 
 pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
@@ -206,7 +209,7 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
             ErrorCode::OutOfOrderSequence,
             format!(
                 "{place} expected sequence {expected} of this producer and got {found}: an earlier batch is \
-                 missing, or this batch is older than the producer's last five"
+                 missing, or this batch is older than the producer's last five batches"
             ),
         ),
         ProduceError::ProducerFenced { current, found } => error(
@@ -241,7 +244,7 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
         ),
         FetchError::UnknownTerm { asked, term } => error(
             ErrorCode::InvalidRequest,
-            format!("{place} is in term {term}: there is no term {asked} yet"),
+            format!("{place} is in term {term} (its leader epoch): there is no term {asked} yet"),
         ),
         FetchError::Busy => busy(),
         FetchError::Storage(reason) => {

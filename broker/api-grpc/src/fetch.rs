@@ -121,8 +121,8 @@ pub(crate) async fn subscribe(
     }
 }
 
-/// Admits one reply of a subscription. The login may have expired, or the permission been revoked, since the previous
-/// reply.
+/// Runs the admission checks again before each reply of a subscription. The login may have expired, or the permission
+/// been revoked, since the previous reply.
 async fn admit(
     broker: &Broker,
     context: &mut Arc<RequestContext>,

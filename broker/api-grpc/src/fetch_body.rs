@@ -1,8 +1,8 @@
 //! The response body for fetch replies, which is encoded only as fast as the socket accepts it.
 //!
-//! tonic copies a whole reply into a buffer that the stream never frees, and hyper queues another 400 KiB per stream.
-//! With one stream per partition, that would exhaust the broker's memory. This body has one chunk in flight per stream,
-//! and does not copy large batches.
+//! tonic's own body copies a whole reply into a buffer that the stream never frees, and hyper queues another 400 KiB
+//! per stream. With one stream per partition, that would exhaust the broker's memory. This module's body has one chunk
+//! in flight per stream, and does not copy large batches.
 
 use crate::limits::{REPLY_CHUNK_BYTES, REPLY_SLICE_BYTES_MIN};
 use bytes::Bytes;
@@ -57,7 +57,8 @@ impl ReplyPieces {
     }
 }
 
-/// Installs the body that [`FetchBody::respond`] attached to a response. Other responses are returned unchanged.
+/// Replaces a response's body with the fetch body that [`FetchBody::respond`] stored in its extensions. Other responses
+/// are returned unchanged.
 pub(crate) fn with_own_body(mut response: http::Response<Body>) -> http::Response<Body> {
     if let Some(OwnBody(body)) = response.extensions_mut().remove() {
         *response.body_mut() = std::mem::take(&mut body.lock());
@@ -72,12 +73,14 @@ struct OwnBody(Arc<Mutex<Body>>);
 
 /// An HTTP body that streams fetch replies. It ends when its sender is dropped.
 pub(crate) struct FetchBody {
-    /// `None` once the trailers have been sent.
+    /// The replies that are still to be sent. `None` once the gRPC trailers have been sent.
     replies: Option<mpsc::Receiver<ReplyPieces>>,
     reply: ReplyPieces,
-    /// Closes when the transport drops the previous chunk.
+    /// A channel that closes when the transport drops the previous chunk, which signals that the next chunk may be
+    /// produced.
     written: Option<oneshot::Receiver<()>>,
-    /// The value of [`pages_lost`] before any records were read for this body.
+    /// The count of unreadable memory-mapped log pages ([`pages_lost`]) before any records were read for this body. If
+    /// the count has grown since, queued records may have turned into zeros.
     lost_before: u64,
 }
 
@@ -89,8 +92,8 @@ impl FetchBody {
         (sender, Self { replies: Some(replies), reply, written: None, lost_before: pages_lost() })
     }
 
-    /// Builds the response that makes a method send this body. `unsent` is the message or stream that the generated
-    /// service requires; it is discarded.
+    /// Builds the response with which a gRPC handler sends this body. `unsent` is a placeholder for the message or
+    /// stream that tonic's generated signature requires; it is discarded.
     pub(crate) fn respond<T>(self, unsent: T) -> Response<T> {
         let mut response = Response::new(unsent);
         response.extensions_mut().insert(OwnBody(Arc::new(Mutex::new(Body::new(self)))));
@@ -114,7 +117,8 @@ impl hyper::body::Body for FetchBody {
             if let Some(bytes) = self.reply.next_chunk() {
                 // Checked after the copy, because the copy itself may have read zeros from a lost page.
                 if pages_lost() != self.lost_before {
-                    let why = "a log page became unreadable while the response was queued: try again";
+                    let why = "the fetch failed because part of a log file became unreadable while the \
+                               response was queued: try again";
                     return Poll::Ready(Some(Err(Status::unavailable(why))));
                 }
                 let (_unwritten, written) = oneshot::channel();

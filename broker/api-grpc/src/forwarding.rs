@@ -131,7 +131,7 @@ impl Forwarding for ForwardingService {
         let ReadTermsRequest { cluster_name, applied } = request.into_inner();
         self.check(&cluster_name)?;
         let told = self.0.replicas.terms_here(Index(applied)).await.ok_or_else(|| {
-            Status::unavailable("this broker has not applied the requested metadata index yet")
+            Status::unavailable("this broker's metadata has not caught up to the requested index yet")
         })?;
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         Ok(Response::new(ReadTermsReply {

@@ -508,8 +508,8 @@ impl BrokerService {
         Ok(context)
     }
 
-    /// Returns true if a broker of an older version forwarded the request. The header is ignored once the feature level
-    /// rules out such brokers.
+    /// Returns true if a broker of an older version forwarded the request, as marked by a header. The header is ignored
+    /// once the cluster's feature level rules out such brokers.
     fn is_forwarded<T>(&self, request: &Request<T>) -> bool {
         let may_be_older = self.0.view.image().feature_level < FORWARDING_LEVEL;
         may_be_older && request.metadata().contains_key(FORWARDED_HEADER)

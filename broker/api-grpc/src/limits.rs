@@ -10,20 +10,20 @@ pub const PRODUCE_IN_FLIGHT_MAX: usize = 4096;
 /// The default time that a produce waits for its commit.
 pub const PRODUCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The default size limit of a fetch.
+/// The size limit of a fetch reply if the request sets none.
 pub const FETCH_BYTES: u64 = 1 << 20;
 
 /// The largest size limit that a fetch may request. A single batch may still be larger.
 pub const FETCH_BYTES_MAX: u64 = 8 << 20;
 
-/// The bytes of small batches that a native API stream copies into one chunk.
+/// The maximum bytes of small batches that a gRPC fetch stream copies together into one HTTP/2 body chunk.
 pub const REPLY_CHUNK_BYTES: usize = 128 << 10;
 
 /// Batches of at least this size are sent without being copied.
 pub const REPLY_SLICE_BYTES_MIN: usize = 60 << 10;
 
-/// How long a subscription's fetch is parked before it is renewed. This bounds how long a vanished client's fetch stays
-/// in the shard.
+/// How long a subscription's fetch waits inside the shard for new records before it is submitted again. This bounds how
+/// long the fetch of a vanished client stays in the shard.
 pub const SUBSCRIBE_WAIT: Duration = Duration::from_secs(10);
 
 /// The maximum topics named in one metadata request.
@@ -32,12 +32,14 @@ pub const METADATA_TOPICS_MAX: usize = 1000;
 /// The maximum replicas described in one status response.
 pub const STATUS_GROUPS_MAX: usize = 10_000;
 
-/// The longest that a group heartbeat is held. It is below `FORWARD_TIMEOUT`, because the coordinator may be remote.
+/// The longest that the coordinator may delay its response to a consumer group heartbeat. It is below
+/// `FORWARD_TIMEOUT`, because the heartbeat may have been forwarded to a coordinator on another broker.
 pub const HEARTBEAT_HOLD_MAX: Duration = Duration::from_secs(5);
 
-/// How long a gRPC message waits for memory before its stream fails.
+/// How long an incoming gRPC message waits for a share of the memory budget before its stream fails.
 ///
-/// A waiting stream's data fills the HTTP/2 connection window, which can starve the streams that hold the memory. Failing it frees both.
+/// A waiting stream's unread data fills the HTTP/2 connection window. That can stall the streams that already hold
+/// memory, so they never release it. Failing the waiting stream breaks this deadlock.
 pub const GRPC_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
 /// The maximum size of a gRPC request, other than a produce, that must be decoded to be authorised. Decoding can take

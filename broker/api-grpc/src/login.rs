@@ -1,4 +1,5 @@
-//! The `Authentication` service: a SCRAM exchange that issues a login ticket.
+//! The `Authentication` service: a SCRAM exchange that issues a ticket, a signed token that replaces the password in
+//! later requests.
 
 use super::errors::login_status;
 use super::middleware::context;
@@ -14,6 +15,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+/// The gRPC `Authentication` service. tonic clones it for every connection.
 #[derive(Clone)]
 pub struct LoginService(pub Arc<Broker>);
 

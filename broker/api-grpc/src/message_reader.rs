@@ -1,6 +1,7 @@
-//! Receives gRPC messages into memory that comes from a budget.
+//! Receives gRPC messages into buffers that count against the broker's memory budget.
 //!
-//! tonic's decoder allocates whatever size a message announces, and keeps that buffer until the stream ends.
+//! This replaces tonic's decoder, which allocates whatever size a message announces and keeps that buffer until the
+//! stream ends.
 
 use crate::limits::KAFKA_FRAME_TIMEOUT;
 use crate::limits::{GRPC_MEMORY_WAIT, UNCOUNTED_BYTES_MAX};
@@ -31,7 +32,8 @@ pub(crate) struct MessageReader {
 /// A complete message with its prefix.
 pub(crate) struct ReceivedMessage {
     pub(crate) framed: Bytes,
-    /// Must be kept for as long as the message, or anything decoded from it, is not counted elsewhere.
+    /// The message's reservation in the memory budget. Keep it until the message, and anything decoded from it, is
+    /// dropped or counted by another budget.
     pub(crate) memory: Option<ReceiveMemory>,
 }
 
@@ -46,7 +48,7 @@ impl ReaderExtension {
 
     pub(crate) fn take<T>(request: &tonic::Request<T>) -> Result<MessageReader, Status> {
         let reader = request.extensions().get::<Self>().and_then(|extension| extension.0.lock().take());
-        reader.ok_or_else(|| Status::internal("the request has no message reader"))
+        reader.ok_or_else(|| Status::internal("internal error: the request has no message reader"))
     }
 }
 

@@ -1,5 +1,5 @@
-//! The middleware in front of every gRPC method, for clients and for peers: authentication, admission, declared
-//! permissions and the memory budget.
+//! The middleware in front of every gRPC method, for clients and for peers. It authenticates and admits the request,
+//! checks the permission that the method requires, and reserves memory for the body.
 
 use super::errors;
 use super::fetch_body::with_own_body;
@@ -141,7 +141,8 @@ where
     }
 }
 
-/// Makes the messages of a client's call use the memory budget. Returns the memory that the request of a unary call holds.
+/// Counts the messages of a client's call against the memory budget. For a unary call, returns the memory reserved for
+/// its request.
 async fn budget_body(
     broker: &Arc<Broker>,
     (context, right): (&RequestContext, RequiredPermission),
@@ -168,8 +169,8 @@ async fn budget_body(
     Ok(memory)
 }
 
-/// Checks the content type, which tonic does not. Any website can make a browser send some other content types together
-/// with its client certificate.
+/// Checks that the content type is gRPC's, which tonic does not check. This prevents cross-site requests: any website
+/// can make a browser send certain other content types, together with the user's client certificate.
 fn is_grpc(request: &http::Request<Body>) -> bool {
     request
         .headers()
@@ -225,12 +226,12 @@ fn parse_timeout(value: &str) -> Option<Duration> {
     Some(unit * count)
 }
 
-/// Streaming methods. Opening one passes only the gate; each produce request or subscription reply is then admitted
-/// separately.
+/// The streaming methods. Opening a stream is checked only by the embedding program's hook (the gate); each produce
+/// request or subscription reply is then admitted separately.
 const STREAMS: [&str; 5] = ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch"];
 
-/// The methods whose services limit messages to the size of a login. Of all other methods, only Produce has a request
-/// stream.
+/// The methods whose services accept only messages as small as a login message. Among the remaining methods, only
+/// Produce receives a stream of requests.
 const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required

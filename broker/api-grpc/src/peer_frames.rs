@@ -1,5 +1,5 @@
-//! Separates peer connections from gRPC connections. Brokers send their Raft frames to the gRPC API's port, and those
-//! connections pass the gate here.
+//! Separates Raft connections from gRPC connections. Brokers send Raft messages in their own framing to the gRPC API's
+//! port, and this module authorises and serves those connections.
 
 use raftline_config::security::PeerProtocol;
 use raftline_listener::acceptor::{Connection, Incoming};
@@ -14,8 +14,8 @@ use std::task::{Context, Poll};
 use tokio::task::JoinSet;
 use tokio_stream::Stream;
 
-/// A stream of the accepted connections that speak gRPC. Peer frame connections are served in background tasks, which
-/// end when this stream is dropped.
+/// A stream of the accepted connections that speak gRPC. Raft connections from other brokers are served in background
+/// tasks, which end when this stream is dropped.
 pub struct GrpcConnections {
     incoming: Incoming,
     broker: Arc<Broker>,
@@ -47,8 +47,8 @@ impl Stream for GrpcConnections {
     }
 }
 
-/// Secures a connection and returns it if it speaks gRPC. Serves a peer's frame connection until it ends, and then
-/// returns `None`.
+/// Secures a connection and returns it if it speaks gRPC. If it is another broker's Raft connection, serves it until it
+/// ends and then returns `None`.
 async fn classify(
     connection: Connection,
     broker: Arc<Broker>,
@@ -69,7 +69,7 @@ async fn classify(
         broker.admission.ask_gate(&request).is_ok()
     };
     if let Err(error) = peers.serve_frames(connection, (address, proof), is_allowed).await {
-        tracing::debug!(?address, %error, "a peer frame connection ended");
+        tracing::debug!(?address, %error, "a Raft connection from another broker ended");
     }
     None
 }

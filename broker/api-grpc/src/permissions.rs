@@ -1,5 +1,5 @@
 //! The permissions that each request needs on the resources it names. They match those of the equivalent Kafka request.
-//! Cluster permissions are in the method table in `gated`.
+//! Cluster permissions are in the method table in `middleware`.
 //!
 //! A request is denied as a whole. The exceptions are Metadata, Produce and Subscribe, which check each topic, request
 //! or reply separately.

@@ -94,7 +94,7 @@ struct InFlight {
     partition: u32,
     /// Time for which quotas delayed the request.
     throttled: Duration,
-    /// Released when the reply is sent.
+    /// The permits that the request holds until its reply is sent.
     held: RequestPermits,
 }
 
@@ -387,7 +387,7 @@ mod tests {
         assert_eq!(places.available_permits(), 1);
     }
 
-    /// A future that the test polls manually.
+    /// A wrapper around a future that the test polls manually.
     struct Stepped<F>(Pin<Box<F>>);
 
     fn stepped<F: Future<Output = ()>>(future: F) -> Stepped<F> {

@@ -148,7 +148,8 @@ fn replica(
     status
 }
 
-/// Returns the status of a replica that is not closed but provided no details.
+/// Returns the status of a replica that is not closed but could not describe itself. `role` is the text shown as its
+/// role.
 fn status_without_details(group: GroupId, role: &str) -> ReplicaStatus {
     ReplicaStatus { group: group.0, role: role.to_owned(), ..ReplicaStatus::default() }
 }

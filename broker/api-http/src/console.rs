@@ -43,13 +43,13 @@ use std::sync::{Arc, OnceLock, Weak};
 pub(crate) struct Console {
     /// Login sessions, oldest first.
     sessions: Mutex<VecDeque<Arc<BrowserSession>>>,
-    /// The principal of each open event stream. An entry expires when its stream ends.
+    /// The principal of each open event stream. An entry's weak reference expires when its stream ends.
     streams: Mutex<Vec<Weak<Arc<str>>>>,
     /// Allows one decompression at a time, because a batch can expand a thousandfold.
     decompression_lock: Arc<tokio::sync::Mutex<()>>,
     /// The cached broker configs view, which does not change while the broker runs.
     broker_configs: OnceLock<String>,
-    /// Recent replica states, keyed by the Raft groups on one page of partitions.
+    /// A short-lived cache of replica states, keyed by the Raft groups of the partitions on one page of the console.
     replicas: RecentAnswers<Vec<u64>, ReplicaLogStates>,
     groups: RecentAnswers<(), AllGroups>,
 }
@@ -90,7 +90,7 @@ struct ViewQuery {
     cursor: String,
 }
 
-/// A rendered view: one line of JSON, or an error.
+/// The content of a console page: one line of JSON, or an error.
 type ViewResult = Result<String, HttpError>;
 
 /// A list view whose rows are serialised directly to text.
@@ -166,7 +166,7 @@ fn route(view: ConsoleView) -> MethodRouter<Arc<Broker>> {
     })
 }
 
-/// Returns a schema as one document. A schema never changes, so it needs no stream.
+/// Returns a schema as one JSON response. A schema never changes, so it needs no event stream with updates.
 async fn schema(
     Extension(viewer): Extension<Viewer>,
     QueryParams(query): QueryParams<ViewQuery>,

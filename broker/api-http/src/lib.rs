@@ -1,8 +1,7 @@
 //! The HTTP API: a Confluent-compatible schema registry, health checks, metrics and the web console.
 //!
-//! In reading order: this file (connections and request admission), `json` (JSON and errors), `schemas` (the
-//! registry's routes), `paths` (path aliases), `health`, `metrics`, `console`, `cross_origin` (cross-site checks),
-//! `write_timeout` (the write timeout).
+//! In reading order: this file (connections and request admission), `json` (JSON and errors), `schemas` (the registry's
+//! routes), `path_aliases`, `health`, `metrics`, `console`, `cross_origin` (cross-site checks), `write_timeout`.
 
 mod console;
 mod cross_origin;
@@ -153,7 +152,7 @@ fn router(broker: &Arc<Broker>) -> Router {
 struct Routes {
     broker: Arc<Broker>,
     router: Router<Arc<Broker>>,
-    /// The audience of the routes that are added next.
+    /// The kind of client that the routes added next are meant for.
     audience: Audience,
 }
 
@@ -181,8 +180,8 @@ impl Audience {
 }
 
 impl Routes {
-    /// Adds a route for `methods` of `path`. Admission receives the route's API name, kind of work and required
-    /// permission.
+    /// Adds a route for `methods` of `path`. The route's API name, request category and required permission are passed
+    /// to the admission checks.
     fn serve(
         mut self,
         path: &str,
@@ -206,8 +205,8 @@ struct Endpoint {
     audience: Audience,
 }
 
-/// The middleware for every route. It is a single layer because, on each request, every layer clones all the layers
-/// below it.
+/// The middleware that admits the requests of every route. All checks are in one layer, because each further layer
+/// would clone all the layers below it on every request.
 async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> Response {
     let is_for_browsers = matches!(asked.audience, Audience::Browsers(_));
     let mut response = handle_request(asked, request, next).await;

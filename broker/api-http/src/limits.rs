@@ -18,7 +18,7 @@ pub const HTTP_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// An HTTP connection is closed if its client reads nothing of a response for this long.
 pub const HTTP_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The maximum pages with live updates for one login.
+/// The maximum number of console pages with live updates that one login may have open.
 pub const STREAMS_PER_USER_MAX: usize = 16;
 
 /// How often a live page is rebuilt. It is sent only if it has changed.
@@ -27,10 +27,12 @@ pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum partitions that the message browser reads for one response.
 pub const BROWSED_PARTITIONS_MAX: usize = 32;
 
-/// Uncompressed batches up to this total size are scanned inline, because a thread switch would cost more.
+/// The message browser scans uncompressed batches up to this total size on the request's own thread, because a thread
+/// switch would cost more than the scan.
 pub const SCANNED_IN_PLACE_BYTES_MAX: usize = 16 << 10;
 
-/// The pause per non-empty partition, about ten times the longest read, so that a search cannot occupy a whole core.
+/// How long the message browser pauses for each non-empty partition that it reads. This is about ten times the longest
+/// read, so that a search cannot occupy a whole core.
 pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);
 
 /// The maximum displayed bytes of a value. A key and each header get a sixty-fourth of this.
@@ -39,7 +41,8 @@ pub const VALUE_BYTES_MAX: usize = 64 << 10;
 /// The maximum displayed headers of a record.
 pub const HEADERS_MAX: usize = 32;
 
-/// The maximum bytes of keys, values and headers in one response, beyond one record per partition.
+/// The maximum bytes of keys, values and headers in one response of the message browser. One record per partition is
+/// returned even beyond this limit.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// How long a console login lasts, unless the session limit or the token's lifetime is shorter.

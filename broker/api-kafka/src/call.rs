@@ -27,9 +27,10 @@ pub(crate) struct Call {
     pub(crate) trace: Option<Arc<Trace>>,
     /// The connection that the request arrived on.
     pub(crate) connection: ConnectionId,
-    /// The producer sequence gaps that this broker has caused on that connection.
+    /// The partitions on this connection whose last batch failed with a transient error, which left a gap in the
+    /// producer's sequence numbers.
     pub(crate) gaps: Arc<Mutex<SequenceGaps>>,
-    /// The budgets that a produce holds until its last batch completes.
+    /// The shares of the broker's memory budgets that a produce holds until its last batch completes.
     pub(crate) permits: Option<Permits>,
 }
 
@@ -76,7 +77,7 @@ impl<A: messages::Response> HandlerOutput for A {
     }
 }
 
-/// A response that its handler has already encoded, and counted if it is an error.
+/// A response that its handler has already encoded. If it is an error, the handler has also counted it in the metrics.
 pub(crate) struct EncodedResponse(pub(super) PendingResponse);
 
 impl EncodedResponse {
@@ -100,7 +101,7 @@ pub(crate) enum CloseReason {
     Refused(String),
     /// The client does not speak Kafka's protocol. This has already been logged.
     WrongProtocol,
-    /// The client failed to authenticate. This has already been recorded.
+    /// The client failed to authenticate. The failure has already been counted and audited.
     Unauthenticated,
     /// A produce with `acks=0` failed. Closing the connection is the only way to notify the client.
     Unacknowledged(String),

@@ -111,12 +111,13 @@ struct ConnectionReader {
     /// The client id of the last request. It rarely changes, so it is reused.
     client_id: Arc<str>,
     session: SaslSession,
-    /// The quotas for which any throttle left over from earlier connections has been waited out.
+    /// The quota kinds for which this connection has already waited out the throttle time that the client incurred on
+    /// earlier connections.
     settled: Vec<QuotaKind>,
     reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
     answers: mpsc::Sender<QueuedResponse>,
-    /// One permit is taken for each response that has not completed yet.
+    /// The limit on requests in flight. Each request whose response has not completed holds one permit.
     undecided: Arc<Semaphore>,
     flow: ProduceFlow,
     /// How long to pause reading, because the client exceeded a quota. The response reported this throttle time.
@@ -127,7 +128,8 @@ struct ConnectionReader {
 /// A response that is queued for writing.
 struct QueuedResponse {
     later: PendingResponse,
-    /// The value of [`pages_lost`] before any records were read for this response.
+    /// The count of unreadable memory-mapped log pages ([`pages_lost`]) before any records were read for this response.
+    /// If the count has grown since, the records may have turned into zeros.
     lost_before: u64,
 }
 
@@ -223,7 +225,7 @@ impl ConnectionReader {
         }
     }
 
-    /// Logs that the client speaks another protocol, and sends the explanation to a gRPC client.
+    /// Logs that the client speaks another protocol than Kafka's. A gRPC client is also sent an explanation.
     async fn report_wrong_protocol(&mut self, caller: ClientProtocol) -> Option<CloseReason> {
         let why = self.listener.hints.at_kafka(caller)?;
         self.listener.hints.warn_at_kafka(self.address, &why);
@@ -343,7 +345,8 @@ impl ConnectionReader {
         Ok(())
     }
 
-    /// Admits a request, charges a produce to its quota, and checks the permission that the whole request properties.
+    /// Admits a request, charges a produce to its quota, and checks the permission that the request as a whole
+    /// requires.
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
         let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
@@ -427,11 +430,17 @@ impl ConnectionReader {
     }
 }
 
-/// Pauses the connection for a throttle time. A disconnect is not noticed during the pause, so after `MUTE_MAX` the
-/// connection is closed.
+/// Pauses the connection for a throttle time. A disconnect is not noticed during the pause, so a longer pause ends
+/// after `MUTE_MAX` and closes the connection.
 async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReason> {
     listener.broker.admission.throttle(time.min(limits::MUTE_MAX)).await;
-    if time > limits::MUTE_MAX { Err(CloseReason::refused("the client is far over a quota")) } else { Ok(()) }
+    if time > limits::MUTE_MAX {
+        Err(CloseReason::refused(
+            "the client is so far over a quota that its throttle time exceeds the maximum",
+        ))
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns the size prefix of the frame at the start of `received`, or 0 if the prefix is incomplete or negative.
@@ -462,7 +471,7 @@ async fn write_responses(
         let answer = later.await?;
         if pages_lost() != lost_before {
             // Some of the response's bytes may now be zeros, and not every client verifies checksums.
-            let why = "a log page became unreadable while the response was queued";
+            let why = "part of a log file became unreadable while the response was queued";
             return Err(CloseReason::refused(why));
         }
         let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;

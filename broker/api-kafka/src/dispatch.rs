@@ -25,11 +25,12 @@ pub(crate) struct ApiProperties {
 /// How a request is ordered with the others on its connection, and whether a disconnect cancels it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overlap {
-    /// Starts once earlier requests have started, and runs concurrently with later ones.
+    /// The request starts once earlier requests have started, and runs concurrently with later requests.
     Overlaps,
-    /// Runs alone, and is cancelled if the client disconnects.
+    /// The request runs alone on its connection, and is cancelled if the client disconnects.
     EndsWithClient,
-    /// Runs alone, and finishes even if the client disconnects, because it makes several changes in sequence.
+    /// The request runs alone on its connection. It finishes even if the client disconnects, because it makes several
+    /// changes in sequence.
     RunsToCompletion,
 }
 
@@ -47,9 +48,9 @@ macro_rules! placed {
     };
 }
 
-/// Generates the dispatch code from one row per API in [`Body`]: its handler, its kind of work and its overlap. Each
-/// handler is `async fn(&ListenerState, &Call, Request) -> impl HandlerOutput`. A handler whose response outlives the call
-/// takes the `Arc`.
+/// Generates the dispatch code from one row per API in [`Body`]: its handler, its category and whether it may overlap
+/// with other requests. Each handler is `async fn(&ListenerState, &Call, Request) -> impl HandlerOutput`. A handler
+/// whose response outlives the call takes `&Arc<ListenerState>` instead.
 macro_rules! apis {
     ($($api:ident: $handler:path, $work:ident, $overlap:ident;)+) => {
         /// The advertised APIs and versions. All others are rejected.

@@ -103,7 +103,8 @@ pub(crate) fn invalid(why: impl Into<String>) -> KafkaError {
     (ErrorCode::InvalidRequest, why.into())
 }
 
-/// Like `controller_error`, for a request that may assign replicas. An invalid assignment has its own error code.
+/// Converts a controller error like `controller_error`, for a request that may assign replicas explicitly. An invalid
+/// assignment has its own error code.
 pub(crate) fn placement(found: Refused, has_places: bool) -> KafkaError {
     match found.reason {
         Reason::InvalidRequest if has_places => (ErrorCode::InvalidReplicaAssignment, found.text),

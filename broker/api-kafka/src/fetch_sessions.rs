@@ -39,7 +39,7 @@ pub(crate) enum TopicKey {
     Id(Uuid),
 }
 
-/// How a request identifies topics. A session cannot switch between the two.
+/// Whether a request identifies topics by name or by id. A fetch session cannot switch between the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Naming {
     Names,

@@ -2,9 +2,9 @@
 //!
 //! In reading order: this file (the listeners), `connection` (reading requests and writing responses in order),
 //! `dispatch` (the table of APIs and handlers), `call` (a handler's input and output), `listener` (the state that
-//! handlers share), `errors`, `metadata`, `topic_pages`, `produce`, `sessions`, `fetch`, `offsets`, `deletion`,
-//! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumer_protocol`, `committed_offsets`, `acls`, `users`,
-//! `quotas`. Before any handler runs, a connection passes `sasl` and a request passes `permissions`.
+//! handlers share), `errors`, `metadata`, `topic_pages`, `produce`, `fetch_sessions`, `fetch`, `offsets`, `deletion`,
+//! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumer_protocol`, `committed_offsets`,
+//! `acls`, `users`, `quotas`. Before any handler runs, a connection passes `sasl` and a request passes `permissions`.
 //!
 //! Batches are validated once, on arrival, and never re-encoded. A batch is written from the request frame to the log,
 //! and from the log's memory map to the socket.

@@ -8,7 +8,8 @@ use std::time::Duration;
 /// The maximum partitions in one DescribeTopicPartitions response, like Kafka's `max.request.partition.size.limit`.
 pub const PARTITIONS_PER_PAGE_MAX: usize = 2000;
 
-/// How long an OffsetFetch waits for a coordinator on another broker. The member's heartbeats queue behind it.
+/// How long a forwarded OffsetFetch waits for the coordinator on another broker. It is short because the member's
+/// heartbeats queue behind the request on the same connection.
 pub const OFFSET_FETCH_FORWARD_WAIT: Duration = Duration::from_secs(1);
 
 /// The minimum time that a Kafka request may wait for a leader, even if its own timeout is shorter.
@@ -27,7 +28,8 @@ pub const KAFKA_CLOSE_LINES_PER_SECOND: u32 = 10;
 /// The minimum time that a Kafka produce waits for its commit. Some clients send no timeout.
 pub const KAFKA_PRODUCE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// Batches up to this size are copied out of their request, so that a small batch does not keep a large one in memory.
+/// Batches up to this size are copied out of their request's buffer, so that a small batch does not keep a large buffer
+/// in memory.
 pub const KAFKA_COPIED_BATCH_BYTES: usize = 4 << 10;
 
 /// The maximum size of one Kafka fetch response, whatever the client requests. A single batch may be larger.
@@ -49,16 +51,18 @@ pub const KAFKA_SESSIONS_BYTES_MAX: usize = 64 << 20;
 /// this.
 pub const KAFKA_SESSION_EVICTION_AGE: Duration = Duration::from_secs(120);
 
-/// After a larger Kafka request the connection replaces its receive buffer, which would otherwise keep that size.
+/// After a Kafka request larger than this, the connection replaces its receive buffer, which would otherwise stay that
+/// large.
 pub const KAFKA_BUFFER_KEPT_BYTES_MAX: usize = 2 << 20;
 
-/// The maximum size of one authentication message. Tokens with many groups have about 10 KiB.
+/// The maximum size of one authentication message. An OAuth token that lists many user groups has about 10 KiB.
 pub const LOGIN_MESSAGE_BYTES_MAX: u32 = 48 << 10;
 
 /// The maximum Kafka requests before authentication: two ApiVersions, the handshake, two SCRAM steps, and some spare.
 pub const LOGIN_REQUESTS_MAX: u32 = 8;
 
-/// A Kafka connection that would stay muted for longer is closed after this time, since its client has timed out.
+/// The longest that a Kafka connection is paused for exceeding a quota. If its throttle time is longer, the connection
+/// is closed after this time, since its client has timed out by then.
 pub const MUTE_MAX: Duration = Duration::from_secs(60);
 
 const _: () = assert!(KAFKA_SESSION_BYTES_MAX <= KAFKA_SESSIONS_BYTES_MAX);

@@ -39,13 +39,13 @@ pub(crate) struct ListenerState {
 }
 
 impl ListenerState {
-    /// Returns the error for a topic or partition that this broker does not know: `unknown` once it has read all metadata that was
-    /// committed before its start, and `retriable` until then.
+    /// Chooses the error code for a topic or partition that this broker does not know. Returns `retriable` until the
+    /// broker has applied all metadata that was committed before its start, and `unknown` afterwards.
     pub(crate) fn missing(&self, unknown: ErrorCode, retriable: ErrorCode) -> ErrorCode {
         if self.broker.view.may_lack_topics(self.broker.identity.node()) { retriable } else { unknown }
     }
 
-    /// [`ListenerState::missing`] for a request to a partition's leader.
+    /// Chooses the error code like [`ListenerState::missing`], with `NOT_LEADER_OR_FOLLOWER` as the retriable code.
     pub(crate) fn missing_partition(&self, unknown: ErrorCode) -> ErrorCode {
         self.missing(unknown, ErrorCode::NotLeaderOrFollower)
     }

@@ -184,8 +184,8 @@ async fn describe_requested_topic(
     }
 }
 
-/// Looks up a requested topic by name or id. The caller waits for a new topic's first leaders, because some clients
-/// (rskafka) never ask again about a partition that had no leader at first.
+/// Looks up a requested topic by name or id. The caller then waits for a new topic's first leaders, because some
+/// clients (rskafka) never ask again about a partition that had no leader at first.
 fn named(image: &MetadataImage, wanted: &MetadataRequestTopic) -> Option<Arc<TopicImage>> {
     let found = match &wanted.name {
         Some(name) => image.topics.named(name),
@@ -286,8 +286,9 @@ pub(crate) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Lead
     leader_by(listener, &listener.broker.liveness.snapshot(), record)
 }
 
-/// Returns the leader to name beside an error (KIP-951). A client keeps such a hint until it sees a later epoch, so this is only a broker that
-/// is known to lead in that epoch. [`leader`] may guess, to help clients reach brokers that this one cannot.
+/// Returns the leader to include in an error response as a hint (KIP-951). A client keeps the hint until it sees a
+/// later epoch, so only a broker that is known to lead in this epoch is named. [`leader`], by contrast, may guess a
+/// broker that is unreachable from here, because clients may still reach it.
 pub(crate) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) -> Option<Leader> {
     let (node, term) = listener.broker.liveness.known_leader(&listener.broker.liveness.snapshot(), record);
     node.map(|node| Leader { id: node_id(node), epoch: epoch(term) })

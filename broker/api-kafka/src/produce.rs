@@ -223,7 +223,7 @@ fn record_errors(culprits: Vec<u32>, found: &BatchError) -> Vec<RecordError> {
     culprits.into_iter().map(|at| RecordError { at: at.cast_signed(), message: Some(why.clone()) }).collect()
 }
 
-/// Returns the durability that `acks` requests, for a topic with these configs.
+/// Returns how durable a batch must be before it is acknowledged, given the request's `acks` and the topic's configs.
 fn requested_durability(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability, String> {
     match acks {
         Acks::All => Ok(durability(configs)),
@@ -290,12 +290,14 @@ fn error_message(found: &ProduceError) -> String {
             format!("a batch of {batch_bytes} bytes exceeds the topic's max.message.bytes of {bytes_max}")
         }
         ProduceError::OutOfOrderSequence { expected, found } => {
-            format!("expected sequence {expected} of this producer, got {found}")
+            format!("the batch is out of order: expected sequence {expected} of this producer, got {found}")
         }
         ProduceError::ProducerFenced { current, found } => {
             format!("producer epoch {found} is fenced: the current epoch is {current}")
         }
-        ProduceError::TimedOut => "no majority answered in time".into(),
+        ProduceError::TimedOut => {
+            "no majority answered in time: the batch may or may not have been written".into()
+        }
         ProduceError::Busy => "too many requests are queued for this partition: nothing was appended".into(),
         ProduceError::LeadershipLost { .. } => {
             "leadership was lost before a majority answered: the batch may or may not have been written"

@@ -59,7 +59,8 @@ pub(crate) async fn describe(
     response.with_nodes(listener.broker.view.image().brokers.values().map(node).collect())
 }
 
-/// Takes the membership from this broker's replica, and asks every member where its log ends.
+/// Describes the metadata quorum. Takes its membership from this broker's replica, and asks every member where its log
+/// ends.
 async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<PartitionData, KafkaError> {
     let broker = &listener.broker;
     let no_leader =

@@ -74,7 +74,11 @@ async fn reassign(
         let known = image.as_ref().and_then(|image| image.partitions.get(index as usize));
         let count = known.map_or(replicas.len(), |known| known.wanted().count());
         if count != replicas.len() {
-            let why = format!("the partition has {count} replicas, and would have {}", replicas.len());
+            let why = format!(
+                "the replication factor may not change in this request: the partition has {count} replicas, and would \
+             have {}",
+                replicas.len()
+            );
             return wrong(ErrorCode::InvalidReplicationFactor, &why);
         }
     }

@@ -35,7 +35,7 @@ pub(crate) struct SaslSession {
 }
 
 enum SaslState {
-    /// Only ApiVersions requests have arrived so far.
+    /// The initial state, in which only ApiVersions requests have arrived.
     Fresh,
     /// A login is in progress. After a version 0 handshake, the SASL messages arrive as bare frames without a request
     /// header.
@@ -47,7 +47,7 @@ enum SaslState {
     Serving,
 }
 
-/// The session's own response, and whether the connection stays open afterwards.
+/// A response that the SASL session produces itself, and whether the connection stays open afterwards.
 pub(crate) type SaslAnswer = (ResponseFrames, Result<(), CloseReason>);
 
 impl SaslSession {
@@ -68,7 +68,8 @@ impl SaslSession {
         if self.serves() { FRAME_BYTES_MAX } else { LOGIN_MESSAGE_BYTES_MAX }
     }
 
-    /// Counts a frame, and returns true if it must go to [`SaslSession::handle_bare_frame`].
+    /// Counts a frame toward the limit before login. Returns true if it is a bare SASL message without a request
+    /// header, which must go to [`SaslSession::handle_bare_frame`].
     pub(crate) fn is_bare(&mut self) -> Result<bool, CloseReason> {
         self.frames = if self.serves() { 0 } else { self.frames + 1 };
         if self.frames > LOGIN_REQUESTS_MAX {
@@ -84,9 +85,9 @@ impl SaslSession {
             (SaslState::Fresh, Api::SaslHandshake)
             | (SaslState::Exchanging { .. }, Api::SaslAuthenticate) => Ok(true),
             (SaslState::Serving, Api::SaslHandshake) => Ok(self.client.expires.is_some()),
-            _ if !self.serves() => {
-                Err(self.reject(&format!("{api} before the login is complete: this listener needs SASL")))
-            }
+            _ if !self.serves() => Err(self.reject(&format!(
+                "the client sent {api} before the login is complete: this listener needs SASL"
+            ))),
             _ if self.client.has_expired(&self.broker.clock) => {
                 Err(CloseReason::refused("the client's login has expired"))
             }

@@ -2,8 +2,8 @@
 //!
 //! When a batch fails with a transient error, for example during a leadership transfer, the batches pipelined behind it
 //! are out of order. On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka starts a new epoch and resends every unacknowledged
-//! batch, for all partitions, with new sequence numbers. That duplicates any of them that had committed. So the
-//! pipelined batches get the same error as the first one.
+//! batch, for all partitions, with new sequence numbers. That duplicates any of those batches that had committed. So
+//! the pipelined batches get the first batch's transient error instead.
 
 use raftline_kafka::error::ErrorCode;
 use raftline_proto::ids::TopicId;

@@ -48,8 +48,8 @@ pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     Ok(capacity_for(descriptors, maps, disk.f_blocks.saturating_mul(disk.f_frsize)))
 }
 
-/// The connection limit of each API. The defaults leave almost half of the non-replica descriptors to the rest of the
-/// process, so that clients alone can never exhaust them.
+/// The connection limit of each API. The defaults take just over half of the file descriptors that are not set aside
+/// for replicas, so that clients alone can never exhaust them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connections {
     /// The limit for peers, native clients and the CLI.
@@ -69,7 +69,8 @@ pub struct RequestedConnections {
 }
 
 impl Connections {
-    /// Returns the default for this process's descriptor limit, raised as far as `requested` needs and the limit allows.
+    /// Returns the default connection limits for this process's descriptor limit, raised to the `requested` values as
+    /// far as the descriptors allow.
     #[must_use]
     pub fn of_this_process(requested: &RequestedConnections) -> Self {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
@@ -90,7 +91,8 @@ impl Connections {
         Self { grpc: cap(wanted.grpc), kafka: cap(wanted.kafka), http: cap(wanted.http) }
     }
 
-    /// Leaves spare slots above each requested limit, so that the limit refuses a new connection before an idle one is evicted.
+    /// Raises the limits to slightly above the `requested` values. A new connection then hits `--max-connections` and
+    /// is refused, instead of evicting an idle connection.
     fn raised_to(self, requested: &RequestedConnections) -> Self {
         let raise = |default: usize, listeners: &[Option<u32>], spare: usize| {
             let limited: usize = listeners.iter().flatten().map(|count| *count as usize).sum();
@@ -130,10 +132,10 @@ fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) ->
 /// The most descriptors that are set aside for connections and other uses than replicas.
 const RESERVED_DESCRIPTORS_MAX: u64 = 8192;
 
-/// The lowest limit of an API. Fewer slots would lock out a small cluster's brokers and its operator.
+/// The lowest connection limit of an API. Fewer connections would lock out a small cluster's brokers and its operator.
 const CONNECTIONS_MIN: usize = 16;
 
-/// The gRPC slots for other brokers, whose connections do not count against `--max-connections`.
+/// The gRPC connections allowed for other brokers, which do not count against `--max-connections`.
 const PEER_CONNECTIONS: usize = 1024;
 
 /// The memory maps that are set aside for libraries, stacks and the allocator.

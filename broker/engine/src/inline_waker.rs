@@ -1,5 +1,5 @@
-//! A future that the waking thread polls inline, if that thread has spare time. Writing one small response costs less
-//! than waking another thread for it (docs/decisions/0032).
+//! A future that is polled directly by the thread that wakes it, if that thread has spare time. Writing one small
+//! response costs less than waking another thread to write it (docs/decisions/0032).
 
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -77,8 +77,8 @@ impl<F: Future<Output: Send> + Send + 'static> Wake for InlineWaker<F> {
     }
 }
 
-/// A guard that drops the future with its task. It breaks the reference cycle from the future through the awaited
-/// resource to the waker, which holds the future.
+/// A guard that drops the future when its task is dropped. Otherwise a reference cycle would leak it: the future holds
+/// the awaited resource, which holds the waker, which holds the future.
 struct DropGuard<F: Future>(Arc<InlineWaker<F>>);
 
 impl<F: Future> Drop for DropGuard<F> {

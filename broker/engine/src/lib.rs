@@ -64,13 +64,15 @@ pub struct EngineOptions {
     pub shards: Vec<ShardConfig>,
     /// The maximum number of fsync threads.
     pub sync_threads: usize,
-    /// The state file generations that the directory's identity requires. See [`shard_dirs::check_promised`].
+    /// The generation of each shard's state file (its Raft terms and votes), as recorded in the data directory's
+    /// identity file. The state files must match; see [`shard_dirs::check_promised`].
     pub promised: Vec<u64>,
-    /// Whether to accept state files that were copied from elsewhere.
+    /// Whether to accept Raft state files that were copied from another data directory.
     pub copies: CopyPolicy,
     /// Set if the wall clock jumped since a broker last ran on this directory.
     pub clock_doubt: Option<ClockDoubt>,
-    /// The shared count of durable state file records, which the shards raise.
+    /// The shared count of records fsynced to the shards' state files (Raft terms and votes). It reveals a data
+    /// directory that was rolled back.
     pub recorded: Recorded,
     /// The disk space to keep free. `None` selects [`default_reserve`].
     pub reserve_bytes: Option<u64>,
@@ -82,7 +84,7 @@ pub enum EngineError {
     /// A shard's terms and votes cannot be read, so this broker must not vote.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The state files do not match the shards that are to start.
+    /// The state files on disk (Raft terms and votes) do not match the shards that are to start.
     #[error(transparent)]
     ShardDirs(#[from] ShardDirsError),
     /// A thread failed to start, or the disk's size could not be read.
@@ -315,13 +317,15 @@ impl Engine {
         &self.view
     }
 
-    /// Returns the generations of the shards' state files, which the directory's identity must record.
+    /// Returns the generation number of each shard's state file, which the caller must record in the data directory's
+    /// identity file.
     #[must_use]
     pub fn generations(&self) -> &[u64] {
         &self.generations
     }
 
-    /// Returns the total number of durable records in the state files when they were opened.
+    /// Returns the total number of fsynced records in the shards' state files (Raft terms and votes) when they were
+    /// opened.
     #[must_use]
     pub const fn recorded(&self) -> u64 {
         self.recorded
@@ -351,7 +355,8 @@ impl Engine {
     /// Stops all threads after a final fsync and flush. Blocks, so do not call it on an async worker.
     ///
     /// # Errors
-    /// Fails if the final flush fails. The only consequence is that the durable floors may lag.
+    /// Fails if the final flush fails. The only consequence is that the saved position up to which each log is known to
+    /// be fsynced (its durable floor) may be outdated.
     pub fn stop(self) -> io::Result<()> {
         self.scrubber.stop();
         for shard in 0..self.shards.count() {
@@ -402,8 +407,8 @@ fn log_space(space: DiskSpace) {
     }
 }
 
-/// Builds the broker's heartbeat state from the first shard's configuration, since all shards are configured alike.
-/// `clock` must already be corrected by any known offset.
+/// Builds the broker's heartbeat state from the first shard's configuration, since all shards are configured alike. Any
+/// known error of the wall clock must already be corrected in `clock`.
 fn new_heartbeat(
     shards: &[ShardConfig],
     replicas_max: u32,

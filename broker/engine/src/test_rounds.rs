@@ -1,4 +1,4 @@
-//! Builds real sync rounds for the tests of the threads around the executor.
+//! Builds real sync rounds (batches of fsyncs) for the tests of the background threads.
 
 use std::io;
 use std::path::Path;
@@ -16,7 +16,7 @@ use raftline_storage::{Allocation, Disk, SimDisk};
 use raftline_executor::payload::{OutReply, Payload, PeerMessage, SendOutcome};
 use raftline_executor::{CompactionJob, Environment, Executor, SyncRound};
 
-/// Returns a sync round that covers one new entry in each of `groups` new logs of a shard.
+/// Returns a batch of fsyncs that covers one new entry in each of `groups` new logs of a shard.
 pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
     let (data_dir, shard) = (Path::new("/data"), u32::try_from(shard).unwrap());
     disk.create_dir_all(data_dir).unwrap();
@@ -46,7 +46,7 @@ fn first_append(group: GroupId) -> Effect<Payload> {
     Effect::Append { entry, payload: Some(Payload::Batch(batch)) }
 }
 
-/// An environment that keeps the last sync round and ignores all other work.
+/// An executor environment that keeps the last batch of fsyncs and ignores all other work.
 struct RoundCatcher(Option<SyncRound<SimDisk>>);
 
 impl Environment<SimDisk> for RoundCatcher {

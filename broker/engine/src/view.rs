@@ -37,19 +37,20 @@ use tokio::sync::watch;
 pub struct NodeView {
     image: ArcSwap<MetadataImage>,
     changes: watch::Sender<u64>,
-    /// True once the image is recent enough to serve clients. Set once, soon after startup.
+    /// True once this broker's metadata is recent enough to serve clients. Set once, soon after startup.
     is_current: watch::Sender<bool>,
-    /// True once the image has caught up since startup. See [`NodeView::may_lack_topics`].
+    /// True once this broker's metadata has caught up since startup. See [`NodeView::may_lack_topics`].
     has_all_topics: AtomicBool,
-    /// True if any image since startup had a quota.
+    /// True if the metadata has contained a client quota at any time since startup.
     has_quotas: AtomicBool,
     /// True if corruption was found in the metadata log since startup.
     pub were_metadata_damaged: AtomicBool,
     leaderships: RwLock<Leaderships>,
     failures: RwLock<HashMap<GroupId, String>>,
-    /// The logs of the replicas that await readmission. `None` stands for a corrupt log.
+    /// The logs of the replicas that have lost their votes and wait for other brokers' terms before they open. `None`
+    /// stands for a corrupt log.
     pub waiting_logs: RwLock<BTreeMap<GroupId, Option<WaitingLog>>>,
-    /// The closed replicas that each peer last reported.
+    /// The replicas that each peer last reported as closed (offline).
     closed_elsewhere: RwLock<BTreeMap<NodeId, BTreeSet<GroupId>>>,
     /// The applied metadata index that each peer last reported.
     applied_elsewhere: RwLock<BTreeMap<NodeId, Index>>,
@@ -58,29 +59,29 @@ pub struct NodeView {
     epoch: AtomicU64,
     /// The leader changes that are still to be logged.
     leader_changes: LeaderChangeLog,
-    /// The condition that each broker last reported, including this one.
+    /// The health (stalled shards, disk and clock) that each broker last reported, including this one.
     conditions: RwLock<BTreeMap<NodeId, Condition>>,
     /// The violated invariants that shards have reported.
     alarms: RwLock<Alarms>,
     /// The metrics of the shards.
     pub counts: EngineMetrics,
-    /// The limit on produced bytes in flight, which follows the duration of sync rounds.
+    /// The limit on produced bytes that wait for a majority. It shrinks while fsyncs are slow.
     pub window: Arc<ProduceWindow>,
     /// The counters of dropped peer messages.
     pub drops: Drops,
     /// The commands that local partitions want the controller to execute.
     pub reports: Reports<ControllerCommand>,
-    /// The verifications that partitions led here wait for.
+    /// The requests of partitions led here to verify their remaining replicas before the replication factor is lowered.
     pub copy_checks: Reports<CopyCheck>,
-    /// Set while this broker's wall clock cannot be trusted.
+    /// The reason to distrust this broker's wall clock, while there is one.
     clock_doubt: Mutex<Option<ClockDoubt>>,
     /// The duration and time of the slowest recent slow fsync.
     slow_sync: RwLock<Option<(Duration, Monotonic)>>,
-    /// The last time that a log lacked a file descriptor.
+    /// The last time that a log could not get a file descriptor.
     short_of_descriptors: RwLock<Option<Monotonic>>,
 }
 
-/// The alarms raised since startup.
+/// The alarms (reports of violated invariants) that shards have raised since startup.
 #[derive(Clone, Debug, Default)]
 pub struct Alarms {
     /// The total number of alarms.
@@ -89,7 +90,8 @@ pub struct Alarms {
     pub last: VecDeque<(GroupId, String)>,
     /// The number of alarms of each kind.
     pub kinds: BTreeMap<&'static str, u64>,
-    /// The last group whose damaged log tail was replicated again. This counts in `kinds` only, because it needs no operator.
+    /// The last group whose damaged log tail was fetched again from the leader. Such a repair needs no operator, so it
+    /// is counted in `kinds` but not in `count`.
     pub repaired_tail: Option<GroupId>,
 }
 
@@ -143,18 +145,20 @@ impl NodeView {
         self.image.load_full()
     }
 
-    /// Borrows the image briefly, without touching a reference count that all threads share.
+    /// Lends the current metadata to `look`, which must be brief. This avoids cloning an `Arc` whose reference count
+    /// all threads contend for.
     pub fn with_image<T>(&self, look: impl FnOnce(&MetadataImage) -> T) -> T {
         look(&self.image.load())
     }
 
-    /// Returns true if any image has had a quota. Every request checks this, so it avoids loading the image.
+    /// Returns true if the metadata has contained a client quota at any time since startup. Every request checks this
+    /// flag, which is cheaper than loading the metadata.
     pub fn has_quotas(&self) -> bool {
         self.has_quotas.load(Ordering::Relaxed)
     }
 
-    /// Returns a receiver that wakes whenever the image, a leader or a peer's liveness changes. Its value only counts
-    /// the changes.
+    /// Returns a receiver that wakes whenever the metadata, a leader or a peer's liveness changes. Its value only
+    /// counts the changes.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
@@ -166,7 +170,7 @@ impl NodeView {
         self.leaderships.read().leader(group)
     }
 
-    /// Returns the group's last announced leader, which may be unreachable now.
+    /// Returns the broker that peers last named as the group's leader, which may be unreachable now.
     pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
         self.leaderships.read().last_leader(group)
     }
@@ -183,8 +187,8 @@ impl NodeView {
         self.closed_elsewhere.read().get(&node).is_some_and(|groups| groups.contains(&group))
     }
 
-    /// Waits at most `wait` until every reachable broker serves the metadata through `index`. A broker whose metadata
-    /// replica is closed gets the metadata from other brokers.
+    /// Waits at most `wait` until every reachable broker serves the metadata through `index`. This includes a broker
+    /// whose metadata replica is closed, since it gets the metadata from other brokers.
     pub(crate) async fn applied_everywhere(&self, index: Index, wait: Duration) {
         let mut changes = self.changes();
         let lacks =
@@ -228,8 +232,8 @@ impl NodeView {
         self.leaderships.read()
     }
 
-    /// Waits briefly until each partition of these topics has had a known leader, or its topic is deleted. Each
-    /// partition is awaited only once, because one that has no leader by then may have none for a long time.
+    /// Waits briefly until each partition of these topics has had a known leader, or its topic is deleted. A partition
+    /// for which this wait has timed out is never awaited again, because it may stay leaderless for a long time.
     pub async fn first_leaders(&self, topics: &[Arc<TopicImage>]) {
         let groups = |topic: &TopicImage| -> Vec<GroupId> {
             topic.partitions.iter().map(|partition| partition.group).collect()
@@ -252,8 +256,8 @@ impl NodeView {
         *self.changes.borrow()
     }
 
-    /// Records a peer's announcement of a leader, and returns true if it is new. The caller then calls
-    /// [`NodeView::changed`] once per batch, which may hold thousands.
+    /// Records a peer's statement of who leads a group, and returns true if it is new. Wakes no waiter: the caller
+    /// calls [`NodeView::changed`] once per batch of statements, which may hold thousands.
     pub fn record_announcement(&self, group: GroupId, news: LeaderAnnouncement, from: NodeId) -> bool {
         let mut leaderships = self.leaderships.write();
         if !leaderships.record_announcement(group, news, from) {
@@ -268,7 +272,7 @@ impl NodeView {
         true
     }
 
-    /// Handles a peer's claim that this broker leads a group.
+    /// Handles a peer's claim that this broker leads a group. If the claim is outdated, a correction is broadcast.
     pub fn deny_stale_leadership(&self, group: GroupId, news: LeaderAnnouncement) {
         self.leaderships.write().deny_stale_leadership(group, news);
         self.changed();
@@ -302,7 +306,7 @@ impl NodeView {
         found.unwrap_or_else(|| unnamed(group))
     }
 
-    /// Records a new leader, to be logged shortly together with other changes.
+    /// Records a new leader, to be logged shortly together with other leader changes.
     pub(crate) fn note_new_leader(&self, group: GroupId, leader: NodeId, now: Monotonic) {
         self.leader_changes.note(group, leader, now);
     }
@@ -322,7 +326,8 @@ impl NodeView {
         tracing::info!("leaders changed: {}", leader_change_log::line(&leaders, &names));
     }
 
-    /// Returns the condition that a broker last reported, or a healthy one if it has reported none.
+    /// Returns the health (stalled shards, disk and clock) that a broker last reported. A broker that has reported
+    /// nothing counts as healthy.
     #[must_use]
     pub fn condition(&self, node: NodeId) -> Condition {
         self.conditions.read().get(&node).cloned().unwrap_or_default()
@@ -333,7 +338,7 @@ impl NodeView {
         self.clock_doubt().is_some()
     }
 
-    /// Returns the error of this broker's wall clock, if the clock cannot be trusted.
+    /// Returns the reason to distrust this broker's wall clock, if there is one.
     pub(crate) fn clock_doubt(&self) -> Option<ClockDoubt> {
         *self.clock_doubt.lock()
     }
@@ -342,7 +347,7 @@ impl NodeView {
         *self.clock_doubt.lock() = doubt;
     }
 
-    /// Returns the condition that each broker last reported.
+    /// Returns the health (stalled shards, disk and clock) that each broker last reported.
     #[must_use]
     pub fn conditions(&self) -> BTreeMap<NodeId, Condition> {
         self.conditions.read().clone()
@@ -368,13 +373,13 @@ impl NodeView {
         }
     }
 
-    /// Returns the duration of the slowest slow fsync in the last `within`, if there was one.
+    /// Returns the duration of the slowest fsync during the last `within`, if any fsync was slow enough to be logged.
     #[must_use]
     pub fn slow_sync(&self, now: Monotonic, within: Duration) -> Option<Duration> {
         self.slow_sync.read().filter(|(_, at)| now.since(*at) < within).map(|(took, _)| took)
     }
 
-    /// Returns true if a log lacked a file descriptor in the last `within`.
+    /// Returns true if a log could not get a file descriptor during the last `within`.
     #[must_use]
     pub fn was_short_of_descriptors(&self, now: Monotonic, within: Duration) -> bool {
         self.short_of_descriptors.read().is_some_and(|at| now.since(at) < within)
@@ -441,8 +446,8 @@ impl NodeView {
         self.changed();
     }
 
-    /// Records a local replica's leader. Waiters wake only at the next [`NodeView::changed`], because one turn may
-    /// bring thousands of changes.
+    /// Records the leader that a local replica knows. Waiters wake only at the next [`NodeView::changed`], because a
+    /// shard may record thousands of changes at once.
     pub fn set_leader(&self, group: GroupId, leader: GroupLeader) {
         self.leaderships.write().set_own(group, leader);
     }
@@ -508,7 +513,8 @@ pub const TROUBLE_KEPT: Duration = Duration::from_secs(60);
 /// How long a new group may take to elect its first leader before it counts as leaderless.
 const FIRST_LEADER_WAIT: Duration = Duration::from_secs(2);
 
-/// The number of announced leaders that are kept however few partitions the cluster has.
+/// The leaders that peers announce are remembered for at least this many groups, however few partitions the cluster
+/// has.
 const ANNOUNCED_KEPT_MIN: usize = 1024;
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use tokio_stream::Stream;
 pub struct Incoming {
     listener: TcpListener,
     slots: Arc<ConnectionSlots>,
-    /// Whether new connections have yet to authenticate.
+    /// Whether new connections start out unauthenticated, because the listener requires TLS or a login.
     starts_pending: bool,
     /// A delay after an accept error that would recur on an immediate retry.
     pause: Option<Pin<Box<Sleep>>>,
@@ -35,7 +35,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Wraps a listener. Each connection occupies one of the slots in `places`, which other listeners may share.
+    /// Wraps a listener. Its connections count against the connection limit `places`, which other listeners may share.
     #[must_use]
     pub fn new(listener: TcpListener, places: Arc<ConnectionSlots>, policy: ListenerSecurity) -> Self {
         let starts_pending = starts_unauthenticated(policy);
@@ -56,8 +56,8 @@ impl Incoming {
         Self { grpc_only: Some(signposts), ..self }
     }
 
-    /// Assigns a slot to a connection. A connection over the limit is closed at once, so that the client notices
-    /// instead of waiting. The next connection may get the slot of an idle one.
+    /// Counts a connection against the connection limit. A connection over the limit is closed at once, so that the
+    /// client notices instead of waiting. A later connection may still be accepted by evicting an idle one.
     fn admit(&mut self, stream: TcpStream) -> Option<Connection> {
         let place = if self.starts_pending { self.slots.take_pending() } else { self.slots.take() };
         let Some(place) = place else {
@@ -122,7 +122,7 @@ fn is_connection_error(error: &io::Error) -> bool {
     )
 }
 
-/// A TCP connection that holds its slot until it is closed.
+/// A TCP connection that counts against its listener's connection limit until it is closed.
 pub struct Connection {
     stream: TcpStream,
     slot: ConnectionSlot,
@@ -171,18 +171,19 @@ impl Connection {
         self.peek(ClientProtocol::of).await
     }
 
-    /// Returns true if the first byte is `byte`, which identifies TLS or a peer's frames. A match disables the check of
-    /// the HTTP/2 preface.
+    /// Returns true if the first byte is `byte`, which identifies TLS or a Raft connection from another broker. A match
+    /// disables the check of the HTTP/2 preface.
     ///
     /// # Errors
-    /// The same as [`Connection::caller`].
+    /// The same as [`Connection::detect_protocol`].
     pub(crate) async fn begins_with(&mut self, byte: u8) -> io::Result<bool> {
         let begins_so = self.peek(|first| first[0] == byte).await?;
         self.preface.take_if(|_| begins_so);
         Ok(begins_so)
     }
 
-    /// Returns `Ready` when more may be read. Moves the connection to an established slot once it has authenticated.
+    /// Enforces the limits on an unauthenticated connection, and returns `Ready` when more may be read. Once the client
+    /// has authenticated, moves the connection to the pool of established connections.
     fn poll_probation(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.probation.is_none() {
             return Poll::Ready(Ok(()));

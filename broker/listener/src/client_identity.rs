@@ -12,6 +12,7 @@ use raftline_services::broker::Broker;
 use raftline_services::request::{BROKERS, RequestContext};
 use tokio_util::sync::CancellationToken;
 
+/// The identity of one connection's client, and the authentication that its listener requires.
 pub struct ClientIdentity {
     /// The base context of each request: the listener, the address, and the certificate's principal.
     pub client: RequestContext,
@@ -19,10 +20,10 @@ pub struct ClientIdentity {
     pub has_tls: bool,
     /// The reason, if any, why no client request is allowed on this connection.
     pub refusal: Option<&'static str>,
-    /// Set if the other side claims to be a broker.
+    /// The peer protocol that the TLS handshake requested, if the other side claims to be a broker.
     pub peer_protocol: Option<PeerProtocol>,
     pub peer: PeerProof,
-    /// Cancelled once the client has authenticated as the listener requires.
+    /// A token that is cancelled, as a signal, once the client has authenticated as the listener requires.
     pub trusted: CancellationToken,
     is_certified: bool,
     /// The last accepted `Authorization` header, and the login that it produced.

@@ -28,7 +28,7 @@ pub struct SecuredConnection {
     pub identity: Arc<ClientIdentity>,
     stream: Box<dyn Duplex>,
     permit: Option<ConnectionPermit>,
-    /// Present if the connection speaks gRPC.
+    /// The account of data read ahead of the request handlers. Present only if the connection speaks gRPC.
     read_ahead: Option<Arc<ReadAhead>>,
 }
 
@@ -47,8 +47,8 @@ pub(crate) struct Probation {
 }
 
 impl Probation {
-    /// Returns `Ready` when more may be read, and an error at the deadline. Ends the probation once the client has
-    /// authenticated.
+    /// Returns `Ready` when more may be read from an unauthenticated connection, and an error at its login deadline.
+    /// Sets `probation` to `None` once the client has authenticated.
     pub(crate) fn poll(probation: &mut Option<Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(Self { trusted, bytes_left, .. }) = probation else { return Poll::Ready(Ok(())) };
         match trusted.as_mut().poll(context) {
@@ -74,7 +74,7 @@ pub async fn secure(
     ConnectionSetup::begin(broker, listener, policy, &mut connection).await?.finish(connection).await
 }
 
-/// [`secure`] in two steps, for a listener that inspects the first bytes in between.
+/// The work of [`secure`] split into two steps, for a listener that inspects the connection's first bytes in between.
 pub struct ConnectionSetup<'a> {
     broker: &'a Broker,
     identity: ClientIdentity,
@@ -215,8 +215,8 @@ impl<'a> ConnectionSetup<'a> {
         Ok(Box::new(stream))
     }
 
-    /// Takes the identity from a verified certificate. A node identity is accepted only in a peer handshake, which uses
-    /// the peers' own certificate authorities.
+    /// Takes the client's identity from a verified certificate. A certificate can identify a broker only in a TLS
+    /// handshake between brokers, which uses their own certificate authorities.
     fn adopt_certificate(&mut self, holder: &Holder) {
         if self.identity.peer_protocol.is_some() {
             self.identity.peer =
@@ -312,5 +312,5 @@ impl AsyncWrite for SecuredConnection {
     }
 }
 
-/// The first byte of a TLS handshake. As the start of a Kafka request size, it would mean 352 MiB or more.
+/// The first byte of a TLS handshake. No valid Kafka request starts with it, since its size would be 352 MiB or more.
 const TLS_HANDSHAKE: u8 = 0x16;

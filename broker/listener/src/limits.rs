@@ -18,7 +18,7 @@ pub const PROTOCOL_MISMATCH_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a listener pauses when `accept` fails, for example for lack of descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// gRPC messages and HTTP bodies up to this size are not counted against a budget.
+/// gRPC messages and HTTP bodies up to this size are not counted against a memory budget.
 pub const UNCOUNTED_BYTES_MAX: usize = 8 << 10;
 
 /// The maximum bytes read from a connection before it has authenticated.

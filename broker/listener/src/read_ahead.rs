@@ -1,7 +1,8 @@
 //! Bounds the request data that HTTP/2 buffers for gRPC handlers that are not reading.
 //!
-//! Flow control alone lets every connection buffer a whole connection window. So each connection counts the bytes that it has read
-//! and that no handler has consumed, pays for them from a shared budget, and stops reading its socket when that budget is empty.
+//! HTTP/2 flow control alone lets every connection buffer a whole connection window. So each connection counts the
+//! bytes that it has read and that no handler has consumed, reserves them from a shared memory budget, and stops
+//! reading its socket when that budget is empty.
 
 use crate::limits::READ_AHEAD_STEP_BYTES;
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The read-ahead account of one connection.
+/// One connection's count of the bytes that were read from the socket but not yet consumed by a request handler.
 pub struct ReadAhead {
     /// One permit per [`READ_AHEAD_STEP_BYTES`], shared by all connections.
     budget: Arc<Semaphore>,
@@ -21,7 +22,8 @@ pub struct ReadAhead {
 
 #[derive(Default)]
 struct Backlog {
-    /// An estimate of the unconsumed bytes. It includes protocol overhead, and so is reset whenever no body is busy.
+    /// An estimate of the bytes that no handler has consumed. It includes protocol overhead, which no handler ever
+    /// consumes, so it is reset whenever all handlers are waiting for data.
     bytes: usize,
     /// The number of request bodies whose handlers are not waiting for data. Only these can let data pile up.
     busy_bodies: usize,

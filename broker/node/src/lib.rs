@@ -23,11 +23,11 @@ use std::io::Write;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Runs `raftlined` with a command line, whose first item is the program name, until the broker is asked to stop.
-///
 /// The version that `--version` prints, with the commit if that is known.
 pub const VERSION: &str = env!("RAFTLINE_BUILD_VERSION");
 
+/// Runs `raftlined` with a command line, whose first item is the program name, until the broker is asked to stop.
+///
 /// The exit code is 0 after a clean stop, 1 if the broker could not run or its cluster rejected it, and 2 if the
 /// configuration is invalid.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {

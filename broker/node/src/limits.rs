@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The default number of fsync threads.
 pub const SYNC_THREADS: usize = 4;
 
-/// The HTTP/2 window of one stream. It fits two batches of the maximum size.
+/// The HTTP/2 flow control window of one stream. It fits two batches of the maximum size.
 pub const HTTP2_STREAM_WINDOW_BYTES: u32 = 16 << 20;
 
 /// The HTTP/2 connection window: the maximum unread bytes over all streams of one connection.
@@ -17,7 +17,8 @@ pub const HTTP2_CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 /// The maximum size of an HTTP/2 frame.
 pub const HTTP2_FRAME_BYTES: u32 = 1 << 20;
 
-/// How often the rollback marker is rewritten, if the record count has grown.
+/// How often the rollback marker is rewritten, if more Raft terms and votes have been stored. The marker lets the next
+/// start detect a data directory that was restored from an older copy.
 pub const ROLLBACK_MARKER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum concurrent HTTP/2 streams per connection. Clients rely on it: they keep 200 subscriptions on one
@@ -33,7 +34,8 @@ pub const SERVER_PING_INTERVAL: Duration = Duration::from_secs(10);
 /// A client that does not answer a ping within this time is disconnected.
 pub const SERVER_PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a shutdown waits for the shards' final reports, beyond their own time limit for leadership transfers.
+/// How long a shutdown waits for the shards to report that they are done, beyond their own time limit for leadership
+/// transfers.
 pub const DRAIN_SLACK: Duration = Duration::from_millis(500);
 
 /// How long open connections get to finish when the process stops.

@@ -58,7 +58,8 @@ pub async fn serve(config: Config, asked: Stop) -> Result<(), ServeError> {
     serve_with(None, config, asked, |_| {}).await
 }
 
-/// Runs a broker whose requests must also pass `gate`. Calls `ready` once the cluster has formed and registered this broker.
+/// Runs a broker whose requests must also pass the admission hook `gate`. Calls `ready` once the cluster has formed and
+/// registered this broker.
 ///
 /// # Errors
 /// As [`serve`].
@@ -71,7 +72,7 @@ pub async fn serve_behind(
     serve_with(Some(gate), config, asked, ready).await
 }
 
-/// Runs a broker, with or without a gate, until it is asked to stop.
+/// Runs a broker, with or without an admission hook, until it is asked to stop.
 pub(crate) async fn serve_with(
     gate: Option<Arc<dyn Gate>>,
     mut config: Config,
@@ -173,7 +174,8 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
     Ok(identity)
 }
 
-/// Changes the directory to the configured number of shards, if that is possible now. Returns the resulting number.
+/// Converts the data directory to the configured number of shards, if that is possible now. Returns the resulting
+/// number of shards.
 fn reshard(config: &Config, identity: &Identity, disk: &RealDisk) -> Result<u32, ServeError> {
     let (owner, promised) = (identity.incarnation(), &identity.shards());
     Resharding { disk, data_dir: &config.data_dir, owner, promised, copies: config.copies }
@@ -219,8 +221,8 @@ async fn stop_engine(engine: Engine) {
     }
 }
 
-/// Saves the state that the next start needs, and unlocks the directory. If the rollback check failed, the marker is
-/// not updated, because the directory would then pass at its next start.
+/// Saves the state that the next start needs, and unlocks the data directory. If the directory was found to be rolled
+/// back, its rollback marker is not updated, because the next start would then miss the rollback.
 async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
     let own = Arc::clone(identity);
     let keeping = move || {
@@ -232,10 +234,16 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
     match tokio::task::spawn_blocking(keeping).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::warn!(%error, "failed to save the record counts that peers reported")
+            tracing::warn!(
+                %error,
+                "failed to save the peers' state counters, which are used to detect a peer's rolled-back disk"
+            )
         }
         Err(error) => {
-            tracing::error!(%error, "failed to save the record counts that peers reported")
+            tracing::error!(
+                %error,
+                "failed to save the peers' state counters, which are used to detect a peer's rolled-back disk"
+            )
         }
     }
     identity.release();
@@ -251,7 +259,7 @@ struct StartupContext<'a> {
     clock: Clock,
     /// Whether this broker or its disk is new to an existing cluster, and may not be registered yet.
     joins: bool,
-    /// The state that shards lost with their state files and have not yet recovered.
+    /// The Raft terms and votes that shards lost with their state files, and must still learn from other brokers.
     pending: &'a readmission::Pending,
 }
 
@@ -400,7 +408,8 @@ fn connection_limits(config: &Config) -> Connections {
     Connections::of_this_process(&RequestedConnections { grpc: of(GRPC), kafka, http: of(HTTP) })
 }
 
-/// Waits until this node's metadata replica is open. Its image is published shortly afterwards, if it is recent enough.
+/// Waits until this node's replica of the metadata group is open. The metadata is published shortly afterwards, if it
+/// is recent enough.
 async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
     let mut changes = view.changes();
     loop {

@@ -104,7 +104,7 @@ async fn failed_health_checks_give_their_reasons() {
     alone.stop().await.unwrap();
 }
 
-/// A gate that stops the broker when a health request arrives.
+/// An admission hook that stops the broker when a health request arrives.
 #[derive(Default)]
 struct StopOnHealthCheck(OnceLock<Stop>);
 

@@ -123,7 +123,7 @@ async fn a_traced_record_is_the_exemplar_of_its_bucket() {
     broker.stop().await.unwrap();
 }
 
-/// Scrapes the given brokers until `update` holds for their samples.
+/// Scrapes the given brokers until `is_so` holds for their samples.
 async fn until(
     cluster: &Cluster,
     nodes: &[usize],

@@ -18,7 +18,7 @@ async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), Str
     reply.error.map_or(Ok(()), |error| Err(error.message))
 }
 
-/// Waits until `update` holds for the topic's first partition.
+/// Waits until `is_so` holds for the topic's first partition.
 async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) -> bool) {
     let looking = async {
         loop {

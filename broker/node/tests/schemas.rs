@@ -426,7 +426,7 @@ async fn concurrent_registrations_on_all_brokers_agree() {
     cluster.stop().await;
 }
 
-/// By then another broker is the controller, and the stopping broker can still forward to it.
+/// When the request resumes, another broker is the controller, and the stopping broker can still forward to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_broker_finishes_requests_in_progress() {
     let directory = tempfile::tempdir().unwrap();

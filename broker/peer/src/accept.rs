@@ -47,8 +47,8 @@ pub struct PeerService {
     clock: Clock,
     controller: LocalController,
     stop: CancellationToken,
-    /// The cancellation token of the current connection for each peer and class. A new connection ends the previous
-    /// one, which the peer has abandoned.
+    /// The cancellation token of each peer's current bulk and control connection. A new connection ends the previous
+    /// one of its kind, which the peer has abandoned.
     streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), CancellationToken>>>,
     /// The rate limit for logging refusals.
     refused: Arc<KeyedLogLimit>,
@@ -105,7 +105,8 @@ impl PeerService {
         }
     }
 
-    /// Serves a frame connection until it ends. `is_allowed` authorises the connection, given the name of its class.
+    /// Serves another broker's Raft connection until it ends. `is_allowed` authorises the connection, given the name of
+    /// its kind (bulk or control).
     ///
     /// # Errors
     /// Returns the reason why the connection ended, unless this side closed it.
@@ -137,8 +138,8 @@ impl PeerService {
         }
     }
 
-    /// Checks the hello. If it is accepted, spawns a task that reads the connection until the returned receiver is
-    /// dropped.
+    /// Checks the caller's handshake message (hello). If it is accepted, spawns a task that reads the connection until
+    /// the returned receiver is dropped.
     async fn serve(
         &self,
         class: ConnectionClass,
@@ -203,7 +204,8 @@ impl PeerService {
         Ok(tokio::task::spawn_blocking(judge).await?)
     }
 
-    /// Cancels the previous connection of this peer and class, and returns the token for the new one.
+    /// Cancels this peer's previous connection of the same kind (bulk or control), and returns the token for the new
+    /// connection.
     fn replace(&self, node: NodeId, class: ConnectionClass) -> CancellationToken {
         let token = self.stop.child_token();
         if let Some(old) = self.streams.lock().insert((node, class), token.clone()) {
@@ -304,7 +306,7 @@ async fn receive(
     loop {
         let batch = match next_frame(frames).await? {
             Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
-            Some(_) => return Err("expected a batch frame".to_owned()),
+            Some(_) => return Err("protocol error: expected a batch frame".to_owned()),
             None => return Ok(()),
         };
         check_incarnations(service, remote, &batch)?;
@@ -389,7 +391,8 @@ async fn receive(
     }
 }
 
-/// Checks that a batch names the two disks of the handshake. Votes and acknowledgements are valid only between those.
+/// Checks that a batch names the same sender's and receiver's disk ids as the handshake did. Votes and acknowledgements
+/// are valid only between those two disks.
 fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> Result<(), String> {
     let ours = service.shared.local.identity.incarnation();
     let pair = (Incarnation(batch.from_incarnation), Incarnation(batch.to_incarnation));
@@ -398,5 +401,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     }
     let (from, to) = pair;
     let met = remote.incarnation;
-    Err(format!("a batch from disk {from} to disk {to} on a connection from disk {met} to disk {ours}"))
+    Err(format!(
+        "protocol error: received a batch from disk {from} to disk {to} on a connection from disk {met} to disk {ours}"
+    ))
 }

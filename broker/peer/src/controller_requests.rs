@@ -280,6 +280,7 @@ fn changes(set: BTreeMap<String, String>, reset: Vec<String>) -> BTreeMap<String
     set.chain(reset.into_iter().map(|name| (name, None))).collect()
 }
 
+/// Converts the metadata group's term and index at which a broker joined to protobuf.
 pub fn put_joined(joined: Joined) -> pb::Joined {
     pb::Joined { term: joined.term.0, applied: joined.applied.0 }
 }

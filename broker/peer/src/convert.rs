@@ -26,9 +26,9 @@ pub(crate) enum Inbound {
     Heartbeat { boot: BootId, sign: HeartbeatPayload },
     /// The leader of a group, as far as the sender knows.
     Leads { group: GroupId, news: LeaderAnnouncement },
-    /// All of the sender's closed replicas.
+    /// The complete list of the sender's closed (offline) replicas.
     Closed { groups: Vec<GroupId> },
-    /// The sender's APIs see the metadata up to and including this entry.
+    /// The sender has applied the metadata up to and including this entry, and serves it to clients.
     Applied { index: Index },
     /// A message between replicas outside the Raft protocol.
     Side { group: GroupId, message: SideMessage, payload: Option<Bytes> },
@@ -39,9 +39,9 @@ pub(crate) enum Inbound {
 /// The reason why a peer's message is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
-    #[error("group {group}: a message without a body, or of an unknown kind")]
+    #[error("group {group}: a peer sent a message without a body, or of an unknown kind")]
     NoBody { group: GroupId },
-    #[error("group {group}: field `{field}` is missing")]
+    #[error("group {group}: field `{field}` is missing from a peer's message")]
     Missing { group: GroupId, field: &'static str },
     #[error("group {group}: field `{field}` is {found}, past its bound of {max}")]
     OutOfRange { group: GroupId, field: &'static str, found: u64, max: u64 },
@@ -53,12 +53,14 @@ pub(crate) enum Malformed {
     NotUnderstood { group: GroupId, error: EntryError },
     #[error("group {group}: entry {found} is addressed to group {addressed}")]
     Misdirected { group: GroupId, found: EntryId, addressed: GroupId },
-    #[error("group {group}: entry {found} does not follow entry {previous}")]
+    #[error(
+        "group {group}: a peer sent entries that are not consecutive: entry {found} does not follow entry {previous}"
+    )]
     NotConsecutive { group: GroupId, previous: EntryId, found: EntryId },
 }
 
 impl Malformed {
-    /// Returns how much the error affects. A bad entry never affects other groups.
+    /// Returns what must be dropped or closed because of this error. A bad entry never affects other groups.
     pub(crate) const fn impact(&self) -> Impact {
         match *self {
             Self::NoBody { .. }
@@ -71,7 +73,7 @@ impl Malformed {
     }
 }
 
-/// The part that is given up because of a malformed message.
+/// What is dropped or closed because of a malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Impact {
     /// The message is dropped, as if the network had lost it. The sender verified the entries when it read them, and
@@ -178,7 +180,7 @@ fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
     }
 }
 
-/// Concatenates the parts. There are several only if the entries span segments.
+/// Concatenates the byte slices of a message's entries. There are several slices only if the entries span segments.
 fn joined(mut parts: Vec<Bytes>) -> Bytes {
     match parts.len() {
         0 => Bytes::new(),

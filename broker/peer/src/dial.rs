@@ -36,7 +36,7 @@ pub(crate) struct Dialler {
     address: String,
     heartbeat: HeartbeatSender,
     clock: Clock,
-    /// The state that was last reported to the heartbeat thread.
+    /// The connection state that was last reported to the heartbeat thread.
     reported: ReportedLink,
     /// The errors logged since the last successful connection.
     logged: KeyedLogLimit,
@@ -55,11 +55,11 @@ enum ReportedLink {
 /// Whether the peer has ever been reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
-    /// Not reached so far, and not yet logged as unreachable.
+    /// The peer has not been reached so far, and is not yet logged as unreachable.
     Never,
-    /// Never reached, and logged as unreachable.
+    /// The peer has never been reached, and was logged as unreachable.
     Missed,
-    /// Reached at least once.
+    /// The peer was reached at least once.
     Reached,
 }
 
@@ -76,7 +76,7 @@ enum LinkFailure {
     Broke(String),
 }
 
-/// The finding at an address where no peer answered.
+/// What a failed connection attempt revealed about the peer's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AddressState {
     /// No host answers.
@@ -85,7 +85,7 @@ enum AddressState {
     ClosedPort,
     /// A process accepts connections, but sends no valid reply.
     Listener,
-    /// A process closed the frame connection or replied with other bytes. It may be an older broker.
+    /// A process closed the Raft connection, or replied in another protocol. It may be an older broker.
     NoFrames,
 }
 
@@ -145,7 +145,8 @@ impl Dialler {
         }
     }
 
-    /// Runs a session at the address that last worked, and falls back to the peer's other address.
+    /// Connects to the peer at the address that last worked, falling back to its other address (configured or
+    /// registered). Returns when the connections end.
     async fn session_with_fallback(&mut self, known: &KnownPeer) -> LinkFailure {
         self.address = known.address();
         let first = self.session().await;
@@ -166,7 +167,7 @@ impl Dialler {
         first
     }
 
-    /// Opens both connections, performs the handshakes, and returns when either connection ends.
+    /// Opens the control and bulk connections, performs the handshakes, and returns when either connection ends.
     async fn session(&mut self) -> LinkFailure {
         let (mut control, mut bulk) = match self.links().await {
             Ok(links) => links,
@@ -177,7 +178,9 @@ impl Dialler {
             Err(ended) => return ended,
         };
         if control.remote != bulk.remote {
-            return LinkFailure::Broke("the peer restarted between two handshakes".to_owned());
+            return LinkFailure::Broke(
+                "the peer restarted between the handshakes of its two connections".to_owned(),
+            );
         }
         control.open(control.remote);
         bulk.open(bulk.remote);
@@ -209,7 +212,7 @@ impl Dialler {
         )
     }
 
-    /// Sends the hello on a new connection, and checks the peer's verdict.
+    /// Sends the handshake request (hello) on a new connection, and checks whether the peer accepts it.
     async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue =
@@ -235,7 +238,8 @@ impl Dialler {
             Some(Verdict::Welcome(welcome)) => welcome,
             Some(Verdict::Refusal(refusal)) => return Err(LinkFailure::Refused(refusal)),
             None => {
-                let error = "the handshake ended without a verdict".to_owned();
+                let error =
+                    "the handshake ended without the peer accepting or refusing the connection".to_owned();
                 return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
             }
         };
@@ -347,7 +351,7 @@ struct Link {
 }
 
 impl Link {
-    /// Opens the send queue, now that the peer's disk is known.
+    /// Opens the send queue, now that the handshake has established the peer's disk id.
     fn open(&self, remote: Remote) {
         let _ = self.frames_remote.set(remote);
         self.guard.queue.open(self.guard.connection);
@@ -357,13 +361,13 @@ impl Link {
     async fn run_until_closed(&mut self) -> LinkFailure {
         match self.line.verdict().await {
             Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => LinkFailure::Refused(refusal),
-            Ok(_) => LinkFailure::Broke("a second verdict on one connection".to_owned()),
+            Ok(_) => LinkFailure::Broke("protocol error: the peer answered the handshake twice".to_owned()),
             Err(why) => LinkFailure::Broke(why),
         }
     }
 }
 
-/// A guard that closes the queue however the session ends.
+/// A guard that closes the send queue however the connection ends.
 struct QueueGuard {
     queue: Arc<PeerQueue>,
     connection: u64,

@@ -72,7 +72,7 @@ pub struct Members {
     pub brokers: Vec<BrokerRecord>,
     /// The cluster's feature level.
     pub feature_level: u32,
-    /// Set if the joining node id was in the cluster before.
+    /// The metadata group's current term and index. Set only if the joining node id was in the cluster before.
     pub joined: Option<Joined>,
 }
 
@@ -146,7 +146,8 @@ impl RemoteBroker {
         client(self.channel).append_audit(timed(request)).await.map(drop)
     }
 
-    /// Requests data for the console. The inquiry and the answer are JSON.
+    /// Sends a query about the broker's state, for the console. The query and the answer are JSON; record batches may
+    /// accompany the answer.
     pub async fn inspect(self, inquiry: String) -> Result<(String, Vec<bytes::Bytes>), Status> {
         let request = pb::InspectRequest { cluster_name: self.cluster_name, inquiry };
         let reply = client(self.channel).inspect(timed(request)).await?.into_inner();
@@ -276,8 +277,8 @@ pub async fn runs_first_release(address: &str, cluster_name: String) -> bool {
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Lists the groups of an older broker that lacks the forwarding call, during an upgrade. Uses the public API, with a
-/// header that stops the broker from querying other brokers.
+/// Lists the consumer groups of an older broker that lacks the forwarding call, during an upgrade. Uses the public API,
+/// with a header that stops that broker from querying other brokers.
 async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<CoordinatedGroups, Status> {
     let ListGroups { states, types } = list;
     let mut request = timed(ListConsumerGroupsRequest { states, types });

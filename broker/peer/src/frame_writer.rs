@@ -1,5 +1,5 @@
-//! The writing side of a frame connection. A thread that has queued only a little data writes it itself, because waking
-//! the connection's task would cost more than the write.
+//! The writing side of a Raft connection between brokers. A thread that has queued only a little data writes it to the
+//! socket itself, because waking the connection's task would cost more than the write.
 
 use super::outbox::PeerQueue;
 use super::wire::SendBuffer;
@@ -13,7 +13,8 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use tokio::io::AsyncWrite;
 use tokio_stream::Stream;
 
-/// Moves frames from a queue to a socket. The queue wakes this type as a [`Waker`], and the socket wakes the task.
+/// The writer that moves frames from a send queue to a socket. It is the queue's [`Waker`], so the queueing thread can
+/// write at once; a socket that becomes writable wakes the connection's task.
 pub(crate) struct FrameWriter {
     queue: Arc<PeerQueue>,
     writing: Mutex<WriterState>,
@@ -25,7 +26,7 @@ struct WriterState {
     frames: Pin<Box<dyn Stream<Item = PeerFrame> + Send>>,
     outgoing: SendBuffer,
     to: Box<dyn AsyncWrite + Send + Unpin>,
-    /// The error of an inline write, until the task has taken it.
+    /// The error of a write made by a queueing thread, kept until the connection's task takes it.
     failure: Option<io::Error>,
 }
 
@@ -100,7 +101,9 @@ impl WriterState {
     fn poll_step(&mut self, of_stream: &Waker, of_queue: &Waker) -> Poll<io::Result<()>> {
         ready!(self.outgoing.poll_write(&mut self.to, &mut Context::from_waker(of_stream)))?;
         let frame = ready!(self.frames.as_mut().poll_next(&mut Context::from_waker(of_queue)));
-        self.outgoing.push_frame(frame.ok_or_else(|| io::Error::other("replaced by a newer connection"))?);
+        self.outgoing.push_frame(frame.ok_or_else(|| {
+            io::Error::other("the connection was replaced by a newer connection to the same peer")
+        })?);
         Poll::Ready(Ok(()))
     }
 }

@@ -240,6 +240,7 @@ pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
     Some(Ok(response))
 }
 
+/// Converts one consumer group's entry in a list of groups to protobuf.
 pub fn encode_listing(group: GroupListing) -> pb::ConsumerGroupListing {
     pb::ConsumerGroupListing {
         group: group.group,
@@ -361,7 +362,8 @@ mod tests {
         Assignment::from([(name("orders"), BTreeSet::from([0, 5])), (name("none"), BTreeSet::new())])
     }
 
-    /// Filters compare by version, so this one's version depends on both arguments.
+    /// Builds a topic filter for tests. Filters are compared by their version, so the version is derived from both
+    /// arguments.
     fn filter_of(principal: &Arc<str>, address: Option<IpAddr>) -> Option<TopicFilter> {
         let version = principal.len() as u64 + u64::from(address.is_some());
         Some(TopicFilter { principal: Arc::clone(principal), address, version, allows: Arc::new(|_| true) })

@@ -1,8 +1,8 @@
 //! The handshake that opens every connection between brokers (docs/decisions/0013).
 //!
 //! The caller's hello identifies the caller and the node that it expects. The reply is either a welcome, which
-//! identifies the receiver, or a refusal, which names both sides and the remedy. A node's disk is trusted on first use,
-//! and must be the same in every later handshake.
+//! identifies the receiver, or a refusal, which names both sides and the remedy. A node's disk id (the random id of its
+//! data directory) is trusted on first use, and must be the same in every later handshake.
 
 use super::known::KnownPeers;
 use raftline_identity::{Identity, PeerDiskStatus, Rollback, StartStamp};
@@ -69,7 +69,8 @@ impl Local {
         }
     }
 
-    /// Checks a caller's hello. Blocks on the disk to record a new disk or start of the caller durably.
+    /// Checks a caller's handshake request. If the caller has a new disk id or has restarted, blocks until that is
+    /// recorded durably.
     pub(crate) fn check_hello(&self, hello: &Hello) -> Result<Remote, Refusal> {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = negotiate_version(&theirs) else {
@@ -208,7 +209,8 @@ impl Local {
         Refusal { reason: reason.into(), message }
     }
 
-    /// Checks the welcome of the node that was dialled, and records its disk like a caller's.
+    /// Checks the handshake reply of the node that was dialled, and records its disk id as `check_hello` does for a
+    /// caller.
     pub(crate) fn check_welcome(&self, dialled: NodeId, welcome: &Welcome) -> Result<Remote, String> {
         let node = NodeId(welcome.node);
         let found = Incarnation(welcome.incarnation);
@@ -268,7 +270,7 @@ fn format_versions(versions: &RangeInclusive<u32>) -> String {
     if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
 }
 
-/// Returns the message for a broker whose disk was removed from the cluster.
+/// Returns the refusal message for a broker that was removed from the cluster and returns with the same data directory.
 pub(crate) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
     format!(
         "node {node} was removed from the cluster with its disk {disk}, and the cluster no longer uses its \

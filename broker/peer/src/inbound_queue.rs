@@ -1,7 +1,7 @@
-//! The queue in which a control connection's messages wait while a shard's inbox is full.
+//! The queue in which Raft votes and replies from a peer wait while a shard's inbox is full.
 //!
-//! Heartbeats use the same connection, so it must still be read. Otherwise a shard that is merely behind would make
-//! this node consider all peers down, and the resulting elections would put it further behind.
+//! Heartbeats arrive on the same control connection, so it must still be read. Otherwise a shard that is merely behind
+//! would make this node consider all peers down, and the resulting elections would put the shard further behind.
 
 use super::outbox::ConnectionClass;
 use crate::limits;
@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 pub(crate) struct InboundQueue<'a> {
     shards: &'a Shards,
     class: ConnectionClass,
-    /// The queue's capacity. A message holds a permit until it is in its inbox.
+    /// The queue's capacity. A message holds a permit until it has entered its shard's inbox.
     permits: Arc<Semaphore>,
     waiting: mpsc::UnboundedSender<(Event<Payload>, OwnedSemaphorePermit)>,
 }
@@ -36,8 +36,8 @@ impl<'a> InboundQueue<'a> {
         (Self { shards, class, permits: places, waiting }, handing_over)
     }
 
-    /// Delivers an event. Control messages keep their order, and wait only if this queue is also full. Entries wait for
-    /// the inbox, which applies backpressure to their sender.
+    /// Delivers an event to its shard. Votes and replies keep their order, and block the caller only if this queue is
+    /// full as well as the inbox. Log entries wait for the inbox, which applies backpressure to their sender.
     ///
     /// # Errors
     /// [`Busy`] if the process is stopping.

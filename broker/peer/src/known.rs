@@ -17,7 +17,7 @@ type Map = BTreeMap<NodeId, Arc<KnownPeer>>;
 pub(crate) struct KnownPeers {
     own: NodeId,
     peers: ArcSwap<Map>,
-    /// The disks that were removed from the cluster.
+    /// The node id and disk id of each broker that was removed from the cluster.
     removed: ArcSwap<BTreeSet<(NodeId, Incarnation)>>,
 }
 
@@ -33,13 +33,14 @@ pub(crate) struct KnownPeer {
     pub(crate) gone: CancellationToken,
 }
 
-/// A peer's two possible addresses. The configured one is stale if the peer has moved, and the registered one if all
-/// brokers have.
+/// A peer's two possible addresses: from this broker's configuration, and as registered in the metadata. The configured
+/// address is stale if the peer has moved. The registered address is stale if all brokers have moved at once.
 #[derive(Debug)]
 struct PeerAddresses {
     configured: Option<String>,
     registered: String,
-    /// Whether the last attempt at the configured address did not find the peer.
+    /// Whether to dial the registered address, because the last attempt at the configured address did not find the
+    /// peer.
     uses_registered: bool,
 }
 
@@ -119,12 +120,12 @@ impl KnownPeers {
         }
     }
 
-    /// Replaces the set of disks that were removed from the cluster.
+    /// Replaces the set of removed brokers, each given by its node id and disk id.
     pub(crate) fn set_removed(&self, removed: &Arc<BTreeSet<(NodeId, Incarnation)>>) {
         self.removed.store(Arc::clone(removed));
     }
 
-    /// Returns whether this disk of the node was removed from the cluster.
+    /// Returns whether the node was removed from the cluster while it had this disk id.
     pub(crate) fn was_removed(&self, node: NodeId, disk: Incarnation) -> bool {
         self.removed.load().contains(&(node, disk))
     }

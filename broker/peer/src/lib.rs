@@ -1,8 +1,9 @@
 //! The transport between brokers: frames over TCP or TLS.
 //!
-//! Every node opens two connections to every other node, bulk and control, and sends messages only on the connections
-//! that it opened. The reverse direction carries only the handshake's verdict and keep-alives. Both ends verify each
-//! other's cluster, node id and disk before the first message, and every batch names both disks again.
+//! Every node opens two connections to every other node: bulk for log entries, and control for votes, replies and
+//! heartbeats. It sends messages only on the connections that it opened. The reverse direction carries only the
+//! handshake's reply and keep-alives. Both ends verify each other's cluster, node id and disk id before the first
+//! message, and every batch names both disk ids again.
 //!
 //! In reading order: this file, `known` (the set of peers), `handshake` (identity checks), `outbox` (send queues),
 //! `wire` (framing), `frame_writer` (writing frames), `dial` (outgoing connections), `accept` (incoming connections),
@@ -77,8 +78,8 @@ struct SharedPeers {
 #[derive(Clone, Debug)]
 struct Rejection {
     message: String,
-    /// Whether the directory is an old copy. The rejection is then final, even if a peer with older knowledge accepts
-    /// it.
+    /// Whether this node's data directory is an outdated copy. The rejection is then final, even if a peer with older
+    /// knowledge accepts the node.
     is_old_copy: bool,
 }
 
@@ -307,8 +308,9 @@ impl SharedPeers {
         }
     }
 
-    /// Fetches the metadata from the first peer that has a newer version. If the controller is unknown here, its
-    /// connection is rejected, so this node's own replica would never learn of it.
+    /// Fetches the metadata from the first peer that has a newer version. This is the only way to learn of a controller
+    /// that joined while this node was down: connections from unknown brokers are rejected, so the controller cannot
+    /// replicate to this node.
     async fn fetch_newer_metadata(&self, known: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
         for peer in self.known.all().values() {
             let asked = async {
@@ -324,8 +326,8 @@ impl SharedPeers {
         None
     }
 
-    /// Durably records each broker's current disk and address, before any message from that disk counts. Returns
-    /// whether that succeeded.
+    /// Durably records each broker's current disk id and address, which must happen before messages from a new disk are
+    /// accepted. Returns whether that succeeded.
     async fn save_broker_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
         let own = (self.local.identity.node(), self.local.identity.incarnation());
         self.known.set_removed(&image.removed);
@@ -346,7 +348,7 @@ impl SharedPeers {
                 // The process is stopping.
                 Ok(Err(IdentityError::Released)) | Err(_) => return false,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, peer = %node, "failed to record the node's new disk: retrying");
+                    tracing::warn!(%error, peer = %node, "failed to record the node's new disk id: retrying");
                     return false;
                 }
             }
@@ -372,14 +374,18 @@ impl SharedPeers {
         });
     }
 
-    /// Saves the record counts that peers have reported.
+    /// Saves how many Raft state records each peer has reported. A lower count later reveals that the peer's disk was
+    /// rolled back.
     async fn save_peer_counts(self: &Arc<Self>) {
         let shared = Arc::clone(self);
         match tokio::task::spawn_blocking(move || shared.local.identity.save_peer_counts()).await {
             // Shutdown saves the counts itself, as its last step.
             Ok(Ok(()) | Err(IdentityError::Released)) | Err(_) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "failed to save the record counts that peers reported")
+                tracing::warn!(
+                    %error,
+                    "failed to save the peers' state counters, which are used to detect a peer's rolled-back disk"
+                )
             }
         }
     }

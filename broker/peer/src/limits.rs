@@ -11,17 +11,17 @@ pub const PEER_BULK_BYTES_MAX: u64 = 32 << 20;
 /// The maximum bytes of votes, replies and heartbeats queued for one peer.
 pub const PEER_CONTROL_BYTES_MAX: u64 = 4 << 20;
 
-/// The maximum votes and replies from one peer that wait for a full inbox, while its heartbeats are still read. This
-/// allows several for each of 10,000 groups.
+/// The maximum votes and replies from one peer that are buffered while a shard's inbox is full, so that the peer's
+/// heartbeats can still be read. This allows several messages for each of 10,000 groups.
 pub const PEER_CONTROL_WAITING_MAX: usize = 65_536;
 
-/// The bytes charged for a peer message in addition to its entries.
+/// The bytes that a peer message counts toward the send queue's limit, in addition to its entries.
 pub const PEER_MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
 /// A shard thread writes up to this many queued bytes to a peer itself. More is left to the connection's task.
 pub const PEER_INLINE_BYTES_MAX: u64 = 64 << 10;
 
-/// The maximum size of a hello or a verdict, which has a few fields and one message.
+/// The maximum size of a handshake request or reply, which has a few fields and one error text.
 pub const PEER_HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
 /// The timeout for connecting to a peer, and for its reply to a hello.
@@ -42,19 +42,22 @@ pub const PEER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A peer connection that is silent for this long is closed, because the network may have dropped it.
 pub const PEER_PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The same timeout for the bulk connection. A slow link must deliver all data in flight, about 10 MiB, within it.
+/// Like `PEER_PING_TIMEOUT`, for the connection that carries log entries. A slow link must deliver all data in flight,
+/// about 10 MiB, within this time.
 pub const PEER_BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often an idle peer connection is pinged.
 pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The minimum time between metadata requests caused by an unknown node's connection. Also the timeout of each request.
+/// A connection from an unknown node makes this broker ask its peers for newer metadata. This is the minimum time
+/// between such requests, and also the timeout of each.
 pub const PEER_METADATA_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node stops if a peer rejects its identity and no other peer accepts it within this time.
 pub const PEER_REFUSED_GRACE: Duration = Duration::from_secs(2);
 
-/// How often the record counts that peers report are saved to disk, if they have changed.
+/// How often the peers' counts of Raft state records are saved to disk, if they have changed. They reveal a peer whose
+/// disk was rolled back.
 pub const PEER_COUNTS_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The total timeout of a forwarded request.

@@ -1,5 +1,5 @@
 //! The send queues. Each peer has two bounded queues, which shard threads fill without blocking. A connection takes
-//! messages out in batches, a whole turn's worth at a time.
+//! messages out in batches, so that the messages of one event loop iteration are sent together.
 
 use super::known::KnownPeers;
 use crate::limits::{
@@ -19,15 +19,16 @@ use std::time::Duration;
 /// The two kinds of peer connection. They are separate so that a vote never waits behind megabytes of entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionClass {
-    /// Appends and log resets, in order. A commit notice that overtook its entries would be rejected.
+    /// The connection for appends and log resets. They stay in order, because a new commit index that arrived before
+    /// its entries would be rejected.
     Bulk,
     /// Votes, replies and heartbeats.
     Control,
 }
 
 impl ConnectionClass {
-    /// Returns the ping timeout. On the bulk connection a ping waits behind all data in flight. A silent host also
-    /// times out the control connection, which closes both.
+    /// Returns the ping timeout. It is longer on the bulk connection, where a ping waits behind all data in flight. A
+    /// dead host is still detected early, because the control connection's timeout closes both connections.
     pub(crate) const fn ping_timeout(self) -> Duration {
         match self {
             Self::Bulk => PEER_BULK_PING_TIMEOUT,
@@ -97,13 +98,14 @@ pub(crate) struct PeerQueue {
 
 #[derive(Debug, Default)]
 struct QueueState {
-    /// The number of the connection that may take messages. A lingering older connection gets none.
+    /// The sequence number of the connection that may take messages. An older connection that has not ended yet gets
+    /// none.
     connection: u64,
-    /// Whether that connection's handshake succeeded. A closed queue accepts nothing, because messages for a
+    /// Whether the current connection's handshake has succeeded. A closed queue accepts nothing, because messages for a
     /// disconnected peer would be stale when it reconnects.
     open: bool,
     queue: VecDeque<PeerMessage>,
-    /// Invariant: the total weight of the queued messages.
+    /// Invariant: the total size of the queued messages, including the overhead charged for each.
     bytes: u64,
     waker: Option<Waker>,
     /// The number of messages dropped because the queue was full.
@@ -217,9 +219,10 @@ const QUEUE_KEPT: usize = 1024;
 #[derive(Debug)]
 pub struct Outbox {
     peers: Arc<KnownPeers>,
-    /// The queues that received a message in this turn.
+    /// The queues that received a message in this iteration of the shard's event loop.
     touched: Vec<QueueKey>,
-    /// The queues that hold only delayable messages, each with the deadline of its first message.
+    /// The queues that hold only messages which may wait to be sent with a later message, each with the deadline of its
+    /// oldest message.
     waiting: BTreeMap<QueueKey, Monotonic>,
 }
 

@@ -1,8 +1,8 @@
 //! Detects a broker that was started with an empty disk and founded a new cluster, while its old cluster is still
 //! running.
 //!
-//! Such a broker dials no peer that could reject it. But the members of the old cluster dial it, and their hello names
-//! the lost disk.
+//! Such a broker dials no peer that could reject it. But the members of the old cluster dial it, and their handshake
+//! names the id of the disk that it lost.
 
 use super::{Rejection, SharedPeers};
 use raftline_proto::ids::Incarnation;
@@ -10,7 +10,8 @@ use raftline_proto::peer::Hello;
 use std::time::Duration;
 
 impl SharedPeers {
-    /// Stops this broker if a refused `hello` shows that it has taken the place of a member of another cluster. Blocks on the disk then.
+    /// Stops this broker if a refused `hello` shows that it has taken the place of a member of another cluster. In that
+    /// case it blocks while it marks the data directory.
     pub(crate) fn stop_if_second_cluster(&self, hello: &Hello, uptime: Duration) {
         let identity = &self.local.identity;
         let (node, expected) = (identity.node(), Incarnation(hello.to_incarnation));
@@ -38,5 +39,6 @@ impl SharedPeers {
     }
 }
 
-/// How long after formatting its directory a broker with peers still gives way to an existing cluster.
+/// A broker with peers stops in favour of an existing cluster only during this time after it has formatted its data
+/// directory.
 const NEW_CLUSTER_AGE_MAX: Duration = Duration::from_secs(60);

@@ -278,7 +278,8 @@ async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
     }
 }
 
-/// The sending thread writes small turns and the task writes large ones. The socket is sometimes full.
+/// The sending thread writes small amounts itself, and the connection's task writes large ones. The socket is sometimes
+/// full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_of_all_sizes_arrive_in_order() {
     let (addresses, one, two) = listeners().await;
@@ -299,7 +300,8 @@ async fn appends_of_all_sizes_arrive_in_order() {
     }
 }
 
-/// Starts node 1, whose peer closes frame connections and answers each gRPC request with `status`. Waits until node 1 reports `reason`.
+/// Starts node 1, whose peer closes Raft connections and answers each gRPC request with `status`. Waits until node 1
+/// reports `reason`.
 async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reason: &str) {
     let (addresses, one, two) = listeners().await;
     let one = Node::start(1, "c", &addresses, one);

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-/// The first byte of a frame connection. No gRPC, HTTP, TLS or Kafka client starts with it.
+/// The first byte of a Raft connection between brokers. No gRPC, HTTP, TLS or Kafka client starts with it.
 pub const FIRST_BYTE: u8 = 0xb7;
 
 /// Returns the bytes that both sides send first.
@@ -211,8 +211,8 @@ async fn read_some(
     }
 }
 
-/// Zero unless the reader is waiting for bytes, and then one more than the ticks of that wait. Time in which a full
-/// inbox blocks the reader does not count against the peer.
+/// A measure of how long the peer has been silent: 0 unless the reader is waiting for bytes, and otherwise 1 plus the
+/// timer ticks since it began to wait. Time in which a full inbox blocks the reader does not count against the peer.
 #[derive(Debug, Default)]
 struct Silence(AtomicU32);
 
@@ -256,7 +256,7 @@ fn entries_of(message: &mut GroupMessage) -> Option<&mut Bytes> {
     }
 }
 
-/// Writes a size. One that does not fit into 32 bits is saturated, which exceeds every limit of the reader.
+/// Writes a 32-bit size field. A larger size is written as the maximum value, which every reader rejects.
 fn put_size(into: &mut BytesMut, size: usize) {
     into.put_u32_le(u32::try_from(size).unwrap_or(u32::MAX));
 }
@@ -271,7 +271,7 @@ fn take_sized(from: &mut Bytes) -> io::Result<Bytes> {
     let size = take_size(from)?;
     (size <= from.len())
         .then(|| from.split_to(size))
-        .ok_or_else(|| invalid("a part is larger than its frame"))
+        .ok_or_else(|| invalid("malformed frame: a part is larger than its frame"))
 }
 
 fn take_head<M: Message + Default>(from: &mut Bytes) -> io::Result<M> {
@@ -283,7 +283,8 @@ fn invalid(what: impl Into<String>) -> io::Error {
 }
 
 const SIZE_BYTES: usize = 4;
-/// Entries up to this size are copied after the frame's head, because an extra slice would cost as much.
+/// Entries up to this size are copied into the frame's buffer, because writing them as a separate slice would cost as
+/// much as the copy.
 const COPIED_BYTES_MAX: usize = 512;
 /// The maximum slices in one vectored write on Linux.
 const SLICES_MAX: usize = 1024;

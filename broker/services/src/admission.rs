@@ -48,7 +48,7 @@ pub struct Admission {
     stop: CancellationToken,
     security: Arc<Security>,
     audit: Arc<AuditLog>,
-    /// The hook of an embedding program, if there is one.
+    /// The admission hook (gate) of a program that embeds the broker, if there is one.
     gate: Option<Arc<dyn Gate>>,
     decisions: permissions::DecisionCache,
     pub(crate) logins: logins::Logins,
@@ -81,11 +81,11 @@ impl Admission {
         }
     }
 
-    /// Admits a request that arrived at `now`, without waiting. The caller must then read nothing more from the client for
-    /// [`RequestContext::throttled`].
+    /// Admits a request that arrived at `now`, without waiting. The caller must then read nothing more from the client
+    /// for the time in [`RequestContext::throttled`].
     ///
     /// # Errors
-    /// Fails if the gate denies the request.
+    /// Fails if the embedding program's hook (the gate) denies the request.
     pub fn admit(
         self: &Arc<Self>,
         request: &mut Arc<RequestContext>,
@@ -98,7 +98,7 @@ impl Admission {
     /// Admits a request after waiting for its client's throttle time.
     ///
     /// # Errors
-    /// Fails if the gate denies the request.
+    /// Fails if the embedding program's hook (the gate) denies the request.
     pub async fn admit_after_throttle(
         self: &Arc<Self>,
         request: &mut Arc<RequestContext>,
@@ -108,7 +108,8 @@ impl Admission {
         Ok(self.admitted(request, self.clock.monotonic()))
     }
 
-    /// Asks the gate, if there is one. The start of a stream needs only this, because each message is admitted separately.
+    /// Asks the embedding program's hook (the gate), if there is one, whether to allow the request. Opening a stream
+    /// needs only this check, because each message is admitted separately.
     ///
     /// # Errors
     /// Fails if the gate denies the request.
@@ -149,7 +150,8 @@ impl Admission {
         self.metrics.count_error(request);
     }
 
-    /// Asks the gate and stores the client's throttle time in `request`.
+    /// Asks the embedding program's hook whether to allow the request, and stores the client's throttle time in
+    /// `request`.
     fn check_gate_and_quota(&self, request: &mut Arc<RequestContext>) -> Result<(), Denied> {
         self.ask_gate(request)?;
         let by_gate = self.gate.as_ref().map_or(Duration::ZERO, |gate| gate.throttle(request));

@@ -1,9 +1,9 @@
 //! The audit log of changes and rejected requests. Each event becomes a log line and a JSON record in the topic
 //! `__audit`.
 //!
-//! A request runs [`on_behalf`](AuditLog::on_behalf) of its client, which is kept in a task-local, and code that makes
-//! a change calls [`recorded`]. No function in between has to pass the client along, so none can forget to. Changes
-//! that brokers make by themselves have no client and are not audited.
+//! `AuditLog::on_behalf` keeps a request's client in a task-local, and code that makes a change calls [`recorded`]. No
+//! function in between has to pass the client along, so none can forget to. Changes that brokers make by themselves
+//! have no client and are not audited.
 
 pub mod changes;
 mod refusal_limit;
@@ -23,12 +23,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 pub(crate) struct AuditLog {
-    /// `None` if the audit topic is disabled. Rejected requests are still logged.
+    /// The queue of events for the audit topic. `None` if that topic is disabled; rejected requests are then still
+    /// logged.
     queue: Option<mpsc::Sender<QueuedEvent>>,
     pub(crate) queued: Mutex<mpsc::Receiver<QueuedEvent>>,
     node: NodeId,
     clock: Clock,
-    /// True if the last append failed. Requests do not wait for their events while it is set.
+    /// True if the last append to the audit topic failed. While it is set, requests do not wait for their audit events
+    /// to commit.
     is_stalled: AtomicBool,
     refusals: parking_lot::Mutex<RefusalLimit>,
     failures: parking_lot::Mutex<RefusalLimit>,
@@ -38,7 +40,7 @@ pub(crate) struct AuditLog {
 
 pub(crate) struct QueuedEvent {
     pub(crate) json: String,
-    /// Dropped once the event is committed.
+    /// A sender that is dropped once the event is committed, which wakes the waiting request.
     _written: oneshot::Sender<()>,
 }
 
@@ -50,6 +52,7 @@ pub struct AuditedChange {
     pub(crate) details: Value,
 }
 
+/// The result of a request, as its audit event records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
@@ -88,7 +91,8 @@ pub async fn recorded<T>(
     done
 }
 
-/// A guard that audits an unknown outcome when dropped. A disconnect cancels the request's task, but not the change.
+/// A guard that audits the changes with an unknown outcome when it is dropped. This covers a client's disconnect, which
+/// cancels the request's task but not the change.
 struct PendingChanges {
     log: Arc<AuditLog>,
     request: Arc<RequestContext>,
@@ -149,8 +153,8 @@ impl AuditLog {
         CLIENT.scope((Arc::clone(self), Arc::clone(request)), work)
     }
 
-    /// Audits a rejected request. Anyone can cause these, so they are rate-limited, and each event counts those omitted
-    /// before it.
+    /// Audits a rejected request. Anyone can cause rejections, so their events are rate-limited, and each event
+    /// includes the number omitted before it.
     pub(crate) fn record_refusal(
         &self,
         request: &RequestContext,
@@ -170,8 +174,8 @@ impl AuditLog {
         self.enqueue(event, outcome);
     }
 
-    /// Returns whether to audit a failed change. Failures are as cheap to cause as denials, so they are rate-limited
-    /// too.
+    /// Returns whether to audit a failed change. A client can cause failures as easily as denials, so their events are
+    /// rate-limited too.
     fn admit_failure(&self, request: &RequestContext, change: &mut AuditedChange) -> bool {
         let what = (&request.listener, change.action, &change.resource, change.details.to_string());
         let left_out =

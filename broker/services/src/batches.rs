@@ -1,4 +1,4 @@
-//! Validation of produced batches: the step of every API between admission and the append to a partition.
+//! Validation of produced batches. Every API runs it after admitting a request and before appending to a partition.
 
 mod invalid_records;
 pub mod scan;

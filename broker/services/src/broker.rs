@@ -80,7 +80,7 @@ pub struct Broker {
 /// The parts of a broker's configuration that the services need.
 pub struct ServiceOptions {
     pub security: Arc<Security>,
-    /// The hook of an embedding program, if there is one.
+    /// The admission hook of a program that embeds the broker, if there is one.
     pub gate: Option<Arc<dyn Gate>>,
     pub slots: ListenerSlots,
     pub new_topics: NewTopicDefaults,

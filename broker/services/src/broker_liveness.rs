@@ -32,7 +32,7 @@ pub struct LivenessSnapshot {
     own: NodeId,
     /// The peers whose heartbeats arrive.
     heard: BTreeSet<NodeId>,
-    /// The peers whose hosts report that the process is not running.
+    /// The peers whose hosts refuse connections, which shows that the broker process is not running.
     gone: BTreeSet<NodeId>,
     /// The brokers that clients' metadata omits. This broker is never among them.
     fenced: BTreeSet<NodeId>,
@@ -56,7 +56,7 @@ pub struct BrokerLiveness {
     /// When this service started, just before the peers were first dialled. A peer that never sent a heartbeat counts
     /// as silent since then.
     opened: Monotonic,
-    /// The cached snapshot, with the view's change count and the time at which it was taken.
+    /// The cached snapshot, with the time and the count of `NodeView` changes at which it was taken.
     last: Mutex<Option<(u64, Monotonic, Arc<LivenessSnapshot>)>>,
 }
 
@@ -73,7 +73,7 @@ impl BrokerLiveness {
         }
     }
 
-    /// Returns the current snapshot, from the cache if the view has not changed.
+    /// Returns a snapshot of which brokers are up. It comes from the cache if no leader, peer or metadata has changed.
     pub fn snapshot(&self) -> Arc<LivenessSnapshot> {
         let (change, now) = (self.view.change_count(), self.clock.monotonic());
         let mut last = self.last.lock();
@@ -194,13 +194,14 @@ impl LivenessSnapshot {
         !self.fenced.contains(&node)
     }
 
-    /// Returns whether the broker's host reports that the process is not running.
+    /// Returns whether the broker's host refuses connections, which shows that the process is not running.
     fn is_gone(&self, node: NodeId) -> bool {
         node != self.own && !self.heard.contains(&node) && self.gone.contains(&node)
     }
 
-    /// Guesses the leader of a partition whose majority is unreachable: the last leader if it is in that majority,
-    /// otherwise each member in turn. A wrong guess redirects the client, with a later epoch.
+    /// Guesses the leader of a partition whose majority is unreachable from here: the last leader if it is in that
+    /// majority, otherwise each member in rotation. A wrongly guessed broker redirects the client to the real leader,
+    /// with a later epoch.
     fn guess_unreachable_leader(
         &self,
         replicas: &[NodeId],
@@ -213,7 +214,8 @@ impl LivenessSnapshot {
         last.filter(|node| there.contains(node)).or(next)
     }
 
-    /// Returns whether only unreachable brokers can lead the partition, so that the reachable replicas have no leader.
+    /// Returns whether a majority of the partition's replicas is unreachable from here but may be running. Only those
+    /// brokers can then lead the partition.
     pub fn has_unreachable_majority(&self, replicas: &[NodeId]) -> bool {
         !self.unreachable_majority(replicas).is_empty()
     }
@@ -226,7 +228,8 @@ impl LivenessSnapshot {
     }
 }
 
-/// Returns the brokers that have been silent for `session_timeout`, or none unless they are a minority.
+/// Returns the brokers that have been silent for `session_timeout`. Returns an empty set unless they are a minority,
+/// since this broker may be the isolated one.
 fn timed_out(
     brokers: &BTreeSet<NodeId>,
     session_timeout: Duration,
@@ -241,7 +244,7 @@ fn timed_out(
 /// delay.
 pub(crate) const PARTITIONS_AT_ONCE: usize = 256;
 
-/// How long a snapshot is reused while the view is unchanged.
+/// How long a liveness snapshot is reused while no leader, peer or metadata changes.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// How long one unreachable broker is named as the guessed leader before the next one is.

@@ -16,7 +16,8 @@ pub struct Budgets {
     pub grpc_messages: FairBudget,
     /// Bytes of large HTTP bodies that are arriving or being served.
     pub http_bodies: FairBudget,
-    /// Data that gRPC connections buffer for their handlers, in steps of [`limits::READ_AHEAD_STEP_BYTES`].
+    /// The budget for data that gRPC connections buffer for their handlers, with one permit per
+    /// [`limits::READ_AHEAD_STEP_BYTES`].
     pub read_ahead: Arc<Semaphore>,
     /// The number of open subscription streams.
     subscriptions: AtomicU64,
@@ -46,8 +47,9 @@ impl Budgets {
     }
 }
 
-/// One subscription's share of [`limits::SUBSCRIBED_BYTES`]. A reply occupies memory until its client reads it, so with
-/// permits one stalled client could block all others. Instead, replies shrink as the number of streams grows.
+/// One subscription's share of [`limits::SUBSCRIBED_BYTES`]. Each share shrinks as the number of subscriptions grows. A
+/// semaphore would not work: a reply occupies memory until its client reads it, so one stalled client could block all
+/// others.
 pub struct SubscriptionShare<'a>(&'a AtomicU64);
 
 impl SubscriptionShare<'_> {

@@ -43,9 +43,9 @@ pub struct NewTopicDefaults {
     /// The replication factor. `None` means 3, or the number of brokers if that is lower.
     pub replication: Option<u32>,
     pub partitions: u32,
-    /// The value of `segment.bytes`, if it differs from the built-in default.
+    /// The `segment.bytes` of new topics, if it differs from the built-in default.
     pub segment_bytes: Option<u64>,
-    /// Further configs. They do not apply to internal topics.
+    /// Further default configs for new topics. They do not apply to internal topics.
     pub configs: raftline_config::TopicConfigDefaults,
 }
 
@@ -107,9 +107,9 @@ impl Cluster {
         self.new_topics.replication.unwrap_or_else(|| u32::try_from(brokers().clamp(1, 3)).unwrap_or(1))
     }
 
-    /// Executes and audits a controller command. Retries until the deadline, up to a fixed limit, while there is no
-    /// controller. On success, waits briefly until this broker sees a new topic's leaders, or the start of a replica
-    /// move.
+    /// Executes and audits a controller command. While there is no controller, retries until the deadline, but no
+    /// longer than a fixed limit. On success, waits briefly until this broker sees a new topic's leaders, or the start
+    /// of a replica move.
     ///
     /// # Errors
     /// Fails if the controller rejects the command or cannot be reached in time.
@@ -406,7 +406,7 @@ impl Cluster {
         Ok(id)
     }
 
-    /// Fetches a spare block of ids. A failure is ignored, because the next request for an id tries again.
+    /// Fetches a spare block of producer ids. A failure is ignored, because the next request for an id tries again.
     pub(crate) async fn stock_producer_ids(&self) {
         let _ = self.producer_ids.stock(self.block_of_ids()).await;
     }

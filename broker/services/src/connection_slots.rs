@@ -1,7 +1,7 @@
-//! Limits on the number of open connections.
+//! Limits on the number of open connections. Each connection occupies one slot of a fixed pool.
 //!
-//! When no slot is free, the connection that has been idle for longest gives up its slot, so forgotten connections lock nobody out.
-//! Connections that have yet to authenticate have a pool of their own, and so can only replace each other.
+//! When no slot is free, the connection that has been idle for longest is closed, so forgotten connections lock nobody
+//! out. Connections that have yet to authenticate have a pool of their own, and so can only evict each other.
 
 use crate::limits;
 use crate::limits::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// The connection slots of all three APIs.
+/// The connection limits of the gRPC, Kafka and HTTP APIs.
 #[derive(Clone, Debug)]
 pub struct ListenerSlots {
     pub grpc: Arc<ConnectionSlots>,
@@ -32,13 +32,13 @@ impl ListenerSlots {
         }
     }
 
-    /// Returns each API's slots with its metric label.
+    /// Returns each API's connection limit with its metric label.
     pub(crate) fn by_api(&self) -> [(&'static str, &ConnectionSlots); 3] {
         [("grpc", &self.grpc), ("kafka", &self.kafka), ("http", &self.http)]
     }
 }
 
-/// The slots of the listeners of one API.
+/// The connection limit that the listeners of one API share: a pool with one slot per allowed connection.
 #[derive(Debug)]
 pub struct ConnectionSlots {
     established: SlotPool,
@@ -57,11 +57,11 @@ struct SlotPool {
     idle_min: Duration,
 }
 
-/// One connection's slot, freed on drop.
+/// One connection's place within the connection limit, freed on drop.
 #[derive(Debug)]
 pub struct ConnectionSlot {
     holder: Arc<SlotState>,
-    /// Present while the slot is in the pool of unauthenticated connections.
+    /// The API's pool, while this connection still counts as unauthenticated.
     pending_in: Option<Arc<ConnectionSlots>>,
 }
 
@@ -69,10 +69,10 @@ pub struct ConnectionSlot {
 struct SlotState {
     /// When the connection last read or wrote bytes.
     last_active: Mutex<Instant>,
-    /// The task that waits for bytes.
+    /// The waker of the task that reads the connection, which an eviction wakes.
     waker: Mutex<Option<Waker>>,
     evicted: AtomicBool,
-    /// `None` after an eviction.
+    /// The connection's permit within the limit. `None` once the connection has been evicted.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
@@ -81,7 +81,8 @@ impl ConnectionSlots {
         Self::with_idle_min(count, limits::CONNECTION_IDLE_MIN)
     }
 
-    /// Uses another idle time than [`limits::CONNECTION_IDLE_MIN`]. A short one suits clients that reconnect silently.
+    /// Creates a pool whose connections can be evicted after `idle_min` instead of [`limits::CONNECTION_IDLE_MIN`]. A
+    /// short time suits clients that reconnect without reporting an error.
     pub(crate) fn with_idle_min(count: usize, idle_min: Duration) -> Self {
         let pending = (count / 4).clamp(*PENDING_CONNECTIONS.start(), *PENDING_CONNECTIONS.end());
         Self {
@@ -125,7 +126,7 @@ impl ConnectionSlots {
         self.refused.get()
     }
 
-    /// Records that a connection found no free slot or file descriptor.
+    /// Records that a connection was refused because of the connection limit or a lack of file descriptors.
     pub fn record_refusal(&self) {
         *self.last_refusal.lock() = Some(Instant::now());
         self.refused.add(1);
@@ -184,7 +185,8 @@ impl SlotState {
 }
 
 impl ConnectionSlot {
-    /// Records that bytes have moved. An unauthenticated connection ages regardless, so trickling bytes does not protect it.
+    /// Records that the connection has read or written bytes, which protects it from eviction. This has no effect on an
+    /// unauthenticated connection, so trickling bytes does not protect it.
     pub fn mark_active(&self) {
         if self.pending_in.is_none() {
             *self.holder.last_active.lock() = Instant::now();

@@ -1,7 +1,8 @@
-//! Verifies the copies that remain before a partition's replication factor is lowered.
+//! Verifies the replicas that will remain before a partition's replication factor is lowered.
 //!
-//! The partition's leader asks each remaining broker to scrub its log. A corrupt replica closes and repairs itself from the copies that are
-//! about to be deleted, and is then scrubbed again. The move continues once every remaining broker that is up reports an intact log.
+//! The partition's leader asks each remaining broker to scrub its log, that is, to verify all checksums. A corrupt
+//! replica closes and repairs itself from the replicas that are about to be deleted, and is then scrubbed again. The
+//! reassignment continues once every remaining broker that is up reports an intact log.
 
 use super::forward::Forwarder;
 use super::inquiry::{Inquiry, OTHER_VERSION};
@@ -25,7 +26,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The state of one requested scrub. The names are part of the protocol between brokers.
+/// The state of one requested scrub (a check of all of a log's checksums). The variant names are part of the protocol
+/// between brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ScrubState {
     Running,
@@ -41,7 +43,8 @@ pub(crate) struct CopyChecks {
     shards: Shards,
     stop: CancellationToken,
     forwarder: Arc<Forwarder>,
-    /// The requested scrubs, by Raft group and assignment epoch.
+    /// The requested scrubs, by Raft group and assignment epoch (the count of changes to the partition's desired
+    /// replicas).
     states: Mutex<BTreeMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
     /// Allows one scrub at a time.
     disk: Semaphore,
@@ -60,7 +63,7 @@ impl CopyChecks {
         }
     }
 
-    /// Runs the verifications that the partitions led here request.
+    /// Verifies the remaining replicas of each partition led here that is about to lower its replication factor.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut running, requests) = (JoinSet::new(), Arc::new(Semaphore::new(REQUESTS_MAX)));
         loop {
@@ -81,7 +84,12 @@ impl CopyChecks {
                     Ok(ScrubState::Intact) => {}
                     // Moves have to keep working during a rolling upgrade.
                     Err(why) if why == OTHER_VERSION => {
-                        tracing::warn!(%node, partition = self.view.name_of(group), "the broker is too old to verify its copy");
+                        tracing::warn!(
+                            %node,
+                            partition = self.view.name_of(group),
+                            "the broker's version is too old to verify its replica: the reassignment continues \
+                             without that check"
+                        );
                     }
                     Ok(_) | Err(_) => unverified.push(node),
                 }
@@ -111,7 +119,8 @@ impl CopyChecks {
         self.forwarder.inquire(node, &inquiry).await.map(|(state, _)| state)
     }
 
-    /// Returns true while this broker leads the partition in the same term, and the same move is unfinished.
+    /// Returns true while this broker leads the partition in the same term, and the reassignment that needs the check
+    /// is unfinished.
     fn is_awaited(&self, check: &CopyCheck) -> bool {
         let image = self.view.image();
         let partition =
@@ -128,7 +137,8 @@ impl CopyChecks {
                 .is_some_and(|known| known.role == Role::Leader && known.term == check.term)
     }
 
-    /// Starts a scrub of this broker's replica unless one is known for this assignment, and waits briefly for its result.
+    /// Starts a scrub of this broker's replica, unless one was already started for this reassignment, and waits briefly
+    /// for its result.
     pub(crate) async fn scrub_state(self: &Arc<Self>, group: GroupId, assignment: u64) -> ScrubState {
         if self.view.failure(group).is_some() {
             return ScrubState::Failed;
@@ -190,10 +200,11 @@ const REQUESTS_MAX: usize = 16;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How long a request waits for a scrub to finish. It must be shorter than the timeout of an inquiry.
+/// How long a request waits for a scrub to finish. It must be shorter than `INQUIRY_WAIT`, after which the asking
+/// broker gives up.
 const RESULT_WAIT: Duration = Duration::from_millis(300);
 
-/// How long an intact result is remembered: enough for a leader with thousands of partitions to ask again.
+/// How long a successful scrub is remembered: long enough for a leader with thousands of partitions to ask again.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
 
 /// The maximum number of bytes that one blocking call reads.

@@ -47,7 +47,8 @@ impl DiskLossCheck {
         }
     }
 
-    /// Checks that another broker leads each partition of the lost disk, because a leader holds every committed record.
+    /// Checks that each partition with a replica on the lost disk is led by another broker. No record is lost then,
+    /// because a leader holds every committed record.
     ///
     /// # Errors
     /// Fails if a partition has no other leader, or this broker cannot confirm the list of partitions.
@@ -77,8 +78,8 @@ impl DiskLossCheck {
         Ok(())
     }
 
-    /// Returns why the disk is still needed, if it is. Asks the brokers directly: one that was paused may believe that
-    /// it leads a partition which the lost broker has led since.
+    /// Returns why the lost disk is still needed, if it is. Asks the brokers directly instead of trusting known
+    /// leaders: a broker that was paused may believe that it leads a partition which the lost broker has led since.
     async fn why_irreplaceable(&self, node: NodeId, incarnation: Incarnation) -> Option<String> {
         let image = self.view.image();
         image.brokers.get(&node).filter(|broker| broker.incarnation == incarnation)?;

@@ -25,7 +25,8 @@ impl FairBudget {
         Self { total: Arc::new(Semaphore::new(capacity)), capacity, share, shares: Mutex::default() }
     }
 
-    /// Waits for `permits`, which must not exceed one share. Without a principal only the total limit applies.
+    /// Waits for `permits`, which must not exceed the limit for one principal. Without a principal only the total limit
+    /// applies.
     pub(crate) async fn reserve(&self, principal: Option<&Arc<str>>, permits: usize) -> Reservation {
         let permits = u32::try_from(permits).unwrap_or(u32::MAX);
         // The semaphores are never closed, so acquiring cannot fail.

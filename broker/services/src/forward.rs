@@ -110,7 +110,8 @@ impl Forwarder {
         }
     }
 
-    /// Sends an inquiry to another broker. Returns the answer with any record batches, or a message for operators.
+    /// Sends a JSON query about its state to another broker. Returns the answer with any record batches, or an error
+    /// message for operators.
     pub(crate) async fn inquire<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -132,7 +133,7 @@ impl Forwarder {
         self.connected.lock().remove(&node);
     }
 
-    /// Waits for the next change of the view, such as a new leader, or for a short pause.
+    /// Waits until a leader, a peer's liveness or the metadata changes, but at most for a short pause.
     pub(crate) async fn wait_for_change(&self) {
         let mut changes = self.view.changes();
         drop(tokio::time::timeout(CHANGE_WAIT, changes.changed()).await);

@@ -70,7 +70,7 @@ impl GroupCoordinators {
         self.ask_with(request.freshness(), request).await
     }
 
-    /// Sends a request with an explicit freshness, for internal callers that accept a stale answer.
+    /// Sends a request and states how fresh the answer must be, for internal callers that accept a stale answer.
     pub(crate) async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
         match request.group().and_then(|group| self.partition_of(group)) {
             Some(partition) => self.ask_one(partition.group, request, freshness).await,
@@ -78,8 +78,8 @@ impl GroupCoordinators {
         }
     }
 
-    /// Lists the groups that this broker coordinates. Also returns an error if a coordinator failed and the list is
-    /// incomplete.
+    /// Lists the consumer groups that this broker coordinates. Also returns an error if a coordinator failed and the
+    /// list is incomplete.
     pub async fn list(&self, list: &ListGroups) -> (CoordinatedGroups, Option<GroupError>) {
         let topic = self.machines.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);

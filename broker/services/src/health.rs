@@ -27,7 +27,7 @@ use tonic::Code;
 /// The maximum number of partitions that one reason names.
 const PARTITIONS_NAMED_MAX: usize = 3;
 
-/// How often lagging replicas are checked after the start.
+/// How often a broker that has just started checks whether its replicas have caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The service that reports whether this broker is live, ready and safe to stop.
@@ -129,7 +129,8 @@ impl Health {
         warnings
     }
 
-    /// Returns whether a listener has recently lacked a slot or a file descriptor for a connection.
+    /// Returns whether a listener has recently refused a connection because of its connection limit or a lack of file
+    /// descriptors.
     pub fn has_refused_connections(&self) -> bool {
         self.slots.by_api().iter().any(|(_, slots)| slots.refused_within(TROUBLE_KEPT))
     }
@@ -191,8 +192,8 @@ impl Health {
     }
 
     /// Asks the other brokers in which groups they can vote now, omitting brokers that hang or do not respond. The
-    /// leaders' reports are not enough: a replica that lost its votes can still be in sync, and the metadata group has
-    /// no such report.
+    /// in-sync lists are not enough: a replica that lost its votes can still be in sync, and the metadata group has no
+    /// in-sync list.
     async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
         let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
         let told = self.replicas.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
@@ -272,7 +273,8 @@ impl Health {
 /// The Raft groups in which a broker can vote.
 enum Votes {
     In(BTreeSet<GroupId>),
-    /// All groups: the broker runs an older version, which does not start if it has lost its votes.
+    /// The broker can vote in all its groups. It runs an older version, which would not have started if it had lost its
+    /// votes.
     NeverLost,
 }
 
@@ -289,7 +291,7 @@ impl Votes {
 enum Progress {
     CaughtUp,
     Behind,
-    /// Too few replicas are open to elect a leader. This does not keep the broker from being ready.
+    /// The partition has too few open replicas to elect a leader. This does not keep the broker from being ready.
     Leaderless,
 }
 

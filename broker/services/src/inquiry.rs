@@ -10,22 +10,23 @@ use std::time::Duration;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Inquiry {
     Broker,
-    /// The log state of these Raft groups. The answer has one item per group, null if the broker has no replica.
+    /// Asks for the log state of these Raft groups. The answer has one item per group, null if the broker has no
+    /// replica.
     Replicas(Vec<u64>),
-    /// Up to `records_max` records from each of these Raft groups, which the broker leads. The answer covers the first
-    /// few groups, each with an `Excerpt` or an error.
+    /// Asks for up to `records_max` records from each of these Raft groups, which the broker leads. The answer covers
+    /// the first few groups, each with an `Excerpt` or an error.
     Excerpts {
         places: Vec<(u64, BrowseFrom)>,
         records_max: u64,
     },
-    /// Answered with a `ScrubState`.
+    /// Asks the broker to verify the checksums of its replica. The answer is a `ScrubState`.
     Scrub {
         group: u64,
         assignment: u64,
     },
-    /// The broker's copy of this Raft group. Answered with a `CopyState`.
+    /// Asks for the state of the broker's replica of this Raft group. The answer is a `CopyState`.
     Copy(u64),
-    /// Sent to the controller, which answers with its reason to reject this unsafe recovery, or null.
+    /// Asks the controller to check an unsafe recovery. The answer is its reason to reject the recovery, or null.
     Recovery {
         topic: String,
         partition: u32,
@@ -43,7 +44,7 @@ pub enum BrowseFrom {
     Time(i64),
 }
 
-/// The error for a broker that does not know an inquiry, or whose answer is not understood.
+/// The error text for a broker that does not understand a query, or whose answer this broker does not understand.
 pub const OTHER_VERSION: &str = "it is of another version";
 
 /// Serialises `value`. Pass long lists as typed structs: a `Value` tree allocates for each field and `json!` copies it

@@ -1,7 +1,7 @@
-//! Answers and sends inquiries about brokers, replicas and records, for the console and for the checks before data is
+//! Answers and sends queries about brokers, replicas and records, for the console and for the checks before data is
 //! deleted.
 //!
-//! [`survey`] summarises all brokers, [`excerpts`] reads records, and [`answer_cache`] caches answers for the console's
+//! `overview` summarises all brokers, [`excerpts`] reads records, and [`answer_cache`] caches answers for the console's
 //! pages.
 
 pub mod answer_cache;
@@ -39,7 +39,7 @@ pub enum ReplicaLogState {
     Closed { closed: String },
 }
 
-/// The service that answers inquiries about this broker, and sends them to any broker.
+/// The service that answers queries about this broker's state, and sends such queries to any broker.
 pub struct Inspection {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
@@ -81,8 +81,8 @@ impl Inspection {
         }
     }
 
-    /// Sends an inquiry to any broker, including this one. Returns the answer with any record batches, or a message for
-    /// operators.
+    /// Sends a query to any broker, including this one. Returns the answer with any record batches, or an error message
+    /// for operators.
     pub async fn inquire<T: DeserializeOwned>(
         self: &Arc<Self>,
         node: NodeId,
@@ -94,7 +94,7 @@ impl Inspection {
         decoded(inquiry.timeout(), async { Ok(self.answer_inquiry(inquiry).await) }).await
     }
 
-    /// Asks several brokers concurrently.
+    /// Sends a query to several brokers concurrently.
     pub async fn inquire_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -113,7 +113,7 @@ impl Inspection {
         answers
     }
 
-    /// Answers an inquiry about this broker. Returns JSON and any record batches.
+    /// Answers a query about this broker. Returns JSON and any record batches.
     pub async fn answer_inquiry(self: &Arc<Self>, inquiry: Inquiry) -> (String, Vec<Bytes>) {
         match inquiry {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),

@@ -18,15 +18,15 @@ use tokio::time::timeout;
 /// The reason why a leadership transfer did not start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferFailure {
-    /// The target has no replica. These brokers have one.
+    /// The requested new leader has no replica of the partition. These brokers have one.
     NoReplica(Vec<NodeId>),
-    /// The target's replica is closed. The cause is known only if the target is this broker.
+    /// The requested new leader's replica is closed. The cause is known only if that replica is on this broker.
     Closed(Option<String>),
-    /// The target is already the leader.
+    /// The requested broker is already the leader.
     AlreadyLeader(NodeId),
     /// No other replica that could lead is up.
     NoCandidate,
-    /// No leader is known, or the named one is unreachable or no longer leads.
+    /// No leader is known, or the given leader is unreachable or no longer leads.
     NotLeader(Option<NodeId>),
     /// The leader's shard is overloaded, and did nothing.
     Busy,

@@ -5,13 +5,13 @@
 //!
 //! | purpose | modules |
 //! | --- | --- |
-//! | Building blocks | [`local_node`], [`request`], [`inquiry`], [`forward`], [`host`], [`fair_budget`], [`budgets`], [`connection_slots`] |
+//! | Building blocks | [`local_node`], [`request`], [`inquiry`], `forward`, [`host`], `fair_budget`, `budgets`, [`connection_slots`] |
 //! | Access control | [`audit`], [`admission`] |
-//! | Cluster metadata | [`cluster`], [`registration`], [`partition_reports`], [`remote_metadata`], [`schemas`] |
-//! | Records | [`partitions`], [`batches`], [`audit_writer`] |
+//! | Cluster metadata | [`cluster`], [`registration`], `partition_reports`, `remote_metadata`, [`schemas`] |
+//! | Records | [`partitions`], [`batches`], `audit_writer` |
 //! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
-//! | Consumer groups | [`machines`], [`groups`] |
-//! | Checks before data is deleted | [`copy_checks`], [`disk_loss_check`], [`recovery_checks`], [`clock_trust`] |
+//! | Consumer groups | `machines`, [`groups`] |
+//! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
 //!
 //! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.

@@ -10,16 +10,17 @@ use std::time::Duration;
 /// How often a broker whose metadata replica is closed fetches the metadata from another broker.
 pub const REMOTE_METADATA_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The minimum time between two such fetches.
+/// The minimum time between two metadata fetches by a broker whose metadata replica is closed.
 pub const REMOTE_METADATA_PAUSE: Duration = Duration::from_millis(50);
 
-/// The total size of one reply for every subscription of the process. A stream that is not read holds two replies.
+/// The memory that all subscription streams together may use for one reply each. A stream whose client does not read
+/// holds two replies.
 pub const SUBSCRIBED_BYTES: u64 = 32 << 20;
 
 /// The smallest size limit of a subscription's reply, however many subscriptions exist. One batch always fits.
 pub const SUBSCRIPTION_BYTES_MIN: u64 = 16 << 10;
 
-/// When all connection slots are taken, a connection that has been idle this long is evicted for a new one.
+/// When a listener is at its connection limit, a connection that has been idle this long is closed to admit a new one.
 pub const CONNECTION_IDLE_MIN: Duration = Duration::from_secs(30);
 
 /// How long after startup a broker delays clients while it catches up on the metadata. This is longer than an election.
@@ -35,7 +36,8 @@ pub const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);
 /// How long metrics wait for another broker's high watermarks before omitting them.
 pub const ENDS_WAIT: Duration = Duration::from_secs(1);
 
-/// The maximum consumer groups without their own metric series whose lag is still reported, as a sum.
+/// Consumer groups that have no metric series of their own are reported with one summed lag, if there are at most this
+/// many.
 pub const OTHER_LAGS_MAX: usize = 1000;
 
 /// The maximum partitions whose high watermark is queried for consumer lag metrics.
@@ -55,13 +57,14 @@ pub const KAFKA_FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum requests queued for one group coordinator. Further requests get `COORDINATOR_LOAD_IN_PROGRESS`.
 pub const GROUP_REQUESTS_MAX: usize = 4096;
 
-/// How long a native API request waits for a new leader to learn its commit index.
+/// How long a gRPC request waits for a new leader to learn its commit index.
 pub const NEW_LEADER_WAIT: Duration = Duration::from_secs(10);
 
 /// The maximum size of an HTTP request body. A schema has up to 1 MiB, which may double when escaped as JSON.
 pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Like `CONNECTION_IDLE_MIN`, for HTTP. It is short because HTTP clients reconnect, and health checks need a slot.
+/// Like `CONNECTION_IDLE_MIN`, for HTTP. It is short because HTTP clients simply reconnect, and idle connections must
+/// not lock out health checks.
 pub const HTTP_IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// The maximum schemas that are parsed or compared concurrently.
@@ -70,19 +73,22 @@ pub const SCHEMA_READERS: usize = 2;
 /// The number of threads that validate compressed batches: half of the cores, within this range.
 pub const VALIDATION_THREADS: RangeInclusive<usize> = 2..=8;
 
-/// The decompressed bytes after which a produce request's remaining compressed batches get a retriable error.
+/// The base decompression budget of a produce request, in decompressed bytes. Once the budget is used up, the remaining
+/// compressed batches get a retriable error.
 pub const DECOMPRESSED_BYTES_BASE: usize = 64 << 20;
 
-/// Every compressed byte of a request raises that budget by this many bytes, so ordinary compression ratios never exhaust it.
+/// Every compressed byte of a produce request adds this many bytes to its decompression budget, so ordinary compression
+/// ratios never exhaust it.
 pub const DECOMPRESSED_BYTES_PER_BYTE: usize = 16;
 
 /// The decompressed bytes of one request that may be validated on a socket thread, which saves two thread switches.
 pub const INLINE_DECOMPRESSED_BYTES: usize = 64 << 10;
 
-/// Larger compressed batches are always validated on the pool.
+/// Compressed batches larger than this are always validated on the thread pool, never on a socket thread.
 pub const INLINE_BATCH_BYTES_MAX: usize = 8 << 10;
 
-/// The least that an inline batch is charged, to account for setting up its decompressor.
+/// A batch validated on a socket thread counts at least this many bytes toward `INLINE_DECOMPRESSED_BYTES`, to account
+/// for setting up its decompressor.
 pub const INLINE_SETUP_BYTES: usize = 4 << 10;
 
 /// One principal's share of the memory for Kafka requests: one request of the maximum size.
@@ -91,32 +97,35 @@ pub const KAFKA_FRAMES_SHARE_BYTES: usize = raftline_kafka::limits::FRAME_BYTES_
 /// The memory for gRPC messages that are arriving or waiting to be served, over all connections.
 pub const GRPC_MESSAGES_BYTES: usize = 256 << 20;
 
-/// One principal's share of that memory: two messages of the maximum size.
+/// One principal's share of `GRPC_MESSAGES_BYTES`: two messages of the maximum size.
 pub const GRPC_MESSAGES_SHARE_BYTES: usize = 2 * raftline_proto::limits::MESSAGE_BYTES_MAX;
 
 /// The bytes that a gRPC connection may always read ahead of its request handlers.
 pub const READ_AHEAD_STEP_BYTES: usize = 1 << 20;
 
-/// The memory for reading further ahead, over all gRPC connections.
+/// The memory that all gRPC connections share for reading ahead by more than `READ_AHEAD_STEP_BYTES`.
 pub const READ_AHEAD_BYTES: usize = 128 << 20;
 
 /// The memory for the bodies of HTTP requests, over all connections.
 pub const HTTP_BODIES_BYTES: usize = 64 << 20;
 
-/// One principal's share of that memory: four bodies of the maximum size.
+/// One principal's share of `HTTP_BODIES_BYTES`: four bodies of the maximum size.
 pub const HTTP_BODIES_SHARE_BYTES: usize = 4 * HTTP_BODY_BYTES_MAX;
 
-/// Connections of one API that have not authenticated yet get a pool of a quarter of its slots, within this range.
+/// Each API has a separate limit on connections that have not authenticated yet: a quarter of its connection limit,
+/// clamped to this range.
 pub const PENDING_CONNECTIONS: RangeInclusive<usize> = 16..=1024;
 
-/// When that pool is full, a new connection replaces the oldest one if it has had this long to authenticate.
+/// At the limit on unauthenticated connections, a new connection evicts the oldest one if that has had this long to
+/// authenticate.
 pub const PENDING_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// The default limit on unauthenticated connections per address and listener. `--max-connections-per-address` overrides
 /// it.
 pub const UNPROVEN_CONNECTIONS_MAX: u32 = 128;
 
-/// The lowest value of that limit. A broker must be able to open all of its own connections at once.
+/// The lowest limit on unauthenticated connections per address. Another broker must be able to open all of its
+/// connections at once.
 pub const UNPROVEN_CONNECTIONS_MIN: u32 = 16;
 
 /// The number of threads that run PBKDF2 concurrently.
@@ -131,7 +140,7 @@ pub const LOGIN_QUEUES: usize = 4096;
 /// The response delay after an address's first failed login. It doubles with each further failure.
 pub const LOGIN_DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// The longest such delay, which is still within clients' timeouts.
+/// The longest response delay after a failed login. It is still within clients' timeouts.
 pub const LOGIN_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The pause after a failure before the address's next login is checked. This allows ten guesses per second, however
@@ -144,17 +153,18 @@ pub const LOGIN_FAILURES_EXPIRY: Duration = Duration::from_secs(60);
 /// A login that has waited this long to be checked gets a retriable error.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long the native API accepts the ticket that it issued after a SCRAM exchange, unless the session limit is
+/// How long the gRPC API accepts the login ticket that it issued after a SCRAM exchange, unless the session limit is
 /// shorter.
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// The maximum cached authorisation decisions. A full cache is cleared.
 pub const DECISIONS_MAX: usize = 100_000;
 
-/// How much unused quota a client can save up, as time at its rate: 5 % of ten seconds.
+/// How much unused quota a client can save up for a burst, as the time that it would take to use at the quota's rate: 5
+/// % of ten seconds.
 pub const QUOTA_BURST: Duration = Duration::from_millis(500);
 
-/// The longest single throttle of a client. Its remaining debt is kept.
+/// The longest single throttle of a client. Any excess usage that remains counts toward its next throttle.
 pub const THROTTLE_MAX: Duration = Duration::from_secs(3600);
 
 /// The maximum clients whose quota usage is tracked individually. Further clients share one bucket.
@@ -181,17 +191,18 @@ pub const SAME_REFUSAL_EVERY: Duration = Duration::from_secs(600);
 /// The maximum denials audited per minute for one principal at one address.
 pub const REFUSALS_PER_CLIENT_MAX: usize = 10;
 
-/// The same limit for changes that were allowed but failed.
+/// The maximum changes that were allowed but failed that are audited per minute, for one principal at one address.
 pub const FAILURES_PER_CLIENT_MAX: usize = 50;
 
-/// The limit for all clients together, as a multiple of the limit for one.
+/// The limit on audited denials or failures for all clients together, as a multiple of the limit for one client.
 pub const REFUSAL_SHARES: usize = 10;
 
-/// The maximum pages with live updates. The last quarter is reserved for users who may describe the cluster.
+/// The maximum number of open console pages with live updates. The last quarter is reserved for users who may describe
+/// the cluster.
 pub const STREAMS_MAX: usize = 64;
 
-/// How long other brokers' answers are shared between pages. It is below the refresh interval, so no page sees one
-/// twice.
+/// How long console pages share a cached answer from another broker. It is below the refresh interval, so each refresh
+/// of a page gets a new answer.
 pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
 
 /// The maximum rows of a list in one response.
@@ -210,5 +221,6 @@ pub const EXCERPTS_MAX: usize = 8;
 /// The initial estimate of the bytes to read per displayed record.
 pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
 
-/// The bytes after which the browser reads no further batch of a partition, and no further partition for a request.
+/// The read limit of the console's message browser. Beyond it, the browser reads no further batch of a partition, and
+/// no further partition for a request.
 pub const BROWSED_BYTES: u64 = 256 << 10;

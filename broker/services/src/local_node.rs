@@ -1,4 +1,5 @@
-//! The handles on the layers below the services. Each service keeps only those that it needs.
+//! The handles to the engine, the peer connections and the broker's identity. Each service keeps only those that it
+//! needs.
 
 use raftline_common::clock::Clock;
 use raftline_engine::threads::handle::Shards;

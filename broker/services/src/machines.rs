@@ -1,7 +1,7 @@
 //! Runs state machines ([`raftline_machines`]) over the partitions of an internal topic, with one task for each
 //! partition that this broker leads.
 //!
-//! This module starts the tasks and routes requests to them. `pump` is the task.
+//! This module starts the tasks and routes requests to them. `driver` is the task.
 
 pub(crate) mod driver;
 
@@ -28,7 +28,7 @@ pub(crate) struct MachineKind<M> {
     pub(crate) name: &'static str,
     /// The internal topic whose partitions store the machines' state.
     pub(crate) topic: &'static str,
-    /// The timeouts and snapshot interval of each runtime.
+    /// The timeouts and snapshot interval of each partition's state machine.
     pub(crate) pace: RuntimeConfig,
     /// Creates a machine with empty state.
     pub(crate) make: Box<dyn Fn() -> M + Send + Sync>,

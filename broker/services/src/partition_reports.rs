@@ -1,4 +1,5 @@
-//! Delivers the reports of this broker's partitions to the controller.
+//! Delivers to the controller the commands that this broker's partitions issue, for example to report progress in
+//! rebuilding a replica.
 
 use super::cluster::Cluster;
 use crate::limits;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Sends each report, and retries until the controller accepts or permanently rejects it.
+/// Sends each command from a partition, and retries until the controller accepts or permanently rejects it.
 pub(crate) async fn deliver_all(cluster: Arc<Cluster>) {
     let mut under_way = JoinSet::new();
     loop {
@@ -33,11 +34,19 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
         match cluster.attempt(report.clone(), limits::FORWARD_LEADER_WAIT).await {
             Ok(_) => return,
             Err(refused) if refused.is_retriable() => {
-                tracing::debug!(why = refused.text, ?report, "not reported yet");
+                tracing::debug!(
+                    why = refused.text,
+                    ?report,
+                    "a partition's status update has not reached the controller yet: retrying"
+                );
                 tokio::time::sleep(RETRY_WAIT).await;
             }
             Err(refused) => {
-                tracing::warn!(why = refused.text, ?report, "the controller did not accept a report");
+                tracing::warn!(
+                    why = refused.text,
+                    ?report,
+                    "the controller rejected a partition's status update, which is not retried"
+                );
                 return;
             }
         }

@@ -84,7 +84,7 @@ pub struct Append {
     pub info: BatchInfo,
     pub durability: Durability,
     pub arrival: Arrival,
-    /// When the append fails if too few replicas have the batch.
+    /// The time at which the append fails if too few replicas have the batch.
     pub deadline: Monotonic,
 }
 
@@ -134,7 +134,8 @@ impl Partitions {
         }
     }
 
-    /// Returns one connection's handle on the produce window, which bounds the bytes that wait for a majority.
+    /// Returns one connection's account in the produce window, the broker's limit on produced bytes that wait for a
+    /// majority.
     pub fn produce_flow(&self) -> ProduceFlow {
         self.view.window.flow()
     }
@@ -199,14 +200,14 @@ impl Partitions {
         self.shards.request(sink, |request| fetch_event(request, fetch))
     }
 
-    /// Makes a parked fetch respond now with the records that are available.
+    /// Makes a fetch that is waiting for records respond now with the records that are available.
     pub(crate) fn end_wait(&self, group: GroupId, request: RequestId) {
         // If the inbox is full, the fetch ends at its deadline instead.
         let _ = self.shards.submit(Event::CompleteFetch { group, request });
     }
 
-    /// Ends a parked fetch like `end_wait`, but waits for space in the inbox, which a fetch of thousands of partitions
-    /// can fill by itself.
+    /// Ends a waiting fetch like `end_wait`, but waits for space in the shard's inbox. One request for thousands of
+    /// partitions can fill that inbox by itself.
     pub(crate) async fn end_wait_with_backpressure(&self, group: GroupId, request: RequestId) {
         // This fails only when the process is stopping.
         let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
@@ -244,8 +245,8 @@ impl Partitions {
         .await
     }
 
-    /// Retries `ask` while the leader does not know its commit index. The shard parks each attempt, so this does not
-    /// spin.
+    /// Retries `ask` while a new leader does not know its commit index. Each attempt waits inside the shard, so this
+    /// does not spin.
     async fn retry_for_new_leader<T, F>(&self, ask: impl Fn() -> F) -> Result<T, FetchError>
     where
         F: Future<Output = Result<T, FetchError>>,
@@ -277,7 +278,8 @@ impl Partitions {
         found_offset(reply.map_err(|Busy| FetchError::Busy)?)
     }
 
-    /// Looks up an offset in several of this broker's replicas, in one turn of each shard.
+    /// Looks up an offset in several of this broker's replicas. The queries are submitted together, so that each shard
+    /// answers them in one batch.
     pub(crate) async fn peek_offsets(
         &self,
         groups: &[GroupId],
@@ -288,8 +290,8 @@ impl Partitions {
         replies.into_iter().map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?)).collect()
     }
 
-    /// Waits until this broker's replica has every entry that is committed now, and returns how that was confirmed. It
-    /// also works for the metadata group.
+    /// Waits until this broker's replica has every entry that is committed now (a read barrier), and returns the level
+    /// of assurance reached. It also works for the metadata group.
     pub async fn barrier(&self, group: GroupId, assurance: Assurance) -> Result<Assurance, FetchError> {
         match self.shards.ask(|request| Event::Barrier { request, group, assurance }).await {
             Ok(OutReply::Shard(Reply::Assured(assured))) => assured,

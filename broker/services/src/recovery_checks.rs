@@ -1,7 +1,7 @@
 //! The controller's check before a partition is recovered without a majority.
 //!
-//! The operator's tool chooses the surviving copy among the brokers that it can reach. The controller may reach more,
-//! and rejects a recovery that would delete a live partition or a more complete copy.
+//! The operator's tool chooses the surviving replica among the brokers that the tool can reach. The controller may
+//! reach more brokers, and rejects a recovery that would delete a working partition or a more complete replica.
 
 use super::audit::{self, changes};
 use super::cluster::Cluster;
@@ -97,7 +97,8 @@ impl RecoveryCheck {
         objection.map_or(Ok(()), |why| Err(ControllerError::InvalidRecovery { why }.into()))
     }
 
-    /// Asks every replica's broker that is up. Returns the reason to reject the recovery, if there is one.
+    /// Queries the partition's replicas on all brokers that are up. Returns the reason to reject the unsafe recovery,
+    /// if there is one.
     pub(crate) async fn objection_to_recovery(
         &self,
         topic: &str,
@@ -130,8 +131,8 @@ impl RecoveryCheck {
             None => better_copy(&copies, survivor)?,
         };
         Some(format!(
-            "{topic}/{index} was not recovered, because {reason}. The controller reaches that broker: check that this machine can, \
-             then run the command again"
+            "{topic}/{index} was not recovered, because {reason}. The controller reaches that broker: check that \
+             this machine can reach it too, then run the command again"
         ))
     }
 
@@ -154,7 +155,7 @@ impl RecoveryCheck {
     }
 }
 
-/// Names a copy that holds more than the survivor's, or may do so.
+/// Returns a message that names a replica which has, or may have, more entries than the replica chosen to survive.
 fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option<String> {
     let kept = match copies.get(&survivor) {
         Some(CopyState::Readable { last, .. }) => *last,

@@ -11,7 +11,8 @@ use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use std::sync::Arc;
 
-/// Waits until the local metadata replica is closed, then keeps the view's metadata current until the process stops.
+/// Waits until the local metadata replica is closed, then keeps fetching the metadata from the controller until the
+/// process stops.
 pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwarder>) {
     let mut changes = view.changes();
     loop {

@@ -24,8 +24,8 @@ use tonic::Status;
 /// The number of replicas that are queried at once: a twelfth of the clients' share of a shard's inbox.
 const QUERIES_AT_ONCE: usize = 256;
 
-/// How long another broker has to report its terms. It is less than `raftline cluster health --broker` waits for this
-/// broker.
+/// How long to wait for another broker to report its terms. It is shorter than the time for which `raftline cluster
+/// health --broker` waits for this broker's response.
 const TERMS_WAIT: Duration = Duration::from_millis(1500);
 
 /// A partition's in-sync and offline replicas, each in assignment order.
@@ -43,7 +43,7 @@ pub enum ReplicaReport {
     Open(Box<ReplicaDescription>),
     /// The replica is being opened, or is closed.
     Opening,
-    /// The replica's shard is stalled.
+    /// The thread or disk of the replica's shard hangs.
     Stuck,
     /// The shard's inbox is full.
     Busy,
@@ -72,8 +72,8 @@ impl ReplicaQueries {
         self.report_of(self.shards.ask(|request| Event::Describe { request, group }).await)
     }
 
-    /// Returns the states of many replicas, in order. They are queried in batches, because each single query would wait
-    /// for a turn of a busy shard.
+    /// Returns the states of many replicas, in order. They are queried in batches, because each separate query would
+    /// wait in a busy shard's inbox again.
     pub async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
         let mut reports = Vec::with_capacity(groups.len());
         for some in groups.chunks(QUERIES_AT_ONCE) {
@@ -171,8 +171,8 @@ impl ReplicaQueries {
     }
 }
 
-/// Classifies a partition's replicas as seen by broker `own`, which hears the `alive` peers. The leader counts as in
-/// sync even if it is unreachable.
+/// Returns a partition's in-sync and offline replicas as seen by broker `own`, which receives heartbeats from the
+/// `alive` peers. The leader counts as in sync even if it is unreachable.
 pub fn replicas(
     view: &NodeView,
     (own, alive): (NodeId, &BTreeSet<NodeId>),

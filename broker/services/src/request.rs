@@ -68,7 +68,7 @@ impl RequestContext {
 /// The principal of unauthenticated clients.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// The listener name of the native API.
+/// The listener name of the gRPC API.
 pub const GRPC: &str = "GRPC";
 
 /// The listener name of the HTTP API: schemas, metrics, health and the console.
@@ -78,10 +78,10 @@ pub const HTTP: &str = "HTTP";
 /// admitted.
 pub const BROKERS: &str = "BROKERS";
 
-/// The category of a request, for metrics and for a gate's decisions.
+/// The category of a request, for metrics and for the decisions of an embedding program's admission hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Appends records, or prepares to.
+    /// A request that appends records, or prepares a producer to append them.
     Produce,
     /// Reads records from a partition.
     Fetch,

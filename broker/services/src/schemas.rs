@@ -168,8 +168,9 @@ impl SchemaRegistry {
         self.run_blocking(describe).await?
     }
 
-    /// Returns the definition with which the console decodes records: the texts of the referenced schemas and then the
-    /// schema's own, or an outline for Protobuf. Also returns every reference used, for the permission check.
+    /// Returns the definition with which the console decodes records. For Protobuf that is an outline of the schema;
+    /// otherwise it is the texts of the referenced schemas, then the schema's own text. Also returns every reference
+    /// used, for the permission check.
     pub async fn decoder_definition(
         &self,
         id: SchemaId,

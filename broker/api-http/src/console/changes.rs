@@ -1,5 +1,5 @@
-//! The changes that the console can make. All use PUT, which another site cannot make a browser send without a CORS
-//! preflight.
+//! The console's routes that change the cluster. All use PUT, which protects against cross-site requests: another site
+//! cannot make a browser send a PUT without a CORS preflight.
 
 use super::{ViewQuery, Viewer, not_found, unavailable};
 use crate::json::{HttpError, JsonBody, QueryParams};

@@ -63,8 +63,8 @@ fn acquire_stream_slot(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
         .inspect(|place| streams.push(Arc::downgrade(place)))
 }
 
-/// Sends an event whenever the view changes, and an SSE comment when it has not. Stops at the first error or when the
-/// login ends; the browser learns the reason when it reconnects.
+/// Sends a server-sent event whenever the view changes, and an SSE comment when it has not. Stops at the first error or
+/// when the login ends; the browser learns the reason when it reconnects.
 async fn send_updates(
     view: ConsoleView,
     viewer: &Viewer,

@@ -14,7 +14,8 @@ use raftline_proto::ids::GroupId;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The group list shows lag only up to this many groups, because each lookup needs a round trip to a majority.
+/// The console's group list shows lag only if it has at most this many groups, because each group's offsets need a
+/// round trip to a majority of replicas.
 const LAGS_MAX: usize = 20;
 
 /// A group's progress, keyed by topic and partition.

@@ -137,7 +137,8 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpEr
     })
 }
 
-/// Parses a cursor. It is keyed by Raft group, because a recreated topic has new groups.
+/// Parses a cursor, which holds the position at which to continue in each partition. It is keyed by Raft group, so that
+/// it does not apply to a recreated topic, which has new groups.
 fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpError> {
     let places = text.split_terminator(',').map(|place| {
         let (group, next) = place.split_once(':')?;

@@ -91,7 +91,7 @@ impl Viewer {
     }
 }
 
-/// Describes the session. A viewer that still has to log in learns nothing else.
+/// Describes the viewer's session. A viewer that has not logged in learns only that a login is required.
 pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value> {
     let Viewer { broker, context, identity: visitor, session, .. } = &viewer;
     if visitor.needs_login() && session.is_none() && viewer.login.is_none() {
@@ -105,7 +105,8 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
     }))
 }
 
-/// Starts a session. Admission has already verified the password or token. A cookie cannot be exchanged for a new one.
+/// Starts a session for a password or token that admission has already verified. An existing session cookie cannot be
+/// used to start a new session.
 pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpError> {
     let lacking =
         || HttpError::malformed("a login needs an Authorization header, and a listener with SASL enabled");

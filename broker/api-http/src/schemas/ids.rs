@@ -12,7 +12,7 @@ use std::sync::Arc;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct IdOptions {
-    /// A subject that selects the context in which the id is looked up.
+    /// A subject name, which selects the schema context (namespace) in which the id is looked up.
     subject: Option<String>,
     format: Option<String>,
     #[serde(deserialize_with = "flag")]

@@ -27,7 +27,7 @@ pub(super) struct Reference {
     #[serde(default)]
     name: String,
     subject: String,
-    /// In a request, -1 means the latest version.
+    /// The version of the referenced subject. In a request, -1 means the latest version.
     version: i64,
 }
 
@@ -78,7 +78,7 @@ pub(super) struct SchemaResponse {
     id: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     guid: Option<String>,
-    /// Omitted for Avro, which is the default.
+    /// The schema's type. It is omitted for Avro, which is the default type.
     #[serde(skip_serializing_if = "Option::is_none")]
     schema_type: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -131,7 +131,7 @@ pub(super) struct ListParams {
     pub(super) context_prefix: String,
     #[serde(deserialize_with = "flag")]
     pub(super) latest_only: bool,
-    /// A subject that selects the context in which an id is looked up.
+    /// A subject name, which selects the schema context (namespace) in which an id is looked up.
     pub(super) subject: Option<String>,
     offset: usize,
     /// The maximum number of items. Values below 1 mean no limit.

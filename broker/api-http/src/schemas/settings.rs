@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct SettingOptions {
-    /// Returns the inherited setting if the subject has none of its own.
+    /// Whether to return the inherited setting if the subject has none of its own.
     #[serde(deserialize_with = "flag")]
     default_to_global: bool,
     #[serde(deserialize_with = "flag")]

@@ -20,7 +20,7 @@ pub(super) struct Cache {
     displaceable: BTreeSet<(usize, i32)>,
     /// Invariant: the sessions that each connection started, oldest first. No list is empty.
     by_connection: HashMap<ConnectionId, Vec<i32>>,
-    /// Invariant: the sum of the slots' `bytes`.
+    /// The total size of the cached sessions. Invariant: the sum of each entry's `bytes`.
     bytes: usize,
 }
 
@@ -32,7 +32,7 @@ struct CachedSession {
 }
 
 impl Cache {
-    /// Returns a session. The caller must call [`Cache::used`] after changing its size.
+    /// Returns a session. The caller must call [`Cache::mark_used`] after changing its size.
     pub(super) fn get(&mut self, id: i32) -> Option<&mut Session> {
         self.slots.get_mut(&id).map(|slot| &mut slot.session)
     }
@@ -106,8 +106,8 @@ impl Cache {
         }
     }
 
-    /// Chooses the session to evict for a new one of size `bytes`: an idle session, or else the smallest displaceable
-    /// one if that is smaller.
+    /// Chooses the session to evict for a new session of size `bytes`: an idle session, or else the smallest session
+    /// that is old enough to be evicted, provided that it is smaller than `bytes`.
     fn eviction_candidate(&self, now: Monotonic, bytes: usize) -> Option<i32> {
         if let Some((used, id)) = self.by_use.first()
             && is_old(*used, now)

@@ -153,6 +153,7 @@ const fn next_epoch(epoch: i32) -> i32 {
 const AFTER_FIRST: i32 = 1;
 /// The approximate size of an empty session, including its entries in the cache.
 const SESSION_BYTES: usize = 512;
-/// The approximate size of one partition in both maps, including their spare capacity but not the topic's name.
+/// The approximate memory of one partition in a session's `partitions` and `positions` maps, including their spare
+/// capacity but not the topic's name.
 const PARTITION_BYTES: usize =
     2 * (size_of::<SessionPartition>() + size_of::<(TopicKey, i32)>() + 3 * size_of::<u64>());

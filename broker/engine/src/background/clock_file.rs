@@ -1,9 +1,10 @@
-//! A file in the data directory that lets the next process detect a jump of the wall clock. Without it, a clock that
+//! A file in the data directory that lets a restarted broker detect a jump of the wall clock. Without it, a clock that
 //! was set forward while the broker was down would be trusted, and retention would delete records too early.
 //!
 //! The file stores the offset between the wall clock and the time since boot, which is monotonic. That offset is
 //! meaningless after a reboot, when only the other brokers' clocks can reveal a jump. A clock that was already found
-//! wrong stays doubted across a reboot, because the next process may have too few peers to detect the error again.
+//! wrong stays distrusted across a reboot, because the restarted broker may have too few peers to detect the error
+//! again.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ pub struct ClockFile {
     noted: ClockVerdict,
 }
 
-/// The latest verdict on the wall clock.
+/// The latest finding on whether the wall clock is correct.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ClockVerdict {
     /// The correct time minus the time since boot, in milliseconds. `None` if unknown, as after a reboot.
@@ -32,7 +33,7 @@ struct ClockVerdict {
 }
 
 impl ClockVerdict {
-    /// Parses one line: the boot id, the offset or `?`, and a marker word if the clock is doubted.
+    /// Parses the file's one line: the boot id, the clock offset or `?`, and a marker word if the clock is distrusted.
     fn decode(text: &str, machine_start: &str) -> Option<Self> {
         let mut words = checked_line::decode(text)?.split_whitespace();
         let (start, right) = (words.next()?, words.next()?);
@@ -66,8 +67,8 @@ impl ClockFile {
         Self { file, boot_id: machine_start, noted }
     }
 
-    /// Returns a doubt if the clock has jumped, or was found wrong and cannot be shown to be correct now. `ahead` is
-    /// the wall clock minus the time since boot.
+    /// Returns the reason to distrust the wall clock, if it has jumped, or was found wrong earlier and cannot be shown
+    /// to be correct now. `ahead` is the wall clock minus the time since boot.
     pub fn doubt(&self, ahead: i64) -> Option<ClockDoubt> {
         let ClockVerdict { right, is_doubted } = self.noted;
         match right.map(|right| ahead.saturating_sub(right)) {
@@ -100,7 +101,8 @@ impl ClockFile {
         }
     }
 
-    /// Writes the file without an fsync, because the offset is useless after a power cut.
+    /// Writes the file without an fsync. A power cut is followed by a reboot, which makes the stored clock offset
+    /// useless anyway.
     async fn write(mut self, now: ClockVerdict) -> Self {
         if !now.is_worth_noting_after(&self.noted) {
             return self;

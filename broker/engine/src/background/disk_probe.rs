@@ -1,8 +1,8 @@
 //! Probes the disk while no shard is writing. Otherwise a disk that hangs under an idle broker would go unnoticed until
 //! a client writes.
 //!
-//! The probe costs two small fsynced writes a second to its own file. It runs only while another broker could take
-//! over.
+//! The probe costs two small fsynced writes a second to its own file. It runs only while another broker could take over
+//! this broker's leaderships.
 
 use std::fs::{File, OpenOptions};
 use std::io;

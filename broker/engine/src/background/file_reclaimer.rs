@@ -1,8 +1,8 @@
-//! The thread that frees trash in small steps with pauses, because freeing gigabytes at once stalls every fsync on the
-//! disk.
+//! The thread that frees the disk space of deleted log files (the trash). It works in small steps with pauses, because
+//! freeing gigabytes at once stalls every fsync on the disk.
 //!
-//! A large file is truncated step by step, but only if no one else can observe that. Slices of its memory map may be on
-//! their way to a socket, and a backup may have it open or hard-linked.
+//! A large file is truncated step by step, but only if nothing else uses it. Slices of its memory map may be on their
+//! way to a socket, and a backup may have it open or hard-linked.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -23,7 +23,7 @@ use crate::view::NodeView;
 use raftline_common::clock::Clock;
 use raftline_executor::trash::{Trash, origin_of};
 
-/// The dependencies of the thread that frees trash.
+/// The dependencies of the thread that frees the disk space of deleted files.
 pub(crate) struct FileReclaimer {
     pub(crate) disk: RealDisk,
     pub(crate) data_dir: PathBuf,
@@ -33,8 +33,8 @@ pub(crate) struct FileReclaimer {
 }
 
 impl FileReclaimer {
-    /// Starts the thread, which exits within one step after all senders are dropped. The next start finds the remaining
-    /// trash.
+    /// Starts the thread, which exits within one step after all senders are dropped. Files that it has not freed by
+    /// then are found again when the broker next starts.
     pub(crate) fn spawn(self) -> io::Result<(mpsc::Sender<Trash<RealDisk>>, JoinHandle<()>)> {
         let (sender, receiver) = mpsc::channel();
         let thread =
@@ -81,20 +81,21 @@ impl FileReclaimer {
 
 #[derive(Default)]
 struct TrashQueue {
-    /// The paths to free. The first is in progress.
+    /// The deleted files and directories whose space is still to be freed. The first is in progress.
     paths: VecDeque<TrashPath>,
     /// Files that were open elsewhere, and directories that contain one, in ascending order of their retry time.
     in_use: VecDeque<(Monotonic, TrashPath)>,
-    /// The broker's total of appended bytes at the last step.
+    /// The total bytes that the broker had appended to its logs at the previous freeing step.
     appended: u64,
-    /// The bytes to free before the next pause.
+    /// The bytes to free before the next pause, so that freeing keeps up with producers.
     owed_bytes: u64,
 }
 
 struct TrashPath {
     path: PathBuf,
     since: Monotonic,
-    /// True once a directory's files are queued, or once the removal of a file's old name is durable.
+    /// Whether the path is ready to be freed: a directory's files are queued, or a file's move into the trash is
+    /// fsynced.
     is_prepared: bool,
 }
 
@@ -108,7 +109,7 @@ impl TrashPath {
 enum ShrinkOutcome {
     Done,
     InUse,
-    /// The file must be removed in one step.
+    /// The file cannot be truncated gradually, and must be removed in one step.
     Refused,
 }
 
@@ -160,8 +161,8 @@ impl TrashQueue {
         }
     }
 
-    /// Returns the pause after a step that lasted `took`. `appended` is the broker's total of appended bytes, and
-    /// `room` is the free space above the reserve.
+    /// Returns the pause after a freeing step that lasted `took`. `appended` is the broker's total of appended bytes,
+    /// and `room` is the free disk space above the reserve.
     fn pause(&mut self, now: Monotonic, took: Duration, appended: u64, room: u64) -> Duration {
         // Free twice the appended bytes, so that the queue shrinks even if retention deletes as fast as producers
         // write.

@@ -2,8 +2,8 @@
 //! not urgent, and monitors the free space. The other creates files and allocates the space that entries may be waiting
 //! for.
 //!
-//! Free space is checked once a second, and whenever the shards have appended a quarter of the space left above the
-//! reserve. A fast writer fills 256 MB in less than a second.
+//! Free space is checked once a second. A fast writer fills 256 MB in less time than that, so it is also checked
+//! whenever the shards have appended a quarter of the space left above the disk reserve.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,19 +19,19 @@ use raftline_storage::{Allocation, Disk};
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;
 
-/// A report from the preallocator threads.
+/// An event that the preallocator threads report to the engine.
 pub enum PreallocatorEvent<D: Disk> {
     /// A preallocation has finished.
     Allocated {
-        /// The shard that requested it.
+        /// The shard that requested the preallocation.
         shard: usize,
         group: GroupId,
         /// The completed request.
         allocation: Allocation<D>,
-        /// The outcome of its I/O.
+        /// The outcome of the preallocation's I/O.
         result: io::Result<()>,
     },
-    /// Free space crossed the reserve.
+    /// The free disk space has crossed the reserve (the amount that the broker keeps free), or half of it.
     Space(DiskSpace),
     /// An essential write has failed for lack of disk space.
     NoRoom,
@@ -205,8 +205,8 @@ impl<D: Disk, F: Fn(PreallocatorEvent<D>)> Worker<D, F> {
     }
 }
 
-/// A detector for free space crossing the reserve, or half of it. The thresholds have hysteresis, so that a nearly full
-/// disk does not flap.
+/// A detector for the free disk space crossing the reserve (the amount that the broker keeps free), or half of the
+/// reserve. The thresholds have hysteresis, so that a nearly full disk does not flap.
 #[derive(Debug)]
 pub struct SpaceWatch {
     reserve_bytes: u64,
@@ -216,9 +216,9 @@ pub struct SpaceWatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Enough,
-    /// Below the reserve.
+    /// Free disk space is below the reserve.
     Low,
-    /// Below half of the reserve.
+    /// Free disk space is below half of the reserve.
     Half,
 }
 
@@ -249,8 +249,8 @@ impl SpaceWatch {
         })
     }
 
-    /// Returns the bytes that may be appended before the next check. This is only part of the remaining space, because
-    /// preallocation grows segments by more than their data.
+    /// Returns the bytes that may be appended before the next check of free space. This is only part of the remaining
+    /// space, because preallocation makes segments take more space than their data.
     #[must_use]
     pub fn bytes_until_check(&self, free_bytes: u64) -> i64 {
         let left = free_bytes.saturating_sub(self.reserve_bytes) / 4;

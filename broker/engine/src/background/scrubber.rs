@@ -13,9 +13,10 @@ use raftline_storage::{Disk, Scrub, SegmentListing, Suspect};
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;
 
-/// An observation of the scrubber, for the logs to check.
+/// A finding of the scrubber, which the shard that owns the log must verify.
 pub enum ScrubEvent {
-    /// A position that the log must check itself. The end of each file is also reported this way.
+    /// A position at which the scrubber stopped reading a file, because of corruption or the end of the data. The log's
+    /// shard checks which it was.
     Suspect(Suspect),
     /// A listing of the existing log files.
     Files(Arc<SegmentListing>),
@@ -75,7 +76,7 @@ impl Scrubber {
     }
 }
 
-/// Scrubs up to `bytes_max` and returns the bytes read, or breaks at the end of a pass.
+/// Verifies up to `bytes_max` stored bytes and returns the number read, or `Break` at the end of a pass over all logs.
 fn scrub_step<D: Disk>(
     scrub: &mut Scrub<D>,
     bytes_max: u64,
@@ -101,8 +102,8 @@ fn scrub_step<D: Disk>(
     ControlFlow::Continue(bytes_max - bytes_left)
 }
 
-/// The pacing of one pass over all logs. With at most [`limits::SCRUB_FAST_BYTES`] stored, corruption is found and
-/// repaired within a minute.
+/// The pacing of one scrubber pass over all logs. If at most [`limits::SCRUB_FAST_BYTES`] are stored, corruption is
+/// found and repaired within a minute.
 struct Pass {
     fast_bytes_left: u64,
     /// The time spent in steps at the fast rate.
@@ -112,7 +113,8 @@ struct Pass {
 }
 
 impl Pass {
-    /// Returns the first pass, which is fast throughout because startup has not read the segments that have footers.
+    /// Returns the pacing of the first pass. It is fast throughout, because startup does not verify sealed segments: it
+    /// reads only their footers.
     const fn first() -> Self {
         Self { fast_bytes_left: u64::MAX, fast: Duration::ZERO, slow: Duration::ZERO }
     }

@@ -1,7 +1,7 @@
 //! The pool of fsync threads, which keeps shard threads from waiting for the disk.
 //!
-//! A round's files are spread over the threads. A few parallel fsyncs take about as long as the slowest one, whereas
-//! sequential ones add up.
+//! A shard submits its fsyncs in batches, called sync rounds, and the files of a round are spread over the threads. A
+//! few parallel fsyncs take about as long as the slowest one, whereas sequential ones add up.
 
 use std::io;
 use std::sync::Arc;
@@ -13,13 +13,14 @@ use raftline_storage::{Disk, SyncPart};
 use crate::background::thread_pool::{Queued, ThreadPool};
 use raftline_executor::SyncRound;
 
-/// The fsync threads that a broker's shards share. Each shard has at most one round in flight, which bounds the queue.
+/// The fsync threads that a broker's shards share. Each shard has at most one batch of fsyncs in flight, which bounds
+/// the queue.
 pub struct SyncPool<D: Disk> {
     threads: ThreadPool<SyncJob<D>>,
     done: Arc<RoundDone<D>>,
 }
 
-/// The callback for a finished round. It receives the shard number, the round and its result.
+/// The callback for a finished batch of fsyncs. It receives the shard number, the batch and its result.
 pub type RoundDone<D> = dyn Fn(usize, SyncRound<D>, io::Result<()>) + Send + Sync;
 
 impl<D: Disk> SyncPool<D> {
@@ -33,7 +34,7 @@ impl<D: Disk> SyncPool<D> {
         Ok(Self { threads, done })
     }
 
-    /// Queues a shard's round without blocking.
+    /// Queues a shard's batch of fsyncs without blocking.
     pub fn submit(&self, shard: usize, round: SyncRound<D>) {
         let parts = round.split(self.threads.threads_max());
         if parts.is_empty() {
@@ -49,7 +50,7 @@ impl<D: Disk> SyncPool<D> {
         self.threads.submit(parts.into_iter().map(|part| SyncJob { part, flight: Arc::clone(&flight) }));
     }
 
-    /// Finishes the queued rounds and waits for the threads to exit.
+    /// Finishes the queued fsyncs and waits for the threads to exit.
     pub fn stop(self) {
         self.threads.stop(Queued::Finish);
     }
@@ -60,13 +61,13 @@ struct SyncJob<D: Disk> {
     flight: Arc<RoundUnderWay<D>>,
 }
 
-/// Counts the parts of a round that are not durable yet.
+/// A batch of fsyncs in progress, with a count of its parts that are not durable yet.
 struct RoundUnderWay<D: Disk> {
     shard: usize,
     parts_left: AtomicUsize,
-    /// The first error of any part.
+    /// The first error from any fsync of the batch.
     error: Mutex<Option<io::Error>>,
-    /// The round, taken by the thread that finishes last.
+    /// The batch of fsyncs, taken by the thread that finishes last.
     round: Mutex<Option<SyncRound<D>>>,
 }
 

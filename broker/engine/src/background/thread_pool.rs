@@ -17,7 +17,7 @@ pub struct ThreadPool<J: Send + 'static> {
     shared: Arc<SharedJobs<J>>,
 }
 
-/// The fate of queued jobs when a pool stops.
+/// What happens to queued jobs when a pool stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Queued {
     /// Queued jobs run before the threads exit.
@@ -68,7 +68,11 @@ impl<J: Send + 'static> ThreadPool<J> {
         let queued = state.jobs.len() - before;
         while state.idle < state.jobs.len() && state.threads.len() < self.shared.threads_max {
             if let Err(error) = self.shared.start_thread(&mut state) {
-                tracing::warn!(name = self.shared.name, %error, "failed to start a thread: the remaining threads do its work");
+                tracing::warn!(
+                    name = self.shared.name,
+                    %error,
+                    "failed to start another thread for a pool: its existing threads do the work"
+                );
                 break;
             }
         }

@@ -14,7 +14,7 @@ pub struct Drops {
 }
 
 impl Drops {
-    /// Adds the messages that a shard has dropped between two readings of its counters.
+    /// Adds the messages that a shard dropped between the two readings `before` and `now` of its counters.
     pub(crate) fn count(&self, before: Counters, now: Counters) {
         let unknown = now.messages_to_unknown_groups - before.messages_to_unknown_groups;
         let closed = now.messages_to_closed_groups - before.messages_to_closed_groups;
@@ -27,13 +27,13 @@ impl Drops {
         self.damaged.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of messages for groups without a replica on this broker.
+    /// Returns the number of dropped messages for groups without a replica on this broker.
     #[must_use]
     pub fn to_unknown_groups(&self) -> u64 {
         self.to_unknown_groups.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of messages for groups that were not open.
+    /// Returns the number of dropped messages for groups whose local replica was not open.
     #[must_use]
     pub fn to_closed_groups(&self) -> u64 {
         self.to_closed_groups.load(Ordering::Relaxed)

@@ -11,15 +11,18 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The number of unfetched arrivals that a partition tracks. With more batches, each arrival represents a run of them.
+/// The maximum number of arrival times that a partition keeps for batches that no consumer has fetched yet. With more
+/// batches, consecutive batches share one arrival time.
 const UNFETCHED_MAX: usize = 16;
 
+/// Histograms of the time from the arrival of a topic's batches to their acknowledgement, and to their first fetch.
 #[derive(Debug, Default)]
 pub struct TopicLatency {
     pub committed: Distribution,
     pub fetched: Distribution,
 }
 
+/// A recorder that times one partition's batches, and adds the results to its topic's histograms.
 #[derive(Debug)]
 pub struct PartitionLatency {
     topic: Arc<TopicLatency>,

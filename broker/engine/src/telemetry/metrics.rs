@@ -1,4 +1,5 @@
-//! The engine's metrics. Shard threads update them with a few atomic additions per turn, and they are read on demand.
+//! The engine's metrics. Shard threads update them with a few atomic additions per iteration of their event loop, and
+//! they are read on demand.
 
 use crate::telemetry::counters::{Count, Distribution, DistributionSnapshot};
 use crate::telemetry::refusals::Refusals;
@@ -12,9 +13,9 @@ use std::time::Duration;
 /// The activity of all shards since the process started.
 #[derive(Debug, Default)]
 pub struct EngineMetrics {
-    /// The duration of turns, by shard. Each shard thread keeps a reference to its own histogram.
+    /// The duration of each event loop iteration, by shard. Each shard thread keeps a reference to its own histogram.
     pub turns: Mutex<BTreeMap<usize, Arc<Distribution>>>,
-    /// The duration of sync rounds.
+    /// The duration of each batch of fsyncs.
     pub syncs: Distribution,
     /// The number of files fsynced.
     pub synced_files: Count,
@@ -37,7 +38,7 @@ pub struct EngineMetrics {
     pub refusals: Refusals,
     /// Reads that ran on a reader thread because they were large or not cached.
     pub deferred_reads: Count,
-    /// For each replica without a known leader: since when, and the previous leader.
+    /// For each replica without a known leader: the time at which it lost its leader, and the previous leader.
     pub leaderless: Mutex<BTreeMap<GroupId, (Monotonic, Option<NodeId>)>>,
 }
 

@@ -3,8 +3,8 @@
 use raftline_proto::metadata::UnsafeRecovery;
 use raftline_shard::image::MetadataImage;
 
-/// Logs the recoveries that are in `image` but not in `before`. A broker that was down logs them when it catches up,
-/// and every start logs the latest one of each group.
+/// Logs the unsafe recoveries that are in `image` but not in `before`. A broker that was down logs them when it catches
+/// up, and at every start it logs the latest recovery of each group.
 pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     if image.recoveries > before.recoveries {
         tracing::warn!(

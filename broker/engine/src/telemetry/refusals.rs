@@ -3,7 +3,7 @@
 use crate::telemetry::counters::Count;
 use raftline_shard::types::{DeleteError, FetchError, ProduceError, Reply};
 
-/// The number of rejections for each of [`REASONS`] since the process started.
+/// The number of rejections for each of `REASONS` since the process started.
 #[derive(Debug, Default)]
 pub struct Refusals([Count; REASONS.len()]);
 

@@ -33,11 +33,13 @@ pub struct TraceStage {
     pub up_to: Option<Duration>,
 }
 
-/// The first stage of every request: quotas and checks, and for most requests all remaining work.
+/// The name of every request's first trace stage. It covers quotas and checks, and for most requests all remaining
+/// work.
 pub const API_STAGE: &str = "door";
 
-/// The stages of a fetch: `READ` waits for records and reads them, and `ENCODE` builds the response.
+/// The trace stage in which a fetch waits for records and reads them.
 pub const READ: &str = "read";
+/// The trace stage in which a fetch builds its response.
 pub const ENCODE: &str = "encode";
 
 impl Trace {
@@ -53,7 +55,8 @@ impl Trace {
         Arc::new(trace)
     }
 
-    /// Opens a stage, unless it was opened before. An entry may be sent twice.
+    /// Starts timing a stage. Does nothing if the stage was started before, which happens when an entry is sent to a
+    /// follower twice.
     pub(crate) fn open(&self, name: &'static str, node: Option<NodeId>, now: Monotonic) {
         let mut stages = self.stages.lock();
         if !stages.iter().any(|(stage, _)| (stage.name, stage.node) == (name, node)) {

@@ -17,7 +17,7 @@ use raftline_executor::{CompactionDone, FileWorkDone, OpenedLog, ReadDone, SyncR
 pub enum Completion {
     /// An event that must not be lost.
     Event(Box<Event<Payload>>),
-    /// A sync round has finished.
+    /// A batch of fsyncs has finished.
     Synced { round: SyncRound<RealDisk>, result: io::Result<()> },
     /// A preallocation has finished.
     Allocated { group: GroupId, allocation: Allocation<RealDisk>, result: io::Result<()> },
@@ -29,13 +29,13 @@ pub enum Completion {
     Compacted(Box<CompactionDone<RealDisk>>),
     /// A batch of file operations has finished.
     FilesDone(Box<FileWorkDone<RealDisk>>),
-    /// A position at which the scrubber stopped, for the log to check.
+    /// A position at which the scrubber stopped reading a log, which the shard must check for corruption.
     Suspect(Suspect),
-    /// Like `Suspect`, but the result of `Executor::examine` is sent back.
+    /// A position to check for corruption like `Suspect`, with a channel for the result of `Executor::examine`.
     Examine(Suspect, oneshot::Sender<bool>),
     /// A listing of the log files of all shards.
     Listed(Arc<SegmentListing>),
-    /// Enough brokers have reported their terms to readmit these replicas.
+    /// These replicas, which had lost their votes, may open again: enough other brokers have reported their terms.
     Readmitted(Readmitted),
     /// A request for the shard's sizes, for the metrics.
     Measure(oneshot::Sender<ShardSizes>),
@@ -49,6 +49,6 @@ pub struct ShardSizes {
     pub logs: Vec<(GroupId, u64)>,
     /// Bytes sent to each peer and not yet acknowledged.
     pub in_flight: BTreeMap<NodeId, u64>,
-    /// Bytes that all shards have read for clients and that the clients have not received yet.
+    /// Bytes that all shards have read from logs for clients, and that the clients have not received yet.
     pub read_and_held: u64,
 }

@@ -69,7 +69,7 @@ impl Shards {
         self.senders.iter().map(Sender::queued_bytes).sum()
     }
 
-    /// Collects the sizes from every shard that is not stuck.
+    /// Collects the byte counts for the metrics from every shard whose thread and disk are not hanging.
     pub async fn sizes(&self) -> Vec<ShardSizes> {
         let mut sizes = Vec::new();
         for shard in (0..self.count()).filter(|shard| !self.sinks.is_stuck(*shard)) {
@@ -80,7 +80,7 @@ impl Shards {
         sizes
     }
 
-    /// Checks the position at which a scrub stopped. Returns true if the log is open and intact there.
+    /// Checks a log position at which the scrubber stopped reading. Returns true if the log is open and intact there.
     pub async fn is_intact_at(&self, suspect: Suspect) -> bool {
         let (sender, verdict) = oneshot::channel();
         self.notify(self.shard_of(suspect.group), Completion::Examine(suspect, sender));
@@ -106,8 +106,8 @@ impl Shards {
     }
 
     /// Submits like [`Shards::submit`], but waits for space in the inbox, which applies backpressure to a peer's
-    /// connection. An event for a stuck shard is dropped like a lost message, so that it does not block the events for
-    /// other shards.
+    /// connection. An event for a shard whose thread or disk hangs is dropped like a lost message, so that it does not
+    /// block the events for other shards.
     ///
     /// # Errors
     /// Returns [`Busy`] if the process is stopping.
@@ -127,8 +127,8 @@ impl Shards {
         }
     }
 
-    /// Submits a group's event if its shard has space and is not stuck. Otherwise returns the event, for
-    /// [`Shards::submit_when_room`].
+    /// Submits a group's event if its shard's inbox has space and the shard does not hang. Otherwise returns the event,
+    /// which the caller can pass to [`Shards::submit_when_room`].
     pub fn offer(&self, event: Event<Payload>) -> Option<Event<Payload>> {
         let shard = match route(&event) {
             Route::Group(group) if !self.sinks.is_stuck(self.shard_of(group)) => self.shard_of(group),
@@ -142,7 +142,8 @@ impl Shards {
     }
 
     /// Submits a request whose response goes to `sink`, and returns its id. `make` builds the event from that id. If
-    /// the shard is stuck, now or while it holds the request, the response is that of a deposed leader.
+    /// the shard's thread or disk hangs, now or before it responds, `sink` gets the same error as from a deposed
+    /// leader.
     ///
     /// # Errors
     /// Returns [`Busy`] and drops the sink if the inbox is full.
@@ -212,7 +213,7 @@ impl Shards {
     }
 
     /// Submits one request per group and returns the responses in order. All are submitted before the first wait, so
-    /// that one turn can answer many.
+    /// that a shard can answer many in one iteration of its event loop.
     pub async fn ask_each(
         &self,
         groups: &[GroupId],
@@ -260,7 +261,7 @@ impl Shards {
         }
     }
 
-    /// Asks a shard to open replicas that had lost their votes.
+    /// Asks a shard to open the replicas that had lost their votes, with the safe terms learned from other brokers.
     pub fn readmit(&self, shard: u32, readmitted: Readmitted) {
         self.notify(shard as usize, Completion::Readmitted(readmitted));
     }
@@ -301,20 +302,21 @@ impl Shards {
         self.push(shard, event).inspect_err(|_| drop(self.sinks.take(shard, request)))
     }
 
-    /// Registers the request's sink. Returns false if the shard is stuck and the sink has received an error.
+    /// Registers the channel for the request's response. Returns false if the shard hangs, in which case the channel
+    /// has already received an error.
     fn park(&self, shard: usize, request: RequestId, event: &Event<Payload>, sink: ReplySink) -> bool {
         let kind = Kind::of(event).expect("a request");
         self.sinks.park(shard, request, sink, kind)
     }
 
-    /// Returns the sinks of the pending requests.
+    /// Returns the response channels of the pending requests.
     pub fn sinks(&self) -> &Sinks {
         &self.sinks
     }
 }
 
-/// A guard that drops the sink of a request which no shard will see, because its client left while it waited or the
-/// process is stopping.
+/// A guard that removes the response channel of a request that never reached its shard, because the client disconnected
+/// while waiting for inbox space or the process is stopping.
 struct UnsentRequest<'a> {
     sinks: &'a Sinks,
     shard: usize,
@@ -330,9 +332,9 @@ impl Drop for UnsentRequest<'_> {
 /// The destination of an event.
 enum Route {
     Group(GroupId),
-    /// Shard 0, which may reject the event.
+    /// The event goes to shard 0, and is rejected if that inbox is full.
     First,
-    /// Every shard. The event is never rejected.
+    /// The event goes to every shard, and is never rejected.
     All,
 }
 
@@ -377,7 +379,7 @@ fn route(event: &Event<Payload>) -> Route {
     }
 }
 
-/// Returns the inbox class and payload size of an event.
+/// Returns an event's source class and payload size, which determine whether the inbox accepts it.
 fn weigh(event: &Event<Payload>) -> (Class, usize) {
     match event {
         Event::Produce { payload, .. } => (Class::Client, payload.bytes().len()),

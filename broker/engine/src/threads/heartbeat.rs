@@ -1,6 +1,6 @@
 //! The heartbeat thread, which exchanges heartbeats with peers and reports changes of their liveness to the shards.
 //!
-//! It is separate from the shard threads, does no I/O and never waits for another thread. Neither a long turn nor a
+//! It is separate from the shard threads, does no I/O and never waits for another thread. Neither a busy shard nor a
 //! hung disk can therefore delay sending or receiving heartbeats.
 
 use std::io;
@@ -74,7 +74,8 @@ impl HeartbeatSender {
     }
 }
 
-/// The current turns, fsyncs and disk probe, which the shard and probe threads record for the heartbeat thread.
+/// The start times of the running event loop iterations, fsyncs and disk probe. The shard and probe threads record
+/// them, so that the heartbeat thread can detect a hang.
 #[derive(Debug)]
 pub(crate) struct ShardActivity {
     shards: Vec<ShardBusy>,
@@ -114,7 +115,7 @@ impl ShardActivity {
         Self { shards, synced: AtomicTime::default(), probe: AtomicTime::default() }
     }
 
-    /// Records the start of a shard's turn.
+    /// Records the start of an iteration of a shard's event loop.
     pub(crate) fn begin_turn(&self, shard: usize, now: Monotonic) {
         let busy = &self.shards[shard];
         busy.turns.fetch_add(1, Ordering::Relaxed);
@@ -125,7 +126,7 @@ impl ShardActivity {
         self.shards[shard].turn.clear();
     }
 
-    /// Records the start of a shard's sync round.
+    /// Records the start of a shard's batch of fsyncs.
     pub(crate) fn begin_sync(&self, shard: usize, now: Monotonic) {
         self.shards[shard].sync.set(now);
     }
@@ -135,7 +136,8 @@ impl ShardActivity {
         self.synced.set(now);
     }
 
-    /// Returns true if an fsync has completed since `then` or is running, so that no probe is needed.
+    /// Returns true if an fsync is running or has completed since `then`. A hung disk would then be noticed without a
+    /// probe.
     pub(crate) fn is_disk_known(&self, then: Monotonic) -> bool {
         self.synced.get().is_some_and(|synced| synced >= then)
             || self.shards.iter().any(|shard| shard.sync.get().is_some())
@@ -151,7 +153,8 @@ impl ShardActivity {
         self.synced.set(now);
     }
 
-    /// Returns each shard's vitals. `has_work` says for each shard whether its inbox has work.
+    /// Returns the data from which the heartbeat logic decides whether each shard hangs. `has_work` says for each shard
+    /// whether its inbox has work.
     fn shards(&self, has_work: impl Iterator<Item = bool>) -> Vec<ShardVitals> {
         let vitals = |(busy, has_work): (&ShardBusy, bool)| {
             let turns = busy.turns.load(Ordering::Relaxed);
@@ -166,7 +169,7 @@ impl ShardActivity {
 /// The heartbeat state machine, with its inputs and outputs.
 pub(crate) struct HeartbeatThread<S: PeerSender> {
     pub(crate) own: NodeId,
-    /// This broker's condition when it was last logged.
+    /// This broker's health (stalled shards, disk and clock) when it was last logged.
     pub(crate) logged_condition: Condition,
     pub(crate) heartbeat: HeartbeatMonitor,
     pub(crate) inbox: HeartbeatInbox,
@@ -275,7 +278,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
     }
 }
 
-/// Logs changes of this broker's own condition. A full disk is logged where it is detected.
+/// Logs changes of this broker's own health. A full disk is not logged here, but where it is detected.
 fn log_own(before: &Condition, now: &Condition) {
     match (now.stuck.as_slice(), before.stuck == now.stuck) {
         (_, true) => {}

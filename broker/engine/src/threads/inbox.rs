@@ -37,7 +37,7 @@ pub struct InboxBounds {
     pub queued_max: usize,
     /// The queue length at which clients are rejected. Invariant: at most `queued_max`.
     pub queued_by_clients_max: usize,
-    /// The number of queued producer and peer values at which producers are rejected. At least 1.
+    /// The number of queued batches and peer messages at which further batches from producers are rejected. At least 1.
     pub backlog_max: usize,
     /// The maximum of queued payload bytes.
     pub bytes_max: usize,
@@ -55,22 +55,22 @@ impl Default for InboxBounds {
     }
 }
 
-/// The source of a value, which determines how full the inbox may be when it arrives.
+/// The source of a queued value. Each source has its own limit on how full the inbox may be for a value to be accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// A produced batch, which can wait until the shard has worked off its backlog.
     Producer,
-    /// Any other client request. It is rejected earlier than a peer's message.
+    /// A client request other than a produce. A filling inbox rejects it before it rejects peers' messages.
     Client,
     /// A peer's message.
     Peer,
-    /// A local notice, such as the end of a fetch's wait. It has the same limit as a peer's message.
+    /// An event from this broker itself, such as the end of a fetch's wait. It has the same limit as a peer's message.
     Notice,
 }
 
 impl Class {
-    /// Returns 1 if the class counts toward the backlog. Fetches do not, or consumers of many partitions would starve
-    /// producers.
+    /// Returns 1 if values of this class count toward `backlog_max`, and otherwise 0. Fetches do not count, or
+    /// consumers of many partitions would starve producers.
     fn backlog(self) -> usize {
         usize::from(matches!(self, Self::Producer | Self::Peer))
     }
@@ -181,8 +181,8 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         self.shared.consumer_lock.wake();
     }
 
-    /// Queues a completion without waking a thread. The caller must be a consumer thread that tries to take the inbox
-    /// lock next.
+    /// Queues a completion without waking a thread. The caller must be one of the consumer threads and must try to take
+    /// the inbox lock next, or the completion could go unnoticed.
     pub(crate) fn notify_without_wake(&self, completion: N) {
         self.shared.completions.lock().push(completion);
         self.shared.has_completions.store(true, Ordering::Release);
@@ -247,8 +247,8 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         Arc::clone(&self.shared.consumer_lock)
     }
 
-    /// Releases the inbox lock, so that new values wake `next`. Returns true if work is already queued, which has woken
-    /// no thread.
+    /// Releases the inbox lock, so that new values wake the thread `next`. Returns true if work is already queued; no
+    /// thread has been woken for that work.
     #[must_use]
     pub(crate) fn release(&self, next: Thread) -> bool {
         self.shared.consumer_lock.release(next);
@@ -285,9 +285,10 @@ type Slot<T> = Mutex<Option<(T, usize, Class)>>;
 
 struct InboxState<N> {
     bounds: InboxBounds,
-    /// The number of permits taken. Invariant: the ring never holds more than `bounds.queued_max` values.
+    /// The number of values that are queued or being queued. Invariant: the ring never holds more than
+    /// `bounds.queued_max` values.
     queued: AtomicUsize,
-    /// The number of those permits that producers and peers hold.
+    /// The number of queued values that come from producers and peers.
     backlog: AtomicUsize,
     bytes: AtomicUsize,
     closed: AtomicBool,
@@ -295,7 +296,7 @@ struct InboxState<N> {
     completions: Mutex<Vec<N>>,
     has_completions: AtomicBool,
     room: Notify,
-    /// The queue of waiting producers. Only the lock's holder is woken when space is freed.
+    /// A lock on which producers line up while the inbox is full. Only the lock's holder is woken when space is freed.
     first_producer: tokio::sync::Mutex<()>,
     waiting_for_room: AtomicUsize,
     wakes: AtomicUsize,
@@ -339,7 +340,7 @@ impl<N> InboxState<N> {
     }
 }
 
-/// A guard that counts one waiting sender, and uncounts it even if its future is dropped.
+/// A guard that counts one waiting sender, and decrements the count even if the sender's future is dropped.
 struct WaiterCount<'a>(&'a AtomicUsize);
 
 impl<'a> WaiterCount<'a> {

@@ -1,8 +1,9 @@
 //! The lock that lets one thread at a time consume an inbox (docs/decisions/0032).
 //!
 //! No thread sleeps while it holds the lock. The releasing thread names the thread to wake, and then checks the inbox
-//! once more. No wake-up is lost: the consumer stores "vacant", fences and checks, while a producer publishes, fences
-//! and reads "vacant". Whichever fence comes second sees the other thread's store.
+//! once more. No wake-up is lost: the consumer marks the lock as free, fences and checks the inbox, while a producer
+//! queues its value, fences and checks whether the lock is free. Whichever fence comes second sees the other thread's
+//! store.
 
 use parking_lot::Mutex;
 use std::cell::RefCell;
@@ -20,7 +21,7 @@ pub struct InboxLock {
 }
 
 impl InboxLock {
-    /// Wakes a thread if the lock is free. Call this after publishing.
+    /// Wakes a consumer thread if the lock is free. Call this after queueing a value.
     pub fn wake(&self) {
         fence(Ordering::SeqCst);
         if self.is_vacant() && self.is_vacant.swap(false, Ordering::AcqRel) {
@@ -30,7 +31,8 @@ impl InboxLock {
         }
     }
 
-    /// Wakes a thread like `wake`, but inside [`with_batched_wakes`] only at the end of the current poll.
+    /// Wakes a consumer thread like `wake`. Inside [`with_batched_wakes`], the wake-up is deferred to the end of the
+    /// current poll.
     pub(crate) fn wake_soon(self: &Arc<Self>) {
         DEFERRED_WAKES.with_borrow_mut(|owed| match owed {
             Some(seats) if seats.iter().any(|seat| Arc::ptr_eq(seat, self)) => {}
@@ -39,8 +41,8 @@ impl InboxLock {
         });
     }
 
-    /// Tries to take the lock. On failure, another thread holds it or is being woken, and will see everything that this
-    /// thread has published.
+    /// Tries to take the lock. On failure, another thread holds it or is being woken, and will see every value that
+    /// this thread has queued.
     #[must_use]
     pub fn take(&self) -> bool {
         fence(Ordering::SeqCst);
@@ -59,8 +61,8 @@ impl InboxLock {
     }
 }
 
-/// Wraps a socket's reader so that each shard is woken once for all small messages of one poll. A shard woken by the
-/// first message would run a turn and an fsync for that message alone.
+/// Wraps a socket's reader so that each shard is woken once for all small messages of one poll. Otherwise the shard
+/// would wake at the first message, and process and fsync that message alone.
 pub fn with_batched_wakes<F: Future>(reader: F) -> impl Future<Output = F::Output> {
     let mut reader = Box::pin(reader);
     std::future::poll_fn(move |context| {

@@ -1,11 +1,11 @@
-//! A shard's turn loop, and the production environment of its executor.
+//! A shard's event loop, and the environment in which its executor performs I/O in production.
 //!
-//! A turn takes a bounded batch from the inbox and reads the clock once. The shard then handles the previous turn's
-//! answers, the completions, the batch and the due deadlines. The executor performs the effects in order, with one
-//! write per group and at most one new sync round. Finally there is one write per peer and one wake-up per client
-//! socket.
+//! Each iteration, called a turn, takes a bounded batch from the inbox and reads the clock once. The shard then handles
+//! the executor's results from the previous turn, finished background work, the batch and the due timers. The executor
+//! performs the shard's effects in order, with one write per group and at most one new batch of fsyncs. Finally there
+//! is one write per peer and one wake-up per client socket.
 //!
-//! The thread then parks until the next event or deadline, unless the turn produced answers.
+//! The thread then parks until the next event or deadline, unless the executor has results for the shard.
 
 use std::io;
 use std::sync::Arc;
@@ -48,8 +48,8 @@ use raftline_executor::trash::Trash;
 use raftline_executor::{CompactionJob, Environment, Executor, FileWork, OpenJob, ReadJob, SyncRound};
 use raftline_identity::Recorded;
 
-/// The log target of the two lines that bracket a partition's downtime in a leadership transfer. They can be enabled
-/// alone, because logging every role change takes as long as the transfer.
+/// The `tracing` target of the two log lines that mark the start and end of a partition's downtime in a leadership
+/// transfer. They can be enabled alone, because logging every role change takes as long as the transfer.
 const HAND_OVER_TARGET: &str = "raftline_broker::hand_over";
 
 /// The handles that connect a shard to the rest of the broker.
@@ -69,7 +69,7 @@ pub(crate) struct ShardLinks {
     pub(crate) recorded: Recorded,
 }
 
-/// One shard, its executor and its inbox.
+/// One shard (a set of Raft groups), with its inbox and the executor that performs its I/O.
 pub(crate) struct ShardThread<S: PeerSender> {
     shard: Shard,
     executor: Executor<RealDisk>,
@@ -81,7 +81,7 @@ pub(crate) struct ShardThread<S: PeerSender> {
     effects: Vec<Effect<Payload>>,
     answers: Vec<Event<Payload>>,
     stopping: bool,
-    /// The shard's drop counters when they were last published.
+    /// The shard's counts of dropped messages when they were last added to the metrics.
     counted: Counters,
     tracer: Tracer,
     turn_times: Arc<Distribution>,
@@ -149,7 +149,8 @@ impl<S: PeerSender> ShardThread<S> {
         result
     }
 
-    /// Runs one turn, and records its start and end for the heartbeat thread.
+    /// Runs one iteration of the event loop, and records its start and end so that the heartbeat thread can detect a
+    /// hang.
     fn timed_turn(&mut self) {
         self.inbox.take(limits::TURN_EVENTS_MAX, &mut self.submissions, &mut self.completions);
         // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
@@ -254,7 +255,7 @@ impl<S: PeerSender> ShardThread<S> {
         }
     }
 
-    /// Returns the time until the next turn is due without any event.
+    /// Returns how long the thread may sleep if no event arrives.
     fn wait(&self) -> Duration {
         if !self.answers.is_empty() {
             return Duration::ZERO;
@@ -302,26 +303,27 @@ impl<S: PeerSender> Turns for ShardThread<S> {
     }
 }
 
-/// The executor's environment in a running broker.
+/// The threads, channels and shared state through which a shard's executor reaches the rest of a running broker.
 struct ShardEnvironment<S: PeerSender> {
     links: ShardLinks,
     peers: S,
     clock: Clock,
     replies: TurnReplies,
-    /// A round that the shard's thread runs itself. Its result goes to `own_inbox`.
+    /// A batch of fsyncs that the shard's thread runs itself, instead of the fsync pool. Its result goes to
+    /// `own_inbox`.
     own_round: Option<SyncRound<RealDisk>>,
     own_inbox: Arc<Shards>,
-    /// The start of the last sync round.
+    /// The time at which the last batch of fsyncs started.
     sync_began: Monotonic,
-    /// The entry bytes that the last round covers. `bytes_gathered` counts those appended since.
+    /// The bytes of entries that the last batch of fsyncs covers. `bytes_gathered` counts the bytes appended since.
     bytes_in_sync: u64,
     bytes_gathered: u64,
-    /// True if a leadership changed in this turn.
+    /// True if a leadership changed in this iteration of the event loop.
     leaders_changed: bool,
 }
 
 impl<S: PeerSender> ShardEnvironment<S> {
-    /// Records the end of the sync round in flight.
+    /// Records the end of the running batch of fsyncs.
     fn synced(&mut self) {
         let now = self.clock.monotonic();
         self.links.busy.end_sync(self.links.shard, now);
@@ -456,7 +458,13 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
             }
             Some(_) | None => {
                 let partition = || self.links.view.name_of(group);
-                tracing::debug!(partition = partition(), %term, ?leader, ?role, "role or term changed");
+                tracing::debug!(
+                    partition = partition(),
+                    %term,
+                    ?leader,
+                    ?role,
+                    "a replica's Raft role or term changed"
+                );
             }
         }
         let counts = &self.links.view.counts;
@@ -498,7 +506,11 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
-        tracing::info!(partition = self.links.view.name_of(group), %through, "shipped segments installed");
+        tracing::info!(
+            partition = self.links.view.name_of(group),
+            %through,
+            "shipped segments installed: the replica received its log as files from another broker"
+        );
     }
 
     fn group_repaired(&mut self, group: GroupId) {
@@ -541,7 +553,11 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         let partition = self.links.view.name_of(group);
         match reason {
             Some(reason) => tracing::info!(partition, %from, %up_to, bytes, %reason, "deleted old records"),
-            None => tracing::info!(partition, bytes, "the log now starts at a later snapshot"),
+            None => tracing::info!(
+                partition,
+                bytes,
+                "dropped old entries: the log now starts at a later snapshot"
+            ),
         }
     }
 

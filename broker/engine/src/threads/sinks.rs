@@ -1,5 +1,5 @@
-//! The response channels of the requests that shards hold. They are stored outside the shards, so that a request gets a
-//! response even if its shard is stuck.
+//! The response channels (sinks) of the requests that shards are working on. They are stored outside the shards, so
+//! that a request gets a response even if its shard's thread or disk hangs.
 
 use crate::inline_waker;
 use crate::limits;
@@ -30,7 +30,8 @@ pub enum ReplySink {
         /// The connection's id for the request.
         tag: u64,
     },
-    /// A sink with permits, which are released when the response is sent, whether or not the client reads it.
+    /// A sink that holds shares of the broker's budgets. They are released when the response is sent, whether or not
+    /// the client reads it.
     Holding(Box<ReplySink>, Permits),
     /// A sink for one partition of a fetch, with its share of the response's byte budget.
     Sharing(Box<ReplySink>, FetchShare),
@@ -60,17 +61,17 @@ impl ReplySink {
     }
 }
 
-/// The sinks of all shards.
+/// The response channels of the pending requests of all shards.
 #[derive(Clone, Debug)]
 pub struct Sinks(Arc<[ShardSinks]>);
 
 #[derive(Debug, Default)]
 struct ShardSinks {
     waiting: Mutex<HashMap<u64, (ReplySink, Kind)>>,
-    /// True while the shard is stuck. It is set before the waiting requests are answered and read under the lock, so no
-    /// request is parked afterwards.
+    /// True while the shard's thread or disk hangs. It is set before the waiting requests get their errors, and read
+    /// under the lock, so no request can start waiting afterwards.
     stuck: AtomicBool,
-    /// Notified when the shard becomes stuck.
+    /// Notified when the shard's thread or disk is found to hang.
     became_stuck: Notify,
 }
 
@@ -105,7 +106,8 @@ impl Kind {
         }
     }
 
-    /// Returns the error for a stuck shard. A write gets an unknown outcome, because it may still complete.
+    /// Returns the error response for a request whose shard hangs. A write gets an unknown outcome, because it may
+    /// still complete.
     fn refusal(self) -> OutReply {
         let not_leader = || FetchError::NotLeader { leader: None, term: Term::ZERO };
         OutReply::Shard(match self {
@@ -127,7 +129,8 @@ impl Sinks {
         Self((0..shards).map(|_| ShardSinks::default()).collect())
     }
 
-    /// Stores a sink until its response. If the shard is stuck, sends an error at once and returns false.
+    /// Stores a response channel until the shard responds. If the shard hangs, sends an error at once and returns
+    /// false.
     pub(crate) fn park(&self, shard: usize, request: RequestId, sink: ReplySink, kind: Kind) -> bool {
         let sinks = &self.0[shard];
         let mut waiting = sinks.waiting.lock();
@@ -140,7 +143,7 @@ impl Sinks {
         true
     }
 
-    /// Takes a request's sink, or returns `None` if it was already answered because its shard was stuck.
+    /// Takes a request's response channel. Returns `None` if the request already got an error because its shard hung.
     pub fn take(&self, shard: usize, request: RequestId) -> Option<ReplySink> {
         self.0[shard].waiting.lock().remove(&request.0).map(|(sink, _)| sink)
     }
@@ -152,7 +155,7 @@ impl Sinks {
         }
     }
 
-    /// Marks exactly these shards as stuck, and sends an error to every request that waits for one of them.
+    /// Marks exactly these shards as hanging, and sends an error to every request that waits for one of them.
     pub(crate) fn set_stuck(&self, stuck: &[u32]) {
         for (number, sinks) in (0_u32..).zip(self.0.iter()) {
             let is_stuck = stuck.contains(&number);
@@ -171,7 +174,7 @@ impl Sinks {
         self.0[shard].stuck.load(Ordering::Acquire)
     }
 
-    /// Waits until the shard is stuck.
+    /// Waits until the shard's thread or disk is found to hang.
     pub(crate) async fn until_stuck(&self, shard: usize) {
         let sinks = &self.0[shard];
         loop {
@@ -184,8 +187,9 @@ impl Sinks {
     }
 }
 
-/// The replies of one turn, which are sent after its writes, because a woken client could take the CPU from them. The
-/// sinks stay registered until then, since a write may hang.
+/// The replies from one iteration of a shard's event loop. They are sent after its writes, because a woken client could
+/// take the CPU from those writes. Their channels stay registered until then, so that a hung write still results in an
+/// error response.
 #[derive(Debug, Default)]
 pub(crate) struct TurnReplies(Vec<(RequestId, OutReply)>);
 

@@ -1,6 +1,6 @@
-//! Passes a shard between its two threads (docs/decisions/0032). When a turn starts a sync round of one file, the same
-//! thread runs the fsync and then takes the next turn, so neither step wakes another thread. An event that arrives
-//! meanwhile wakes the second thread, so no turn waits for the disk.
+//! Passes a shard between its two threads (docs/decisions/0032). When an iteration of the event loop needs to fsync
+//! just one file, the same thread runs the fsync and then the next iteration, so neither step wakes another thread. An
+//! event that arrives during the fsync wakes the second thread, so the event loop never waits for the disk.
 
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;
@@ -11,29 +11,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Builder, Thread};
 use std::time::Duration;
 
-/// The work that the two threads share.
+/// The event loop that a shard's two threads run alternately.
 pub(crate) trait Turns: Send {
     /// A job that blocks on the disk, and publishes its result in the inbox without waking a thread.
     type BlockingJob: FnOnce();
 
-    /// Runs one or more turns.
+    /// Runs one or more iterations of the event loop.
     fn turns(&mut self) -> NextStep<Self::BlockingJob>;
 
     /// Releases the inbox lock, like [`super::inbox::Receiver::release`].
     fn release(&self, next: Thread) -> bool;
 }
 
-/// The thread's next step after its turns. The duration is the time until the next turn is due without any event.
+/// The thread's next step after it has run the event loop. The duration is the time until the loop must run again if no
+/// event arrives.
 pub(crate) enum NextStep<E> {
     Wait(Duration),
     BlockingJob(E, Duration),
     End,
 }
 
-/// Runs `turns` to their end on this thread, which must hold the inbox lock, and on a second thread of the same name.
+/// Runs the event loop `turns` until it stops. It runs on this thread, which must hold the inbox lock, and on a second
+/// thread of the same name.
 ///
 /// # Errors
-/// Fails before the first turn if the second thread cannot be spawned.
+/// Fails before the first iteration if the second thread cannot be spawned.
 pub(crate) fn run<T: Turns>(turns: T, seat: &InboxLock) -> io::Result<T> {
     let baton = HandoffState { turns, is_asleep_long: [false; 2], idle_sleeps: 0 };
     let relay =
@@ -62,8 +64,8 @@ struct ThreadHandoff<'a, T> {
 
 struct HandoffState<T> {
     turns: T,
-    /// Whether each thread may sleep longer than [`limits::STANDBY_MAX`]. It would then miss deadlines while the other
-    /// thread's job hangs.
+    /// Whether each thread is in a sleep that may last longer than [`limits::STANDBY_MAX`]. Such a thread would miss
+    /// the shard's deadlines if the other thread hung in an fsync.
     is_asleep_long: [bool; 2],
     /// The number of sleeps since the last blocking job.
     idle_sleeps: u32,
@@ -81,7 +83,7 @@ impl<T: Turns> ThreadHandoff<'_, T> {
         }
     }
 
-    /// Runs turns, releases the inbox lock, and then sleeps or runs a blocking job.
+    /// Runs the event loop, releases the inbox lock, and then sleeps or runs a blocking job.
     fn run_turns(&self, own: usize, other: &Thread) {
         let mut baton = self.state.lock();
         match baton.turns.turns() {
@@ -127,7 +129,7 @@ mod tests {
 
     type BlockingJob = Box<dyn FnOnce() + Send>;
 
-    /// A test script whose turns receive the new values and the number of finished jobs.
+    /// A scripted event loop for tests. Each iteration receives the new values and the number of finished jobs.
     struct Scripted<F> {
         inbox: Receiver<u64, ()>,
         turn: F,

@@ -12,7 +12,7 @@ use raftline_shard::types::{Effect, Event, RequestId};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The stage in which a batch is handed to its shard.
+/// The trace stage in which a batch waits in its shard's inbox.
 pub const QUEUE: &str = "queue";
 const TURN: &str = "turn";
 const APPEND: &str = "append";
@@ -23,8 +23,8 @@ const REPLY: &str = "reply";
 
 /// How long a trace waits after the response for replicas that were not part of the majority.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
-/// The maximum number of batches followed at once, since each inspects every event and effect. Further traces end in
-/// the queue stage.
+/// The maximum number of batches traced through a shard at once, since each is compared with every event and effect.
+/// Further traces end at the `QUEUE` stage.
 const FOLLOWED_MAX: usize = 32;
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ struct FollowedBatch {
     trace: Arc<Trace>,
     request: RequestId,
     group: GroupId,
-    /// The batch's bytes, whose address identifies its entry.
+    /// The batch's bytes. Their memory address identifies the batch's log entry among the shard's effects.
     payload: Bytes,
     index: Option<Index>,
     give_up_at: Monotonic,
@@ -49,7 +49,7 @@ impl Tracer {
         self.0.iter().map(|batch| batch.give_up_at).min()
     }
 
-    /// Observes the events at the start of a turn.
+    /// Observes the events at the start of an iteration of the shard's event loop.
     pub(crate) fn begin_turn(
         &mut self,
         submissions: &mut [Submission],
@@ -81,14 +81,14 @@ impl Tracer {
         }
     }
 
-    /// Observes a turn's effects before they are performed.
+    /// Observes the effects (writes, messages and replies) that the shard has decided on, before they are performed.
     pub(crate) fn decided(&mut self, effects: &[Effect<Payload>], now: Monotonic) {
         for batch in &mut self.0 {
             effects.iter().for_each(|effect| batch.observe_effect(effect, now));
         }
     }
 
-    /// Records that the turn's writes and replies are done.
+    /// Records that the writes and replies of this event loop iteration are done.
     pub(crate) fn flushed(&mut self, now: Monotonic) {
         self.0.retain(|FollowedBatch { trace, give_up_at, .. }| {
             let is_answered = trace.close(REPLY, None, now);

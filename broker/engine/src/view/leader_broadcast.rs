@@ -3,11 +3,13 @@
 //! before it acknowledges a change.
 //!
 //! A leader announces itself to every peer, and again when its leadership or in-sync replicas change. Followers learn
-//! the leader from Raft, but not the in-sync replicas. Brokers with a closed replica or none have no other source.
+//! the leader from Raft, but not the in-sync replicas. Brokers without an open replica learn both only from these
+//! announcements.
 //!
-//! A peer that reconnects gets everything again. It also gets the known state of partitions whose leader is
+//! A peer that reconnects gets every announcement again. It also gets the known state of partitions whose leader is
 //! unreachable, because after a restart it must not report an older term to its clients. Finally it gets the groups
-//! that it is believed to lead, so that it can deny them. No other broker can do that while no successor is elected.
+//! that it is believed to lead, so that it can announce that it no longer does. Until a successor is elected, no other
+//! broker can know that.
 
 use crate::view::NodeView;
 use raftline_executor::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
@@ -35,7 +37,7 @@ pub async fn broadcast(view: Arc<NodeView>, own: NodeId, mut peers: impl PeerSen
     }
 }
 
-/// The announcements made to each peer.
+/// The leadership information that has been sent to each peer.
 #[derive(Default)]
 struct Announced {
     peers: BTreeMap<NodeId, AnnouncedPeer>,
@@ -44,20 +46,20 @@ struct Announced {
 }
 
 struct AnnouncedPeer {
-    /// The peer's connection epoch when these announcements were made.
+    /// The peer's connection epoch (which changes whenever it reconnects) when this information was sent.
     epoch: u64,
-    /// The number of the last local leadership change that was announced.
+    /// The sequence number of the last local leadership change that was sent to the peer.
     through: u64,
-    /// The groups led by other brokers that are still to be announced.
+    /// The groups led by other brokers whose state is still to be sent to the peer.
     of_others: Vec<GroupId>,
-    /// The closed replicas that were last announced, or `None` before the first announcement.
+    /// This broker's closed replicas as last sent to the peer, or `None` if none were sent yet.
     closed: Option<Vec<GroupId>>,
-    /// The applied metadata index that was last announced.
+    /// This broker's applied metadata index as last sent to the peer.
     applied: Option<Index>,
 }
 
 impl Announced {
-    /// Sends all pending announcements. Returns false if some did not fit into a peer's queue.
+    /// Sends all pending leadership updates. Returns false if some did not fit into a peer's queue.
     fn broadcast(&mut self, view: &NodeView, own: NodeId, sender: &mut impl PeerSender) -> bool {
         let visits = view.peer_epochs();
         self.peers.retain(|peer, _| visits.contains_key(peer));
@@ -85,8 +87,8 @@ impl Announced {
         all
     }
 
-    /// Forwards the leaderships of a broker that became unreachable. It may not have announced them to peers that
-    /// connected after its epoch `visit`.
+    /// Queues the leaderships of the unreachable broker `gone` for the peers that connected after its connection epoch
+    /// `visit`. Those peers may never have heard of them from `gone` itself.
     fn forward_leaderships(&mut self, view: &NodeView, gone: NodeId, visit: u64) {
         let later = self.peers.values_mut().filter(|told| told.epoch > visit);
         let leaderships = view.leaderships();
@@ -115,7 +117,7 @@ impl AnnouncedPeer {
         Self { epoch: visit, through: 0, of_others, closed: None, applied: None }
     }
 
-    /// Sends this peer's pending announcements, as many as its queue accepts. Returns true if all were sent.
+    /// Sends this peer's pending leadership updates, as many as its queue accepts. Returns true if all were sent.
     fn broadcast(
         &mut self,
         view: &NodeView,
@@ -158,7 +160,8 @@ impl AnnouncedPeer {
     }
 }
 
-/// The maximum number of announcements to one peer at a time. Votes share the queue and must still fit.
+/// The maximum number of leadership updates queued for one peer at a time. Raft votes share the queue and must still
+/// fit.
 const ANNOUNCEMENTS_MAX: usize = 4096;
 
 /// The delay before a retry after a full queue.
@@ -179,7 +182,7 @@ mod tests {
 
     #[derive(Default)]
     struct Sent {
-        /// The recipient, group, term and leader of each announcement.
+        /// The recipient, group, term and leader of each leadership update that was sent.
         news: Vec<(u32, u64, u64, Option<u32>)>,
         closed: Vec<(u32, Vec<u64>)>,
         applied: Vec<(u32, u64)>,

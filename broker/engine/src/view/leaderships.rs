@@ -1,4 +1,5 @@
-//! Tracks the leader of each group, from this broker's own replicas and from its peers' announcements.
+//! Tracks the leader of each group, from this broker's own replicas and from the leadership updates that peers
+//! broadcast.
 //!
 //! When two sources disagree, the later term wins. Within a term, a leader's statement that it has stepped down wins,
 //! because no replica leads twice in one term. The term reported for a group therefore never decreases while the
@@ -17,15 +18,17 @@ pub struct Leaderships {
     own: HashMap<GroupId, GroupLeader>,
     /// The last term in which each local replica knew a leader.
     own_led_terms: HashMap<GroupId, Term>,
-    /// The leaders that peers have announced.
+    /// The leader of each group according to the peers' broadcasts.
     announced: HashMap<GroupId, LeaderAnnouncement>,
     /// The in-sync replicas of groups led here, with the term in which they were determined.
     in_sync: HashMap<GroupId, (Term, Vec<NodeId>)>,
-    /// The number of the last change of each group that is or was led here, for the broadcast to peers.
+    /// For each group that is or was led here, the sequence number of its last leadership change. The broadcast to
+    /// peers uses it to send only new changes.
     changed_at: HashMap<GroupId, u64>,
     changes: BTreeMap<u64, GroupId>,
     change: u64,
-    /// Groups whose first leader is no longer awaited, because they have had one or the wait timed out.
+    /// Groups for which requests no longer wait for a first leader, because they have had a leader or the wait timed
+    /// out.
     settled: BTreeSet<GroupId>,
 }
 
@@ -70,17 +73,18 @@ impl Leaderships {
         self.own.contains_key(&group)
     }
 
-    /// Returns the latest term known to have had a leader, which is the only term reported to others. A later term may
-    /// exist on one candidate alone:
+    /// Returns the latest term known to have had a leader, which is the only term reported to clients and peers. A
+    /// later term may exist on one candidate alone, and reporting it would be harmful:
     /// 1. A replica campaigns for term 3, and a client learns that term.
-    /// 2. Its broker stops before any other replica learns it, and the leader of term 2 continues.
+    /// 2. Its broker stops before any other replica learns the term, and the leader of term 2 continues.
     /// 3. The client treats all metadata of term 2 as stale, and never finds a leader.
     pub fn led_term(&self, group: GroupId) -> Term {
         let own = self.own_led_terms.get(&group).copied();
         own.max(self.announced.get(&group).map(|news| news.term)).unwrap_or_default()
     }
 
-    /// Returns the last announced leader, which may be unreachable now, unless the local replica knows a later term.
+    /// Returns the leader that peers last named, which may be unreachable now. Returns `None` if the local replica
+    /// knows a later term.
     pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
         let heard = self.announced.get(&group)?;
         heard.leader.filter(|_| self.own.get(&group).is_none_or(|own| own.term <= heard.term))
@@ -95,7 +99,7 @@ impl Leaderships {
         known.max_by_key(|(term, _)| *term).map(|(_, nodes)| nodes)
     }
 
-    /// Returns true if the group's first leader is still awaited.
+    /// Returns true if the group has had no known leader yet, and requests should still wait for one.
     pub fn awaits_first_leader(&self, group: GroupId) -> bool {
         !self.settled.contains(&group)
     }
@@ -134,13 +138,13 @@ impl Leaderships {
         self.note_change(group);
     }
 
-    /// Records a peer's announcement. Returns true if it contained new information.
+    /// Records a peer's statement of who leads a group. Returns true if it contained new information.
     pub fn record_announcement(&mut self, group: GroupId, news: LeaderAnnouncement, from: NodeId) -> bool {
         self.merge(group, news, Some(from))
     }
 
-    /// Handles a peer's belief that this broker leads the group. If it does not, the leader was an earlier process, and
-    /// the end of that leadership is broadcast.
+    /// Handles a peer's belief that this broker leads the group. If this broker does not, it led the group before a
+    /// restart, and now broadcasts that this leadership has ended.
     pub fn deny_stale_leadership(&mut self, group: GroupId, news: LeaderAnnouncement) {
         let is_known = |own: &GroupLeader| own.role == Role::Leader && own.term >= news.term;
         if !self.own.get(&group).is_some_and(is_known) {
@@ -167,7 +171,8 @@ impl Leaderships {
         true
     }
 
-    /// Forgets a removed broker's leaderships and in-sync replicas, which its replacement disk does not have.
+    /// Removes a broker that has left the cluster from all known leaders and in-sync lists. If it returns with a new
+    /// disk, it has none of those replicas.
     pub fn forget_node(&mut self, node: NodeId) {
         for news in self.announced.values_mut() {
             news.leader.take_if(|leader| *leader == node);
@@ -175,19 +180,19 @@ impl Leaderships {
         }
     }
 
-    /// Returns the number of groups that peers have announced.
+    /// Returns the number of groups whose leader was learned from peers.
     pub fn heard_count(&self) -> usize {
         self.announced.len()
     }
 
-    /// Forgets the announcements for all groups that are not in `there`.
+    /// Forgets the leaders learned from peers for all groups that are not in `there`.
     pub fn retain_heard(&mut self, there: &BTreeSet<GroupId>) {
         self.announced.retain(|group, _| there.contains(group));
         self.settled.retain(|group| there.contains(group) || self.own.contains_key(group));
     }
 
-    /// Forgets a local replica that was deleted or moved. Announcements are kept, because the new leader of a moved
-    /// group has already announced itself.
+    /// Forgets a local replica that was deleted or moved. The leader learned from peers is kept, because the new leader
+    /// of a moved group has already announced itself.
     pub fn remove(&mut self, group: GroupId) {
         self.close_own(group);
         self.in_sync.remove(&group);
@@ -199,13 +204,14 @@ impl Leaderships {
         }
     }
 
-    /// Returns the announcements that follow change number `after`, in order and each with its change number.
+    /// Returns the leadership updates to broadcast for the changes after sequence number `after`, in order and each
+    /// with its sequence number.
     pub fn news(&self, after: u64) -> impl Iterator<Item = (u64, GroupId, LeaderAnnouncement)> + '_ {
         let later = self.changes.range(after.saturating_add(1)..);
         later.filter_map(|(change, group)| Some((*change, *group, self.news_of(*group)?)))
     }
 
-    /// Returns this broker's announcement for a group.
+    /// Returns the leadership update that this broker would send to peers for a group.
     pub fn news_of(&self, group: GroupId) -> Option<LeaderAnnouncement> {
         let known = self.leader(group)?;
         let in_sync = self.in_sync(group).unwrap_or_default().to_vec();
@@ -275,7 +281,8 @@ mod tests {
         assert_eq!(known.led_term(GROUP), Term(2));
     }
 
-    /// A peer may forward an early in-sync list of the new leader, and never retracts it.
+    /// Another peer may forward an outdated in-sync list of the new leader and never correct it, so the leader's own
+    /// list must win.
     #[test]
     fn leaders_own_in_sync_list_overrides_a_forwarded_one() {
         let mut known = Leaderships::default();

@@ -1,9 +1,10 @@
-//! Queues from the shard threads to the services that talk to other brokers for them: `services/src/partition_reports.rs` and `services/src/copy_checks.rs`.
+//! Queues through which shard threads hand work to the services that talk to other brokers for them:
+//! `services/src/partition_reports.rs` and `services/src/copy_checks.rs`.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The items that no service has taken yet.
+/// A queue of work items from the shard threads that no service has taken yet.
 #[derive(Debug)]
 pub struct Reports<T> {
     waiting: Mutex<Vec<T>>,

@@ -1,8 +1,9 @@
 //! The produce window, which limits a broker's produced bytes that are waiting for a majority (docs/decisions/0034).
 //!
-//! Every admitted byte reaches the disks, and later requests wait behind it. The window therefore adapts to the
-//! duration of sync rounds, and requests that do not fit wait in the API. A connection with few bytes in flight is
-//! *light* and never waits here. While a light connection is active, rounds are kept shorter.
+//! Every admitted byte must be written to disk, and later requests wait behind it. The window therefore shrinks when a
+//! sync round (a shard's batch of fsyncs) is slow, and requests that do not fit wait in the API. A connection with few
+//! bytes in flight is *light* and never waits here. While a light connection is active, the window aims at shorter
+//! rounds.
 
 use crate::limits;
 use parking_lot::Mutex;
@@ -13,31 +14,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The produce window that all APIs and shards of a broker share.
+/// The limit on produced bytes that wait for a majority, shared by all APIs and shards of a broker.
 #[derive(Debug, Default)]
 pub struct ProduceWindow {
     control: Mutex<WindowControl>,
 }
 
 impl ProduceWindow {
-    /// Creates the accounting for one connection, or one stream of the native API.
+    /// Creates the account of bytes in flight for one Kafka connection or one gRPC produce stream.
     pub fn flow(self: &Arc<Self>) -> ProduceFlow {
         ProduceFlow { window: Arc::clone(self), in_flight: Arc::default(), heavy_until: Monotonic::ZERO }
     }
 
-    /// Records that a shard has started a sync round for `bytes` of entries.
+    /// Records that a shard has started a batch of fsyncs that covers `bytes` of entries.
     pub(crate) fn round_begun(&self, bytes: u64) {
         if is_large(bytes) {
             self.control.lock().large_rounds += 1;
         }
     }
 
-    /// Records the end of a round. Call it once for each [`ProduceWindow::round_begun`], with the same `bytes`.
+    /// Records the end of a batch of fsyncs. Call it once for each [`ProduceWindow::round_begun`], with the same
+    /// `bytes`.
     pub(crate) fn round_done(&self, now: Monotonic, bytes: u64, took: Duration) {
         self.control.lock().round_done(now, bytes, took);
     }
 
-    /// Returns the window's size in bytes, which is at least [`limits::WINDOW_BYTES_MIN`].
+    /// Returns the current limit on uncommitted produced bytes, which is at least [`limits::WINDOW_BYTES_MIN`].
     pub fn size(&self) -> u64 {
         self.control.lock().size
     }
@@ -65,8 +67,8 @@ impl ProduceWindow {
     }
 }
 
-/// A request's finish tag in self-clocked fair queueing, and its arrival number. Connections get equal bytes, so a
-/// small request overtakes large ones but cannot starve them.
+/// A waiting request's place in the queue: its virtual finish time under self-clocked fair queueing, then its arrival
+/// number. Connections get equal shares of bytes, so a small request overtakes large ones but cannot starve them.
 type Rank = (u64, u64);
 
 /// A guard that removes its request from the queue when the request is admitted or cancelled.
@@ -83,7 +85,7 @@ impl Drop for WindowWaiter<'_> {
     }
 }
 
-/// One connection's use of the window.
+/// One connection's account in the produce window, the broker's limit on uncommitted produced bytes.
 pub struct ProduceFlow {
     window: Arc<ProduceWindow>,
     in_flight: Arc<AtomicU64>,
@@ -91,7 +93,8 @@ pub struct ProduceFlow {
 }
 
 impl ProduceFlow {
-    /// Waits until a request of `bytes` may proceed. A request larger than the window proceeds alone.
+    /// Waits until a request of `bytes` fits within the limit on uncommitted bytes. A request larger than the whole
+    /// limit proceeds alone.
     pub async fn take(&mut self, now: Monotonic, bytes: u64) -> WindowShare {
         if self.in_flight.load(Ordering::Relaxed) + bytes > limits::LIGHT_BYTES_MAX {
             self.heavy_until = now + limits::FLOW_MEMORY;
@@ -108,9 +111,11 @@ impl ProduceFlow {
     }
 }
 
-/// A request's share of the window. Drop it when the request is decided.
+/// A request's reservation within the limit on uncommitted produced bytes. Drop it when the request has committed or
+/// failed.
 pub struct WindowShare {
-    /// The window to release the bytes to, or `None` for a light connection.
+    /// The produce window to return the bytes to. `None` for a connection with so few bytes in flight that it is
+    /// exempt.
     window: Option<Arc<ProduceWindow>>,
     of_flow: Arc<AtomicU64>,
     bytes: u64,
@@ -127,22 +132,22 @@ impl Drop for WindowShare {
     }
 }
 
-/// The window's control logic, which reads no clock and never waits.
+/// The logic that sizes the produce window and orders its waiting requests. It reads no clock and never waits.
 #[derive(Debug)]
 struct WindowControl {
     size: u64,
     taken: u64,
     /// The waiting requests, at most one per connection.
     waiting: BTreeMap<Rank, Arc<Notify>>,
-    /// The finish tag of the last admitted request.
+    /// The virtual finish time (see `Rank`) of the last admitted request.
     served: u64,
     arrivals: u64,
-    /// True if a request did not fit since the last round. A window that is never filled does not grow.
+    /// True if a request has had to wait since the last batch of fsyncs. A window that is never filled does not grow.
     was_full: bool,
-    /// The number of large rounds in flight on all shards.
+    /// The number of running batches of fsyncs, over all shards, that cover at least `LARGE_ROUND_BYTES`.
     large_rounds: usize,
     light_until: Monotonic,
-    /// The estimated duration of a minimal round on this disk.
+    /// The estimated duration of the smallest possible batch of fsyncs on this disk.
     round_floor: Duration,
 }
 
@@ -195,8 +200,9 @@ impl WindowControl {
         }
     }
 
-    /// Grows the window after a period without progress, unless the disk is the cause. Distant followers or a partition
-    /// without a majority must not block other partitions.
+    /// Grows the produce window after a period in which no request completed, unless a large fsync is the cause.
+    /// Otherwise distant followers, or a partition without a majority, could fill the window and block other
+    /// partitions.
     fn stalled(&mut self) {
         if self.large_rounds == 0 {
             self.resize(self.size.max(self.taken) + limits::WINDOW_BYTES_MIN);
@@ -221,7 +227,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const NOW: Monotonic = Monotonic(1);
 
-    /// Returns the longest round and the lowest rate in MiB/s, after producers have kept the window full for a while.
+    /// Simulates producers that keep the window full. Returns the longest fsync time and the lowest rate in MiB/s once
+    /// the window's size has settled.
     fn settled(mut control: WindowControl, sync_ms: u64, mib_a_second: u64) -> (Duration, f64) {
         let sync = Duration::from_millis(sync_ms);
         control.round_done(NOW, 0, sync);

@@ -1,10 +1,11 @@
-//! Tasks that keep the data directory's rollback marker current and notice when the directory disappears.
+//! Tasks that notice when the data directory disappears, and keep its rollback marker current. The marker lets the next
+//! start detect a directory that was restored from an older copy.
 
 use crate::limits;
 use raftline_identity::{FILE_NAME, Identity, IdentityError};
 use std::sync::Arc;
 
-/// Updates the marker whenever the record count has changed, for as long as the process runs.
+/// Rewrites the rollback marker whenever more Raft terms and votes have been stored, for as long as the process runs.
 pub(super) async fn keep_updated(identity: Arc<Identity>) {
     let mut looks = tokio::time::interval(limits::ROLLBACK_MARKER_INTERVAL);
     let mut noted = None;

@@ -51,7 +51,7 @@ pub enum ServeError {
     /// This node's metadata replica cannot be read.
     #[error("this node's copy of the cluster's metadata (group 0) cannot be used: {reason}")]
     Metadata { reason: String },
-    /// The data directory is a copy, which this token would adopt.
+    /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error("{reason}: start with --adopt-copy-token {token}")]
     Copy { reason: String, token: String },
     /// Peers run the first release, from which there is no rolling upgrade.
@@ -60,7 +60,8 @@ pub enum ServeError {
          to it. To upgrade, stop all brokers, then start all of them with this version. To keep the old version, start this broker with it again"
     )]
     OldPeers { peers: String },
-    /// Without a peer's address, nothing shows whether it still runs the first release.
+    /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
+    /// whether that peer still runs the first release.
     #[error(
         "Not started, and the data directory is unchanged: it is from the first release of Raftline, and --peer does not name node {node} of \
          its cluster. To upgrade, stop all brokers, then start all of them with this version and their previous --peer options"

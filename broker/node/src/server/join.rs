@@ -58,8 +58,9 @@ pub(super) async fn learn_members(
     }
 }
 
-/// Checks whether the cluster in `--peer` already exists and has replaced this node's lost disk. A peer that does not
-/// answer promptly is treated as not started. If it is running, it rejects this broker later.
+/// Checks whether the cluster in `--peer` already exists and an operator has replaced this node's lost disk in it. A
+/// peer that does not answer promptly is treated as not started; if it is in fact running, it rejects this broker
+/// later.
 async fn find_former_cluster(
     config: &Config,
     identity: &Identity,
@@ -83,7 +84,8 @@ async fn find_former_cluster(
     Ok(None)
 }
 
-/// The state with which this broker registers its address with the cluster, without waiting to be dialled.
+/// The dependencies with which a broker registers its address by contacting other brokers itself, instead of waiting
+/// for them to connect.
 #[derive(Clone, Copy)]
 pub(super) struct Registrant<'a> {
     pub(super) config: &'a Config,
@@ -168,7 +170,9 @@ impl Registrant<'_> {
                         }
                     }
                     Ok(Err(refused)) => return Err(ServeError::Rejected(refused.text)),
-                    Err(error) => tracing::debug!(address, %error, "not registered yet"),
+                    Err(error) => {
+                        tracing::debug!(address, %error, "this broker is not registered yet: retrying")
+                    }
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

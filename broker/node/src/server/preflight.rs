@@ -51,7 +51,7 @@ pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
     }
 }
 
-/// Adds the token to an error that adopting the copy would resolve.
+/// Adds the value for `--adopt-copy-token` to an error that was caused by a copied data directory.
 pub(super) fn with_copy_token(error: ServeError, data_dir: &Path) -> ServeError {
     match error {
         ServeError::Identity(IdentityError::Copied { .. } | IdentityError::Overwritten { .. })
@@ -63,8 +63,9 @@ pub(super) fn with_copy_token(error: ServeError, data_dir: &Path) -> ServeError 
     }
 }
 
-/// Delays the first start of a single-broker cluster until the members of an existing cluster, if there is one, have had time to dial it.
-/// No topic can be created before the broker registers, so a second cluster stops before it acknowledges a record.
+/// Delays the first start of a single-broker cluster, so that the members of an existing cluster, if there is one, have
+/// time to connect and reveal it. No topic can be created before the broker registers, so an accidental second cluster
+/// stops before it acknowledges a record.
 pub(super) async fn wait_for_former_members(config: &Config, identity: &Identity) {
     if identity.formatted() && !config.dev && config.join.is_empty() && config.peers.len() <= 1 {
         tokio::time::sleep(limits::PEER_BACKOFF_MAX.mul_f32(1.25)).await;

@@ -1,9 +1,11 @@
-//! Readmits a broker that has lost its votes because its state file is corrupt (docs/decisions/0024).
+//! Lets a broker vote again (readmits it) after it has lost its Raft terms and votes to a corrupt state file
+//! (docs/decisions/0024).
 //!
-//! Every broker that received a vote or an acknowledgement from it has stored that term durably. The broker therefore
-//! asks the others for their terms, and each of its replicas restarts above the highest. A replica counts and votes
-//! again once it has caught up with a leader that has committed an entry without it. If too few of a replica's peers
-//! answer, it stays closed until they do, without delaying other replicas.
+//! Every broker that received a vote or an acknowledgement from the damaged broker has stored that term durably. The
+//! damaged broker therefore asks the others for their terms, and each of its replicas restarts above the highest. A
+//! replica counts toward majorities and votes again once it has caught up with a leader that has committed an entry
+//! without it. If too few of a replica's peers answer, the replica stays closed until they do, without delaying other
+//! replicas.
 
 use super::ServeError;
 use super::join::Registrant;
@@ -30,11 +32,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The information that each shard still needs from other brokers.
+/// For each shard that has lost its votes, the groups or terms that it must still learn from other brokers.
 pub(super) type Pending = BTreeMap<u32, Unknown>;
 
-/// Replaces corrupt state files. The first shard's file holds the metadata group's vote. If the other brokers form no
-/// majority without it, nothing is changed and the engine refuses to start.
+/// Replaces corrupt state files (Raft terms and votes). The first shard's file holds the metadata group's vote, so
+/// replacing it needs a majority of the other brokers. Without one, nothing is changed and the engine refuses to start.
 pub(super) async fn replace_states(
     config: &Config,
     identity: &Identity,
@@ -71,14 +73,15 @@ pub(super) async fn replace_states(
     Ok(())
 }
 
-/// Reads from the state files which shards await readmission. Errors are left for the engine to report.
+/// Reads from the state files which shards have lost their votes and still wait for other brokers' terms. Errors are
+/// left for the engine to report.
 pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
     let unknown = |shard| Some((shard, Unknown::on_disk(disk, &config.data_dir, shard).ok()??));
     (0..config.shards).filter_map(unknown).collect()
 }
 
-/// Opens each replica that waits for terms as soon as enough brokers have answered, while the broker serves its other
-/// replicas. Returns when none is waiting.
+/// Opens each replica that has lost its votes as soon as enough brokers have reported their terms, while the broker
+/// serves its other replicas. Returns when no replica is waiting.
 pub(super) async fn readmit_the_rest(
     mut pending: Pending,
     arrival: Registrant<'_>,
@@ -119,8 +122,8 @@ pub(super) async fn readmit_the_rest(
     }
 }
 
-/// Publishes the contents of the waiting logs. Reading them is slow, so a shard that may learn its groups soon is
-/// delayed.
+/// Publishes a summary of the log of each replica that waits for other brokers' terms. Reading the logs is slow, so it
+/// first waits a moment for a shard that may soon learn which groups it has.
 async fn show_waiting_logs(
     pending: &Pending,
     shards: u32,
@@ -170,9 +173,9 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
     }
 }
 
-/// Returns a shard's state or floors file if it is corrupt or missing. Returns `None` for a directory without logs,
-/// which may be the wrong directory. Also returns `None` if the floors file is a copy, because the logs may be equally
-/// old; the engine rejects that case.
+/// Returns the path of a shard's state file (terms and votes) or floors file (each log's fsynced position), if that
+/// file is corrupt or missing. Returns `None` for a directory without logs, which may be the wrong directory. Also
+/// returns `None` if the floors file is a copy, because the logs may be equally old; the engine rejects that case.
 fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
     let data_dir = &config.data_dir;
     let dir = data_dir.join(format!("shard-{shard}"));
@@ -252,10 +255,11 @@ async fn read_terms(address: String, peers: Peers, applied: Index) -> Option<Rep
     peers.connect(&address).await.ok()?.read_terms(applied).await.ok()
 }
 
-/// The timeout for one broker, which may be hung.
+/// How long to wait for the answer of one broker, which may be hung.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// How long startup waits for a majority. The other brokers may also be starting, or holding an election.
 const MAJORITY_WAIT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
-/// The pause between surveys, each of which reads the metadata and queries every replica.
+/// The pause between attempts to collect the other brokers' terms. Each attempt reads the metadata and queries every
+/// replica.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);

@@ -34,7 +34,7 @@ pub(super) struct ServerTasks {
     grpc: JoinHandle<Result<(), tonic::transport::Error>>,
     kafka: JoinHandle<()>,
     http: JoinHandle<()>,
-    /// Makes the HTTP server stop accepting requests. The broker's own stop also cancels it.
+    /// A token that makes the HTTP server stop accepting requests. Stopping the broker also cancels it.
     http_closes: CancellationToken,
     /// The background tasks. They may finish, but must not panic.
     pub(super) tasks: JoinSet<()>,
@@ -43,7 +43,7 @@ pub(super) struct ServerTasks {
 impl ServerTasks {
     /// Waits until a server ends or a background task panics, and returns the error.
     pub(super) async fn failed(&mut self) -> ServeError {
-        let unasked = || std::io::Error::other("the listener ended");
+        let unasked = || std::io::Error::other("the listener ended unexpectedly");
         tokio::select! {
             served = &mut self.grpc => match served {
                 Ok(Err(error)) => error.into(),

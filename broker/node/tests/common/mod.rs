@@ -65,7 +65,7 @@ impl RunningBroker {
         Self::start_with_gate(Arc::new(OpenGate), config).await
     }
 
-    /// Like `start`, with a custom gate that sees every request.
+    /// Starts a broker like `start`, with an admission hook that sees every request.
     pub async fn start_with_gate(gate: Arc<dyn Gate>, config: Config) -> Self {
         let address_file = config.data_dir.join(ADDRESS_FILE);
         let http_file = config.data_dir.join(HTTP_ADDRESS_FILE);

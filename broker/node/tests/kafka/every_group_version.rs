@@ -1,5 +1,5 @@
-//! The consumer group APIs in every version. Each round uses its own group, whose only member joins, commits and leaves
-//! with that round's versions.
+//! The consumer group APIs in every version. The test runs once per set of API versions, each time with a new group
+//! whose only member joins, commits and leaves.
 
 use crate::client::{Connection, SingleBroker, name, text};
 use crate::common::{TEST_TIMEOUT, create};
@@ -35,7 +35,7 @@ impl Member {
         Self { connection, round, group, id: StrBytes::default(), generation: 0 }
     }
 
-    /// Returns the version to use in this round. The rounds together cover every version.
+    /// Returns the version of an API to use in this run of the test. The runs together cover every version.
     async fn version(&mut self, key: ApiKey) -> i16 {
         let served = served(&mut self.connection, key).await;
         self.round.clamp(*served.start(), *served.end())

@@ -271,8 +271,8 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     three.stop().await;
 }
 
-/// One broker of three cannot learn which metadata is committed. The same happens to a single broker whose disk is slow
-/// or full.
+/// Covers one broker of three, which cannot learn which metadata is committed. The same happens to a single broker
+/// whose disk is slow or full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_with_stale_metadata_does_not_report_topics_as_unknown() {
     const NOT_LEADER_OR_FOLLOWER: i16 = 6;

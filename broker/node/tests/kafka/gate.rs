@@ -1,5 +1,5 @@
-//! Every request of every API passes the one `Gate`. A gate that denies all requests blocks everything, and each client
-//! gets an error in its own protocol.
+//! Every request of every API passes the admission hook, `Gate`. A gate that denies all requests blocks everything, and
+//! each client gets an error in its own protocol.
 
 use crate::client::{Connection, fetch, kafka_address, name, produce};
 use crate::common::{ANY, ProduceStream, RunningBroker, batch, configured, create, values};

@@ -31,7 +31,7 @@ pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
     pb::Side { message: Some(body), entries: joined(entries) }
 }
 
-/// Decodes a side message. Its entries are verified later, when they are written.
+/// Decodes a message that replicas exchange outside Raft. Its entries are verified later, when they are written.
 pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malformed> {
     let group = fields.group;
     let get = |range: pb::EntryRange| {
@@ -71,7 +71,8 @@ const fn put_chunk(SegmentChunk { previous, segment, at }: SegmentChunk) -> pb::
     }
 }
 
-/// Needs no bounds checks, because a chunk's numbers are only compared with known values.
+/// Decodes the description of a segment chunk. It needs no bounds checks, because the numbers are only compared with
+/// known values.
 const fn get_chunk(pb::SegmentChunk { previous, first, bytes, tag, at }: pb::SegmentChunk) -> SegmentChunk {
     SegmentChunk { previous: Index(previous), segment: SealedSegment { first: Index(first), bytes, tag }, at }
 }

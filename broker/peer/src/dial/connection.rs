@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-/// Opens the socket for a frame connection.
+/// Opens the socket for a Raft connection to a peer.
 pub(super) async fn connect(
     connector: &PeerConnector,
     node: NodeId,
@@ -33,7 +33,7 @@ pub(super) async fn connect(
     }
 }
 
-/// Finds out why a peer closed a frame connection without a reply, by sending an empty gRPC request.
+/// Finds out why a peer closed a Raft connection without a reply, by sending it an empty gRPC request.
 ///
 /// Returns `None` if that request shows nothing wrong, or times out.
 pub(super) async fn diagnose(connector: &PeerConnector, node: NodeId, address: &str) -> Option<LinkFailure> {
@@ -61,7 +61,8 @@ fn not_reached(error: &(dyn Error + 'static)) -> LinkFailure {
     LinkFailure::NotReached { error: error_chain(error), found: address_state(error) }
 }
 
-/// A connection whose hello was answered. Frames are written only while [`OutboundConnection::verdict`] is awaited.
+/// A connection whose handshake the peer has answered. Frames are written only while [`OutboundConnection::verdict`] is
+/// awaited.
 pub(super) struct OutboundConnection {
     reader: FrameReader,
     writer: Arc<FrameWriter>,
@@ -69,7 +70,8 @@ pub(super) struct OutboundConnection {
 }
 
 impl OutboundConnection {
-    /// Sends `frames`, of which the first is the hello, and waits for the verdict.
+    /// Starts sending `frames`, of which the first is the handshake request, and waits for the peer to accept or refuse
+    /// it.
     pub(super) async fn handshake(
         socket: Box<dyn Duplex>,
         class: ConnectionClass,
@@ -96,7 +98,7 @@ impl OutboundConnection {
         Ok((line, verdict))
     }
 
-    /// Returns the next verdict, or the reason why the connection ended.
+    /// Keeps sending frames, and returns the peer's next acceptance or refusal, or the reason why the connection ended.
     pub(super) async fn verdict(&mut self) -> Result<PeerVerdict, String> {
         let Self { reader, writer: outflow, watch } = self;
         let keeping_alive = async {

@@ -4,7 +4,8 @@ use std::future::poll_fn;
 use std::task::Waker;
 use tokio::io::{AsyncWriteExt, duplex};
 
-/// Builds a batch with one message without entries, and an append and a side message with `bytes` of entries each.
+/// Builds a batch of three messages: one without entries, an append, and a message outside Raft. The last two have
+/// `bytes` of entries each.
 fn batch(bytes: usize) -> PeerFrame {
     let entries: Bytes = (0..=250).cycle().take(bytes).collect();
     let bodies = [

@@ -22,7 +22,8 @@ struct LoginFailures {
 }
 
 impl LoginQueues {
-    /// Runs `judging` when the address's queue is free. An error comes with the time by which to delay the response.
+    /// Runs the credential check `judging` once earlier logins from the same address have finished. An error comes with
+    /// the time by which to delay the response.
     pub(super) async fn run_serialized<T, E>(
         &self,
         address: Option<IpAddr>,

@@ -29,7 +29,8 @@ pub(crate) struct ConnectionCounts {
 pub struct ConnectionPermit {
     counts: Arc<ConnectionCounts>,
     counted: Vec<CounterKey>,
-    /// The listener's limit, while the connection does not count against it yet.
+    /// The listener's counter and its maximum, while this connection is not counted there because it has not
+    /// authenticated yet.
     deferred: Option<(CounterKey, u32)>,
 }
 
@@ -37,7 +38,7 @@ pub struct ConnectionPermit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CountFrom {
     Now,
-    /// Once it has authenticated, so that unauthenticated sockets cannot use up the limit.
+    /// The connection counts once it has authenticated, so that unauthenticated sockets cannot use up the limit.
     Deferred,
 }
 

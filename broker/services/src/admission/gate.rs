@@ -23,8 +23,8 @@ pub trait Gate: Send + Sync {
     /// Observes each request and the result of `authorize`, before the request is served.
     fn audit(&self, _request: &RequestContext, _verdict: Result<(), Denied>) {}
 
-    /// Returns how long to throttle the client. The native API delays this request. The Kafka API reports the time to
-    /// the client and delays the next request (KIP-219).
+    /// Returns how long to throttle the client. The gRPC API delays this request. The Kafka API reports the time to the
+    /// client and delays the next request (KIP-219).
     fn throttle(&self, _request: &RequestContext) -> Duration {
         Duration::ZERO
     }

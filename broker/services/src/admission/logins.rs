@@ -38,9 +38,10 @@ struct UserCredential {
     credential: ScramCredential,
 }
 
+/// The reason why a client was not authenticated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// A permanent failure. The text never quotes the client's input.
+    /// The login failed, and a retry would fail too. The text never quotes the client's input.
     #[error("{0}")]
     Refused(String),
     #[error("authentication is temporarily unavailable: try again")]
@@ -54,7 +55,7 @@ pub enum SaslExchange {
 }
 
 pub(crate) struct Logins {
-    /// A random key of this process, which signs tickets and hashes the cached passwords.
+    /// A random key of this process, which signs login tickets and hashes the cached passwords.
     key: hmac::Key,
     queues: LoginQueues,
     hash_permits: Arc<Semaphore>,
@@ -147,7 +148,8 @@ impl Admission {
         Ok((String::new(), Some(self.log_in(request, evidence).await?)))
     }
 
-    /// Checks a password, token or ticket. A wrong password or token is reported only after a delay.
+    /// Checks a password, a token, or a ticket from an earlier login. A wrong password or token is reported only after
+    /// a delay.
     pub async fn log_in(
         &self,
         request: &RequestContext,
@@ -167,9 +169,9 @@ impl Admission {
                 self.attempt(request, "", async { self.check_token(&token, user.as_deref()) }).await
             }
             // No backoff: a ticket cannot be guessed, and after a restart every client presents a stale one.
-            Ok(Evidence::Ticket(ticket)) => self
-                .check_ticket(&ticket)
-                .ok_or_else(|| LoginError::Refused("the ticket is not valid any more: log in again".into())),
+            Ok(Evidence::Ticket(ticket)) => self.check_ticket(&ticket).ok_or_else(|| {
+                LoginError::Refused("the login ticket is not valid any more: log in again".into())
+            }),
             Err(error) => self.attempt(request, "", async { Err(error.into()) }).await,
         }
     }
@@ -183,7 +185,7 @@ impl Admission {
             && login.credential.as_ref().is_none_or(is_current)
     }
 
-    /// Returns a ticket that replaces the password in later requests to this process, and its lifetime.
+    /// Returns a ticket (a signed token that replaces the password in later requests to this process) and its lifetime.
     pub fn ticket(&self, login: &Login) -> Option<(Secret, Duration)> {
         Some((self.ticket_of(login.credential.as_ref()?, self.clock.monotonic()), self.ticket_lifetime()))
     }
@@ -194,8 +196,8 @@ impl Admission {
         self.audit.record_refusal(request, ("login", ""), Outcome::Unauthenticated, why);
     }
 
-    /// Waits until the users are known. Kafka clients do not retry a failed login, so none may fail because the broker
-    /// has just started.
+    /// Waits until this broker's metadata, which holds the users, has caught up. Kafka clients do not retry a failed
+    /// login, so no login may fail just because the broker has only just started.
     async fn wait_for_users(&self) -> Result<(), LoginError> {
         self.view.current().await;
         if self.view.with_image(|image| image.cluster.is_some()) {
@@ -215,7 +217,7 @@ impl Admission {
             admission: self,
             request,
             user,
-            failure: Some("the client did not wait for the verdict".into()),
+            failure: Some("the client disconnected before the login was decided".into()),
         };
         let judged = timeout(LOGIN_WAIT_MAX, self.logins.queues.run_serialized(request.ip(), judging)).await;
         let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));
@@ -282,8 +284,8 @@ impl Admission {
         })
     }
 
-    /// Encodes a signature, the issue time, the mechanism and the user. The signature also covers the credential, so a
-    /// password change invalidates the ticket.
+    /// Encodes a login ticket: a signature, the issue time, the mechanism and the user. The signature also covers the
+    /// credential, so a password change invalidates the ticket.
     fn ticket_of(
         &self,
         UserCredential { key: (user, mechanism), credential }: &UserCredential,

@@ -28,7 +28,7 @@ pub enum RequiredPermission {
     /// The handler checks the resources that the request names or the response would show.
     ByName,
     OnCluster(Operation),
-    /// The operation on the schema subject in the path, or on the cluster if the path has none.
+    /// The client needs this operation on the schema subject in the path, or on the cluster if the path has no subject.
     OnSubject(Operation),
 }
 
@@ -162,7 +162,8 @@ impl Admission {
         self.require(request, Operation::Delete, Resource::topic(topic))
     }
 
-    /// Checks whether a metadata request may create a missing topic. It was admitted only as a read, so the gate is asked again.
+    /// Checks whether a metadata request may create a missing topic. The request was admitted only as a read, so the
+    /// embedding program's hook is asked again about the change.
     pub(crate) fn require_auto_create(&self, request: &RequestContext, topic: &str) -> Result<(), Denied> {
         self.ask_gate(&RequestContext { work: Work::Alter, ..request.clone() })?;
         self.require_create(request, topic).map_err(|_| Denied)

@@ -29,7 +29,7 @@ pub(crate) struct Allowance {
     /// The key of the token bucket, equal for all clients that share the quota. It is a hash because a client id can
     /// have 32 KiB.
     bucket: u64,
-    /// Bytes, connections or hundredths of a second, per second.
+    /// The allowed rate per second, in bytes, connections or hundredths of a second of request time.
     rate: f64,
 }
 
@@ -41,8 +41,8 @@ struct TokenBuckets {
 
 #[derive(Clone, Copy)]
 struct TokenBucket {
-    /// Usage beyond the rate; negative for unused allowance. It is an amount and not a time, so raising the quota pays
-    /// it off sooner.
+    /// The usage beyond the allowed rate, or a negative value for unused allowance. It is stored as an amount and not
+    /// as a delay, so that raising the quota shortens the remaining throttle time.
     debt: f64,
     rate: f64,
     at: Monotonic,
@@ -59,7 +59,8 @@ impl Quotas {
         Allowance { bucket: self.hasher.hash_one(shared_by), rate }
     }
 
-    /// Adds `amount` to the bucket's debt, and returns the time until the whole debt is paid off.
+    /// Adds `amount` to a token bucket's usage, and returns how long the client must be throttled to get back within
+    /// its rate.
     pub(super) fn take(
         &self,
         Allowance { mut bucket, rate }: Allowance,
@@ -85,8 +86,8 @@ impl Quotas {
         self.take(allowance, time.as_secs_f64() * 100.0, now);
     }
 
-    /// Returns the most specific quota among Kafka's eight levels. A named user takes precedence over the default user,
-    /// and that over no user. Within each, client ids rank the same way.
+    /// Returns the most specific quota among Kafka's eight levels. A quota for the named user takes precedence over one
+    /// for the default user, which takes precedence over one without a user. Client ids break ties in the same order.
     fn find(&self, access: &Access, kind: QuotaKind, user: &str, client_id: &str) -> Option<Allowance> {
         let levels = |name: &str| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None];
         let of_clients = levels(client_id);
@@ -104,7 +105,8 @@ impl Quotas {
 }
 
 impl Admission {
-    /// Charges `bytes` to the client's quota, if it has one. Returns the throttle time for its total debt.
+    /// Charges `bytes` to the client's quota, if it has one. Returns the throttle time for all of the client's excess
+    /// usage so far.
     pub fn charge(&self, request: &RequestContext, kind: QuotaKind, bytes: usize) -> Duration {
         let take = |allowance| self.quotas.take(allowance, bytes as f64, self.clock.monotonic());
         self.allowance(request, kind).map(take).unwrap_or_default()
@@ -118,7 +120,7 @@ impl Admission {
         }
     }
 
-    /// Returns a limit on the size of a fetch response that keeps the following throttle time short.
+    /// Returns a limit on the size of a fetch response, chosen so that one response cannot cause a long throttle time.
     pub fn fetch_bytes_max(&self, request: &RequestContext) -> u64 {
         #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
         let bytes = |allowance: Allowance| (allowance.rate * QUOTA_BURST.as_secs_f64() / 2.0).ceil() as u64;

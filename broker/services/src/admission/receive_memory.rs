@@ -1,4 +1,5 @@
-//! Reserves memory for a large request from its first bytes until it is served, before any permission is known.
+//! Reserves memory for a large request, from its first bytes until it is served. This happens before the request's
+//! permissions can be checked.
 
 use super::Admission;
 use crate::fair_budget::{FairBudget, Reservation};
@@ -18,8 +19,9 @@ pub struct ReceiveMemory {
 impl Admission {
     /// Waits until `bytes` can be reserved from `budget`.
     ///
-    /// If ACLs are enforced, the principal is limited to its share and must send at least 1 MiB per second after a
-    /// grace period. Otherwise clients are trusted, and usually have the same principal anyway.
+    /// If ACLs are enforced, each principal is limited to its share of the budget, and must send at least 1 MiB per
+    /// second after a grace period. Without ACLs neither limit applies: clients are trusted, and usually all have the
+    /// same principal.
     pub async fn reserve_memory(
         &self,
         budget: &FairBudget,

@@ -35,8 +35,8 @@ impl RequestMetrics {
         self.apis.of(api_index(request), request.api, request.work).errors.add(1);
     }
 
-    /// Starts a trace for a sample of requests. The choice is random, because every nth request would always hit the
-    /// same one of two alternating clients.
+    /// Starts a trace for a sample of requests. The choice is random, because tracing every nth request could always
+    /// pick the same client when two clients alternate.
     pub(super) fn sample(&self, request: &RequestContext, now: Monotonic) -> Option<Arc<Trace>> {
         if self.trace_every == 0
             || now.0 < self.next_trace.load(Ordering::Relaxed)
@@ -53,7 +53,7 @@ impl RequestMetrics {
     }
 }
 
-/// Returns the index of the request's API in [`API_LABELS`]. Kafka listeners can have any other name.
+/// Returns the index of the request's API in [`API_LABELS`]. A listener with any other name is a Kafka listener.
 fn api_index(request: &RequestContext) -> usize {
     match &*request.listener {
         GRPC => 1,
@@ -66,10 +66,11 @@ fn api_index(request: &RequestContext) -> usize {
 /// The minimum time between sampled requests, because each one writes a log line.
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
-/// The values of the `door` metric label.
+/// The values of the `door` metric label, which names the API that received a request.
 pub(crate) const API_LABELS: [&str; 4] = ["kafka", "grpc", "http", "brokers"];
 
-/// The size of the table: several times the number of request types. Clients cannot invent new types.
+/// The size of the hash table of request counters: several times the number of request types. Clients cannot add types,
+/// so it never fills up.
 const TABLE_SLOTS: usize = 509;
 
 /// An insert-only hash table of counters by API and request type.

@@ -10,8 +10,8 @@ use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::SchemaReference;
 use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
 
-/// Returns the resource that governs a subject: topic `T` for `T-key` and `T-value` in any context, otherwise the topic
-/// with the subject's name, and the cluster for a whole context.
+/// Returns the ACL resource that governs a schema subject. For `T-key` and `T-value`, in any schema context, that is
+/// topic `T`. For any other subject it is the topic of the same name, and for a whole context it is the cluster.
 pub fn subject_resource(subject: &str) -> Resource<'_> {
     let subject = subject.trim_start_matches(DEFAULT_CONTEXT);
     match &subject[context_of(subject).len()..] {

@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// Builds the list of audited changes for a request that makes a single change.
 pub fn one(action: &'static str, resource: impl Into<String>, details: Value) -> Vec<AuditedChange> {
     vec![AuditedChange { action, resource: resource.into(), details }]
 }
@@ -75,6 +76,7 @@ pub fn of_group(request: &GroupRequest) -> Vec<AuditedChange> {
     }
 }
 
+/// Returns the outcome to audit for a result: `Done` for a success and `Failed` for any error.
 pub fn outcome<T, E>(done: &Result<T, E>) -> Outcome {
     if done.is_ok() { Outcome::Done } else { Outcome::Failed }
 }
@@ -124,7 +126,8 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
     }
 }
 
-/// Hides the values of unknown configs. No Raftline config is a secret, but Kafka brokers accept passwords as configs.
+/// Hides the values of unknown configs in an audit event. No Raftline config is a secret, but a client may send one of
+/// Kafka's password configs.
 fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
     let is_ours =
         |name: &str| ConfigKey::find(name).is_some() || BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);

@@ -34,7 +34,7 @@ impl BatchValidator {
 struct InvalidRecords {
     first: u32,
     reason: RecordError,
-    /// The Protobuf message that the first culprit names.
+    /// The Protobuf message index path of the first invalid record.
     message: Option<Vec<usize>>,
     indexes: Vec<u32>,
 }

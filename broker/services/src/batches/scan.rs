@@ -1,7 +1,7 @@
-//! Decides where a batch's records are read, and how much one request may decompress.
+//! Decides on which thread a batch's records are validated, and how much one request may decompress.
 //!
-//! Small compressed batches are read on the socket thread, all others on a pool. The caller awaits each scan before it submits its
-//! next batch, so batches reach their partitions in the order in which they arrived.
+//! Small compressed batches are read on the socket thread, all others on a pool. The caller awaits each scan before it
+//! submits its next batch, so batches reach their partitions in the order in which they arrived.
 
 use super::{BatchRefusal, BatchValidator};
 use crate::fair_budget::FairBudget;
@@ -42,9 +42,10 @@ impl<'a> ScanBudget<'a> {
         }
     }
 
-    /// Admits one more compressed batch unless earlier ones have used up the budget.
+    /// Allows one more compressed batch, unless the request's earlier batches have used up its decompression budget.
     ///
-    /// An admitted batch is validated completely. The first batch of a request is therefore never refused, and retries make progress.
+    /// An allowed batch is validated completely. The first batch of a request is therefore never refused, and retries
+    /// make progress.
     pub(super) const fn admit(&mut self, batch: &[u8]) -> Result<(), BatchRefusal> {
         if self.used_bytes >= self.allowed_bytes {
             return Err(BatchRefusal::OverBudget);
@@ -53,7 +54,8 @@ impl<'a> ScanBudget<'a> {
         Ok(())
     }
 
-    /// Scans a small batch on the calling thread. Returns `None` if the batch belongs on the pool.
+    /// Scans a small batch on the calling thread. Returns `None` if the batch must be scanned on the validation thread
+    /// pool.
     fn scan_inline<V: RecordVisitor>(&mut self, batch: &[u8], visitor: &V) -> Option<(V, Scanned)> {
         if batch.len() > INLINE_BATCH_BYTES_MAX || self.inline_bytes_left < INLINE_SETUP_BYTES {
             return None;
@@ -98,7 +100,8 @@ impl BatchValidator {
     }
 }
 
-/// Names the queue in which a client waits for the pool. Anonymous clients share a principal, so each connection gets its own.
+/// Returns the name of the queue in which a client waits for a validation thread. Anonymous clients share a principal,
+/// so each of their connections gets its own queue.
 fn queue_name(client: &RequestContext) -> Arc<str> {
     match client.address {
         Some(address) if &*client.principal == ANONYMOUS => address.to_string().into(),
@@ -116,7 +119,8 @@ type Job = Box<dyn FnOnce() + Send>;
 /// The threads that decompress batches. They start on first use.
 pub(super) struct ValidationPool {
     threads: Mutex<Option<ThreadPool<Job>>>,
-    /// One permit per thread. A principal queues for at most that many, so principals take turns.
+    /// One permit per thread. A principal can queue for at most that many permits at once, so one principal's backlog
+    /// does not starve the others.
     slots: FairBudget,
 }
 

@@ -61,7 +61,8 @@ struct UsedSchemas {
     image: Arc<MetadataImage>,
     part: RecordPart,
     strategy: SubjectNameStrategy,
-    /// The previous record's schema, and whether its subject depends on the Protobuf message. Most batches use one schema.
+    /// The previous record's schema id, and whether its subject depends on the Protobuf message type. This saves
+    /// lookups, since most batches use one schema.
     last: Option<(SchemaId, bool)>,
     /// Each schema with the index of the first record that uses it.
     found: BTreeMap<WriterSchema, u32>,

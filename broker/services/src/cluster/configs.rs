@@ -115,7 +115,8 @@ impl Cluster {
             return Ok(());
         }
         let text = format!(
-            "cordoned.log.dirs takes *, nothing, or the log.dirs of broker {node} when that broker is asked"
+            "cordoned.log.dirs takes *, an empty value, or the log.dirs of broker {node}; a path is accepted only \
+             in a request sent to that broker"
         );
         Err(refused(Reason::InvalidConfig, text))
     }

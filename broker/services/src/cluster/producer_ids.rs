@@ -7,7 +7,8 @@ use raftline_shard::types::ControllerError;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Two blocks of ids: one is handed out while the next is fetched. Unused ids are lost when the process ends.
+/// Two blocks of producer ids: ids are handed out from one while the next is fetched. Unused ids are lost when the
+/// process ends.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds {
     blocks: Mutex<Blocks>,
@@ -95,8 +96,8 @@ mod tests {
         assert!(ids.is_low());
     }
 
-    /// Without a controller, each request takes the full timeout. Callers in the queue must time out instead of each
-    /// sending their own.
+    /// Without a controller, each request for a block takes the full timeout. Queued callers must time out instead of
+    /// each sending its own request.
     #[tokio::test]
     async fn without_a_controller_only_a_few_callers_request_a_block() {
         const PATIENCE: Duration = Duration::from_millis(50);

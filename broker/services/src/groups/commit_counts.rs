@@ -22,8 +22,9 @@ impl Commits {
         }
     }
 
-    /// Splits `groups` into the `count` with the most commits, sorted by name, and the rest. Drops the counters of
-    /// groups that are not in `groups`. A group called `sum_name` always goes with the rest.
+    /// Splits `groups` into the `count` groups with the most commits, sorted by name, and the rest. Drops the counters
+    /// of groups that are not in `groups`. A group called `sum_name`, the label of the rest's sum, always goes with the
+    /// rest.
     pub(crate) fn busiest(
         &self,
         groups: Vec<GroupListing>,

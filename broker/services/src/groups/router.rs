@@ -251,8 +251,9 @@ impl AllGroups {
     }
 }
 
-/// Returns whether the request can only fail while `__consumer_offsets` does not exist. Offset fetches are excluded:
-/// "no offset is committed" must be certain, and this broker may not have learned of the topic yet.
+/// Returns whether the request is certain to fail while `__consumer_offsets` does not exist. Offset fetches are
+/// excluded: the answer "no offset is committed" must be certain, and this broker may not have learned of the topic
+/// yet.
 const fn needs_a_group(request: &GroupRequest) -> bool {
     matches!(
         request,

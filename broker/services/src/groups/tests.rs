@@ -374,8 +374,8 @@ async fn legacy_records_are_read_and_rewritten_once() {
     coordinator.end().await;
 }
 
-/// After an upgrade on a full disk, offsets can be read, and nothing is written before the legacy records are
-/// rewritten.
+/// After an upgrade on a full disk, offsets can be read, and nothing else is written before the records in the legacy
+/// format are rewritten.
 #[tokio::test]
 async fn legacy_records_are_served_on_a_full_disk_and_rewritten_first() {
     let shard = FakeShard::start();

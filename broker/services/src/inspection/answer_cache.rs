@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Recent answers by query, at most one for each page that can be open.
+/// A cache of recent answers by query, with at most one entry for each console page that can be open.
 pub struct RecentAnswers<Question, Answer>(Mutex<BTreeMap<Question, Arc<RecentAnswer<Answer>>>>);
 
 struct RecentAnswer<Answer> {

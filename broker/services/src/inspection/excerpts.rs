@@ -1,4 +1,4 @@
-//! Reads a few batches from several partitions in one inquiry, for the console's message browser.
+//! Reads a few batches from several partitions in one request between brokers, for the console's message browser.
 
 use super::Inspection;
 use crate::inquiry::BrowseFrom;
@@ -67,8 +67,8 @@ impl Inspection {
         Ok(from.min(all.end).max(all.start)..all.end)
     }
 
-    /// Reads batches until they hold `wanted` records or [`BROWSED_BYTES`]. Fetches are sized in bytes, so each one
-    /// doubles the previous guess.
+    /// Reads batches until they hold `wanted` records or [`BROWSED_BYTES`]. A fetch is limited in bytes and not in
+    /// records, so each fetch asks for twice as many bytes as the previous one.
     async fn first_batches(
         &self,
         group: GroupId,

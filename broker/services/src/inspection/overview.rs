@@ -20,14 +20,15 @@ pub(crate) struct OverviewCache {
     verdict: parking_lot::Mutex<StopVerdict>,
 }
 
-/// The cached reasons against stopping this broker, with the view's change count and the time at which they were
-/// computed.
+/// The cached reasons why this broker is not safe to stop, with the time and the count of `NodeView` changes at which
+/// they were computed.
 #[derive(Default)]
 struct StopVerdict {
     found: Option<(Vec<String>, u64, Monotonic)>,
     is_being_renewed: bool,
 }
 
+/// The number of partitions that are leaderless, under-replicated, and led by each broker.
 #[derive(Default)]
 pub struct PartitionCounts {
     pub leaderless: usize,
@@ -42,8 +43,8 @@ impl Inspection {
         Arc::unwrap_or_clone(self.survey.last.get(self.clock.monotonic(), (), survey).await)
     }
 
-    /// Counts leaderless and under-replicated partitions. Yields to other tasks at intervals; `seen` carries the count
-    /// across the calls for one page.
+    /// Counts leaderless and under-replicated partitions. Yields to other tasks at intervals; `seen` counts the
+    /// partitions visited so far, so that the intervals span several calls.
     pub async fn count_partitions(&self, topics: &[&Arc<TopicImage>], seen: &mut usize) -> PartitionCounts {
         let (outlook, mut counts) = (self.liveness.snapshot(), PartitionCounts::default());
         for topic in topics {
@@ -110,14 +111,17 @@ impl Inspection {
         let troubles = [
             (
                 disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
-                "its disk is at its reserve, or near it",
+                "its disk is nearly full: the free space is at or near the reserve",
             ),
             (self.view.condition(self.identity.node()).slow, "its disk is slow"),
             (!self.view.closed().is_empty(), "it has closed replicas"),
             (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
-            (self.view.alarms().count > 0, "it has raised an alarm"),
+            (self.view.alarms().count > 0, "it has raised an alarm: see its log"),
             (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it ran out of file descriptors"),
-            (self.health.has_refused_connections(), "it refused connections because it had no free slot"),
+            (
+                self.health.has_refused_connections(),
+                "it refused connections because it reached its connection limit",
+            ),
         ];
         let mut problems = self.health.not_ready();
         problems.extend(troubles.into_iter().filter(|(is_so, _)| *is_so).map(|(_, what)| what.to_owned()));
@@ -135,8 +139,8 @@ impl Inspection {
         })
     }
 
-    /// Returns the cached reasons against stopping this broker, and refreshes them in the background. Returns `None`
-    /// instead of a result from before the cluster last changed.
+    /// Returns the cached reasons why this broker is not safe to stop, and refreshes them in the background. Returns
+    /// `None` if the cached result predates the cluster's last change.
     fn stop_verdict(self: &Arc<Self>, now: Monotonic) -> Option<Vec<String>> {
         let (mut verdict, changes) = (self.survey.verdict.lock(), self.view.change_count());
         let found =

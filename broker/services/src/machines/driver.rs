@@ -28,11 +28,11 @@ pub(crate) struct MachineDriver<M: Machine> {
     links: EngineHandles,
     /// The machine's name in log lines.
     name: &'static str,
-    /// Wakes when the view changes.
+    /// A receiver that wakes when the metadata, a leader or a peer's liveness changes.
     changes: watch::Receiver<u64>,
     /// The cluster's topics as last reported to the runtime.
     topics: Topics,
-    /// True if the view has changed since `topics` was updated.
+    /// True if the metadata may have changed since `topics` was updated.
     is_behind: bool,
     runtime: Runtime<M>,
     actions: Vec<Action<M::Answer>>,
@@ -41,7 +41,7 @@ pub(crate) struct MachineDriver<M: Machine> {
     next_request: u64,
     /// The pending reply to the latest log request.
     log: Option<oneshot::Receiver<OutReply>>,
-    /// The pending reply to [`LogRequest::Confirm`], which runs concurrently with other log requests.
+    /// The pending reply to [`LogRequest::Confirm`], which runs concurrently with other requests to the log.
     confirmation: Option<oneshot::Receiver<OutReply>>,
 }
 
@@ -105,7 +105,8 @@ impl<M: Machine> MachineDriver<M> {
         }
     }
 
-    /// Waits for one event and handles it: a request, a reply from the log, a view change or a deadline.
+    /// Waits for one event and handles it: a request, a reply from the log, a change of metadata or leaders, or a
+    /// deadline.
     async fn step(&mut self) -> Result<(), Halt> {
         let now = self.links.clock.monotonic();
         let wait = self.runtime.next_deadline().map(|at| at.since(now));
@@ -185,7 +186,14 @@ impl<M: Machine> MachineDriver<M> {
         let (partition, term, name) = (self.links.view.name_of(self.group), self.runtime.term(), self.name);
         match news {
             RuntimeEvent::Leads { records, restored, took } => {
-                tracing::info!(partition, %term, restored, records, ?took, "the {name} leads");
+                tracing::info!(
+                    partition,
+                    %term,
+                    restored,
+                    records,
+                    ?took,
+                    "the {name} leads its partition and has loaded its state"
+                );
             }
             RuntimeEvent::Rewrites { batches } => tracing::info!(
                 partition, %term, batches, "the {name} rewrites records of an earlier version"

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// The label of the series that sums the topics or groups without their own series. It is not a valid topic name.
 pub(super) const OTHERS: &str = "(others)";
 
-/// The number of partitions whose followers get their own series.
+/// The number of partitions, those with the most lag, whose followers get their own metric series.
 const LAGGING_MAX: usize = 10;
 
 #[derive(Debug, Default)]

@@ -9,11 +9,12 @@ use prometheus_client::registry::Registry;
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
+/// The text format of a metrics scrape.
 #[derive(Clone, Copy, Debug)]
 pub enum ExpositionFormat {
-    /// Version 0.0.4.
+    /// The Prometheus text format, version 0.0.4.
     Prometheus,
-    /// Version 1.0.0, with exemplars.
+    /// The OpenMetrics text format, version 1.0.0, with exemplars.
     OpenMetrics,
 }
 

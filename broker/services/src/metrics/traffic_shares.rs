@@ -4,8 +4,8 @@ use crate::partitions::traffic::Volume;
 use raftline_proto::ids::TopicId;
 use std::collections::BTreeMap;
 
-/// The traffic that has been reported so far. A counter must never decrease when a topic enters or leaves the busiest
-/// ones, so each scrape adds only the new traffic to the topic's series or to the aggregate.
+/// The traffic that earlier scrapes have reported. A counter must never decrease when a topic joins or leaves the set
+/// of busiest topics, so each scrape adds only the new traffic to the topic's series or to the aggregate.
 #[derive(Debug, Default)]
 pub(super) struct TrafficShares {
     seen: BTreeMap<TopicId, Volume>,

@@ -15,7 +15,8 @@ use std::sync::{Arc, OnceLock};
 /// The traffic of each partition since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
-    /// Uses a fast hash, because each batch needs a lookup and clients do not choose the keys.
+    /// The counters by partition. The map uses a fast hash, because each batch needs a lookup and clients do not choose
+    /// the keys.
     flows: RwLock<HashMap<GroupId, Flow, RandomState>>,
     pub(crate) latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
 }
@@ -23,7 +24,7 @@ pub(crate) struct Traffic {
 #[derive(Debug, Default)]
 struct Flow {
     counts: [Count; 4],
-    /// Created with the partition's first produced batch.
+    /// The partition's latency recorder, created with its first produced batch.
     latency: OnceLock<Arc<PartitionLatency>>,
 }
 

@@ -32,8 +32,8 @@ pub fn find_anywhere(
     })
 }
 
-/// Returns the context in which to look up `id` for a client that names `subject`. The flag is false if no such subject
-/// has that schema.
+/// Returns the schema context (namespace) in which to look up `id`, for a client that names `subject`. The flag is
+/// false if the subject has no context prefix and no context has a subject of that name with this id.
 pub fn context_of_id<'s>(schemas: &'s Schemas, subject: Option<&'s str>, id: SchemaId) -> (&'s str, bool) {
     let subject = normal_name(subject.unwrap_or_default());
     let within = context_of(subject);
@@ -47,8 +47,8 @@ pub fn context_of_id<'s>(schemas: &'s Schemas, subject: Option<&'s str>, id: Sch
 }
 
 impl SchemaRegistry {
-    /// Returns the schema with this id and its context, which `subject` selects. Ids do not change, so a local hit
-    /// needs no confirmation from the controller.
+    /// Returns the schema with this id and its context (namespace), which `subject` selects. Ids never change, so a
+    /// schema found in the local metadata needs no confirmation from the controller.
     ///
     /// # Errors
     /// Fails if no schema has the id.

@@ -17,9 +17,9 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct SchemaDraft {
     pub language: Language,
-    /// If empty, the text of the subject's latest version is used.
+    /// The schema's text. If it is empty, the text of the subject's latest version is used.
     pub text: String,
-    /// In a reference, version 0 means the latest.
+    /// The schemas that this schema refers to. In a reference, version 0 means the latest.
     pub references: Vec<SchemaReference>,
     pub details: Details,
     /// The id to keep, when importing from another registry.
@@ -73,7 +73,7 @@ impl Details {
     }
 }
 
-/// A parsed draft, with the form in which it would be stored.
+/// A client's schema after parsing, with the form in which it would be stored.
 pub(super) struct ParsedDraft {
     pub(super) parsed: ParsedSchema,
     pub(super) schema: Arc<Schema>,

@@ -1,7 +1,8 @@
 //! Finds the stored schema that is equivalent to a client's, even if the texts differ.
 //!
-//! The digest depends on a schema's spelling, and must not change: it decides ids and GUIDs on brokers of every
-//! release. So when no digest matches, the canonical forms are compared. They are computed on demand and never stored.
+//! Schemas are first matched by digest. The digest depends on how a schema is written, and its algorithm must not
+//! change, because brokers of every release derive ids and GUIDs from it. So when no digest matches, the canonical
+//! forms are compared. They are computed on demand and never stored.
 
 use super::{RegisteredSchema, as_references, referenced};
 use parking_lot::Mutex;
@@ -17,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 /// The number of entries at which [`CanonicalForms`] is cleared: about 8 MiB.
 const CACHED_FORMS_MAX: usize = 100_000;
 
-/// How many of a context's newest schemas are searched for one that can share its id.
+/// How many of a context's newest schemas are searched for an equivalent schema, whose id a new registration can reuse.
 const SEARCHED_SCHEMAS_MAX: usize = 10_000;
 
-/// How many of the searched schemas are parsed and compared.
+/// The maximum number of schemas that one search for an equivalent schema parses and compares.
 const COMPARED_SCHEMAS_MAX: usize = 256;
 
 type Hash = [u8; 32];
@@ -30,7 +31,7 @@ type Hash = [u8; 32];
 pub(super) struct CanonicalForms(Mutex<HashMap<Hash, Option<Hash>>>);
 
 impl CanonicalForms {
-    /// Returns `None` if the schema cannot be resolved.
+    /// Returns the hash of the schema's canonical form, or `None` if the schema cannot be resolved.
     fn get(&self, schemas: &Schemas, context: &str, schema: &Schema) -> Option<Hash> {
         let others = referenced(schemas, context, &schema.references).ok()?;
         let digests = others.iter().map(|(_, other)| other.digest).chain([schema.digest]);
@@ -49,7 +50,7 @@ impl CanonicalForms {
     }
 }
 
-/// The state that one request works with on the schema pool.
+/// The state with which one request searches for an equivalent schema on a blocking thread.
 #[derive(Clone, Copy)]
 pub(super) struct Matcher<'a> {
     pub(super) schemas: &'a Schemas,

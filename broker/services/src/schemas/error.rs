@@ -13,7 +13,7 @@ pub enum SchemaRefusal {
     SubjectNotFound(String),
     #[error("Version {0} not found.")]
     VersionNotFound(WhichVersion),
-    /// Holds the id, if the lookup was by id.
+    /// The schema does not exist. Holds the id, if the lookup was by id.
     #[error("Schema {}not found", .0.map(|id| format!("{id} ")).unwrap_or_default())]
     SchemaNotFound(Option<SchemaId>),
     /// The subject is already soft-deleted.
@@ -26,7 +26,7 @@ pub enum SchemaRefusal {
     VersionDeleted(String, u32),
     #[error("Subject '{0}' Version {1} was not deleted first before being permanently deleted")]
     VersionNotDeleted(String, u32),
-    /// The subject has no setting of its own.
+    /// The subject has no compatibility level of its own.
     #[error("Subject '{0}' does not have subject-level compatibility configured")]
     NoCompatibility(String),
     #[error("Subject '{0}' does not have subject-level mode configured")]

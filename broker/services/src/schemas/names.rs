@@ -1,5 +1,5 @@
-//! Subject names. `:.context:subject` is in a context, which has its own schema ids. `:.:subject` is the same as
-//! `subject`.
+//! Subject names. The form `:.context:subject` places a subject in a context, a namespace with its own schema ids.
+//! `:.:subject` is in the default context, and is the same as `subject`.
 
 use super::SchemaRefusal;
 use raftline_proto::limits::TEXT_BYTES_MAX;

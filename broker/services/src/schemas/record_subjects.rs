@@ -11,7 +11,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// A cache of record type names. It is keyed by digest, because an import can reuse a deleted schema's id.
+/// A cache of record type names. It is keyed by the schema's digest and not its id, because an import can reuse a
+/// deleted schema's id.
 #[derive(Debug, Default)]
 pub(super) struct RecordNames(Mutex<HashMap<NamedType, Option<Arc<str>>>>);
 
@@ -25,7 +26,8 @@ const NAMES_MAX: usize = 10_000;
 pub(crate) type WriterSchema = (SchemaId, Vec<usize>);
 
 impl SchemaRegistry {
-    /// Returns whether the schema is a live version of the subject that the topic's strategy requires.
+    /// Returns whether the schema is an undeleted version of the subject that the topic's subject naming strategy
+    /// requires.
     pub(crate) async fn is_accepted(
         &self,
         image: &Arc<MetadataImage>,

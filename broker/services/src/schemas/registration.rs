@@ -1,5 +1,5 @@
-//! Registers schemas. This broker checks a schema against its own metadata. The controller accepts the change only if
-//! the subject is unchanged; otherwise the check is repeated.
+//! Registers schemas. This broker checks a schema's compatibility against its own metadata. The controller accepts the
+//! registration only if the subject has not changed since; otherwise the check is repeated.
 
 use super::contexts::in_other_contexts;
 use super::draft::{Details, ParsedDraft, SchemaDraft};
@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The highest id or version of an imported schema. Java clients are limited to 2,147,483,647, and later registrations
-/// need some numbers too.
+/// The highest id or version of an imported schema. It is below Java clients' limit of 2,147,483,647, to leave numbers
+/// for later registrations.
 const IMPORTED_NUMBER_MAX: u32 = 2_000_000_000;
 
 /// The result of checking a schema for registration.

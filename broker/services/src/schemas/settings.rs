@@ -112,7 +112,7 @@ const VALIDATE_NEW_SCHEMAS: &str = "validateNewSchemas";
 const MODE: &str = "mode";
 const CONFIG_KEYS: [&str; 4] = [COMPATIBILITY, COMPATIBILITY_GROUP, NORMALIZE, VALIDATE_NEW_SCHEMAS];
 
-/// Returns a setting of the scope itself, without inheritance.
+/// Returns a setting that is set on the scope (a subject, a context or the whole registry) itself, without inheritance.
 fn own<'s>(schemas: &'s Schemas, scope: &str, key: &str) -> Option<&'s str> {
     schemas.subject(scope)?.configs.get(key).map(String::as_str)
 }
@@ -123,7 +123,7 @@ pub(super) fn scopes(subject: &str) -> [&str; 3] {
     [subject, context_of(subject), ALL_CONTEXTS]
 }
 
-/// Returns whether the scope is global, and so has defaults even if nothing is set.
+/// Returns whether the scope is registry-wide, and so reports default settings even if nothing is set.
 pub fn is_for_all(scope: &str) -> bool {
     scope.is_empty() || scope == ALL_CONTEXTS
 }
@@ -133,20 +133,21 @@ fn in_scope<'s>(schemas: &'s Schemas, subject: &str, key: &str) -> Option<&'s st
     scopes(subject).into_iter().find_map(|scope| own(schemas, scope, key))
 }
 
-/// Returns the level that applies to a subject. The default is `BACKWARD`.
+/// Returns the compatibility level that applies to a subject. The default is `BACKWARD`.
 pub fn compatibility(schemas: &Schemas, subject: &str) -> Compatibility {
     in_scope(schemas, subject, COMPATIBILITY)
         .and_then(Compatibility::named)
         .unwrap_or(Compatibility::Backward)
 }
 
-/// Returns the level that is set on the scope itself, without inheritance.
+/// Returns the compatibility level that is set on the scope (a subject, a context or the whole registry) itself,
+/// without inheritance.
 pub fn own_compatibility(schemas: &Schemas, scope: &str) -> Option<Compatibility> {
     own(schemas, scope, COMPATIBILITY).and_then(Compatibility::named)
 }
 
-/// Returns the metadata property that groups a subject's versions. Only versions with the same value must be
-/// compatible.
+/// Returns the name of the metadata property that groups a subject's versions. Only versions with the same value for it
+/// must be compatible with each other.
 pub fn compatibility_group<'s>(schemas: &'s Schemas, subject: &str) -> Option<&'s str> {
     in_scope(schemas, subject, COMPATIBILITY_GROUP)
 }
@@ -197,26 +198,26 @@ pub(super) fn check_writable(schemas: &Schemas, subject: &str) -> Result<(), Sch
     }
 }
 
-/// Returns the mode that is set on the scope itself, without inheritance.
+/// Returns the mode that is set on the scope (a subject, a context or the whole registry) itself, without inheritance.
 pub fn own_mode(schemas: &Schemas, scope: &str) -> Option<Mode> {
     own(schemas, scope, MODE).and_then(Mode::named)
 }
 
-/// A change to a scope's settings. A `None` field is left unchanged.
+/// A change to the settings of a subject, a context or the whole registry. A `None` field is left unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct NewSettings {
-    /// The level that new versions must satisfy.
+    /// The compatibility level that new versions must satisfy.
     pub compatibility: Option<Compatibility>,
     /// See [`compatibility_group`]. An empty string removes the setting.
     pub compatibility_group: Option<String>,
     /// Whether new versions are stored in normalised form.
     pub is_normalizing: Option<bool>,
-    /// False accepts every schema that mode `IMPORT` accepts.
+    /// Whether new schemas are validated strictly. If false, every schema that mode `IMPORT` accepts is accepted.
     pub validates_new_schemas: Option<bool>,
 }
 
 impl SchemaRegistry {
-    /// Changes the settings that apply to a scope's new versions.
+    /// Changes the settings that apply to new versions in a subject, a context or the whole registry.
     pub async fn configure(
         &self,
         scope: &str,
@@ -244,7 +245,8 @@ impl SchemaRegistry {
         self.set(scope, set, deadline).await
     }
 
-    /// Sets a scope's mode. Unless forced, `IMPORT` requires a scope without live versions.
+    /// Sets the mode of a subject, a context or the whole registry. Unless forced, `IMPORT` is allowed only if that
+    /// scope has no undeleted versions.
     pub async fn set_mode(
         &self,
         scope: &str,
@@ -258,8 +260,8 @@ impl SchemaRegistry {
                 scopes(name).contains(&scope) && subject.versions.values().any(|version| !version.is_deleted)
             });
             if is_there {
-                let why = "there are subjects already: delete them, import into a separate context, or force the \
-                     change";
+                let why = "cannot switch to IMPORT mode because there are subjects already: delete them, import into a \
+                 separate context, or force the change";
                 return Err(SchemaRefusal::NotPermitted(why.to_owned()));
             }
         }
@@ -270,7 +272,8 @@ impl SchemaRegistry {
         self.set(scope, set, deadline).await
     }
 
-    /// Removes the scope's own settings, so that it inherits them again.
+    /// Removes the settings of a subject, a context or the whole registry, so that the inherited or default settings
+    /// apply again.
     pub async fn reset(
         &self,
         scope: &str,

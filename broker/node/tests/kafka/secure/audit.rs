@@ -11,7 +11,8 @@ use raftline_proto::access::Permission::Allow;
 use raftline_proto::api;
 use serde_json::Value;
 
-/// Returns all events so far. It causes one more event and waits for that, because events are written in order.
+/// Returns all audit events so far. To be sure that none is missing, it causes one more event and waits for it, because
+/// events are written in order.
 async fn events(secured: &SecuredBroker) -> Vec<Value> {
     secured.grant(Allow, "auditor", "read topic:__audit").await;
     let request = api::FetchRequest {
