@@ -271,7 +271,7 @@ impl BatchHeader {
         bytes
     }
 
-    /// Returns the fields that a partition needs for its decisions.
+    /// Returns the header fields that a partition needs in order to accept and track the batch.
     #[must_use]
     pub const fn info(&self) -> BatchInfo {
         BatchInfo {
@@ -345,7 +345,7 @@ fn stamp(base_offset: Offset, leader_epoch: i32, batch_bytes: u32) -> [u8; STAMP
     bytes
 }
 
-/// Stamps a validated batch with its base offset and the leader's term. Returns two consecutive parts: the new first
+/// Writes the base offset and the leader's term into a validated batch. Returns two consecutive parts: the new first
 /// [`STAMP_BYTES`], and the client's remaining bytes without a copy.
 ///
 /// # Panics

@@ -31,7 +31,8 @@ pub enum Command {
         /// The offset below which tombstones are also removed. Invariant: never lower than in an earlier command of the
         /// log.
         tombstones_before: Offset,
-        /// The log start offset as the leader knew it, so that no `TrimTo` at or below `through` has to be kept.
+        /// The log start offset as the leader knew it. Repeating it here lets compaction drop every `TrimTo` command at
+        /// or below `through`.
         start_offset: Offset,
     },
     /// Deletes the records below `offset`. Readers no longer see them, and their segments may be deleted.
@@ -122,8 +123,9 @@ impl Command {
         writer.into_bytes()
     }
 
-    /// Returns whether this command must not share a segment with earlier records, because it may allow all of them to
-    /// be deleted. `next_offset` is the log's next offset. Only the first [`PREFIX_BYTES`] of `payload` are needed.
+    /// Returns whether this command must start a new segment, because it may allow all earlier records to be deleted
+    /// and only whole segments can be removed. `next_offset` is the log's next offset. Only the first [`PREFIX_BYTES`]
+    /// of `payload` are needed.
     #[must_use]
     pub fn stands_before_records(payload: &[u8], next_offset: Offset) -> bool {
         let mut reader = Reader::new(payload);

@@ -63,14 +63,15 @@ pub enum EntryKind {
     Metadata = 4,
     /// A [`Command`]. Only in partitions.
     Command = 5,
-    /// A placeholder that keeps the indexes and offsets of entries removed by compaction. Readers see one per index,
-    /// without a payload. On disk, one may represent a whole run (see [`gap`]).
+    /// A placeholder that keeps the indexes and offsets of entries removed by compaction. Readers see one placeholder
+    /// per index, without a payload. On disk, a single one may represent many consecutive entries (see [`gap`]).
     Gap = 6,
     /// A [`SnapshotPart`]. Only in the metadata group. Since feature level 3.
     Snapshot = 7,
 }
 
-/// An entry as the pure crates see it: the header, and only the parts of the payload that decisions depend on.
+/// An entry as Raft and the partition logic see it: the header, and only the parts of the payload that their decisions
+/// depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryInfo {
     /// The header, as it is stored in the log.
@@ -79,7 +80,7 @@ pub struct EntryInfo {
     pub body: EntryBody,
 }
 
-/// The parts of a payload that decisions depend on. It never includes record bytes.
+/// The parts of an entry's payload that Raft and the partition logic need. They never include record bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryBody {
     /// Kind [`EntryKind::NoOp`].
@@ -310,7 +311,8 @@ pub enum EntryError {
     Payload { kind: EntryKind, reason: PayloadError },
     /// The payload is not a record batch.
     Batch(BatchError),
-    /// The batch was stamped for another entry, or was never stamped.
+    /// The batch header disagrees with the entry's header, because its offset and leader epoch were set for another
+    /// entry or never set.
     Stamp {
         id: EntryId,
         /// The name of the field in which the batch and the entry's header differ.
@@ -354,7 +356,10 @@ impl core::fmt::Display for EntryError {
             }
             Self::Batch(reason) => write!(formatter, "the payload is not a valid batch: {reason}"),
             Self::Stamp { id, what, header, batch } => {
-                write!(formatter, "entry {id} has {what} {header}, but its batch has {batch}")
+                write!(
+                    formatter,
+                    "entry {id} is inconsistent: its header has {what} {header}, but its record batch has {batch}"
+                )
             }
         }
     }

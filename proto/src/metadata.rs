@@ -53,13 +53,13 @@ pub enum MetadataRecord {
         partition: PartitionRecord,
     },
     /// Removes a broker, and permanently bans its disk. Its replicas are lost, and are rebuilt when the node returns
-    /// with a new disk. In a snapshot, it records a removed disk. Since level 6.
+    /// with a new disk. In a snapshot, this record lists a disk that was banned earlier. Since level 6.
     BrokerRemoved { node: NodeId, incarnation: Incarnation },
     /// Replaces all of a broker's dynamic configs. Since level 6.
     BrokerConfigured { node: NodeId, configs: BTreeMap<String, String> },
     /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
-    /// Sets the target voters of the metadata group. Since level 6.
+    /// Sets the brokers that should be the voters of the metadata group. Since level 6.
     CoordinatorVoters {
         /// At least one voter, in ascending order.
         voters: Vec<NodeId>,
@@ -71,8 +71,8 @@ pub enum MetadataRecord {
         /// The number of such recoveries so far.
         epoch: u64,
     },
-    /// Pins the preferred leaders of partitions as an operator's choice, or returns that choice to the controller.
-    /// Since level 8.
+    /// Marks partitions' preferred leaders as chosen by an operator, so that the controller does not change them, or
+    /// removes that mark. Since level 8.
     LeadersPinned {
         id: TopicId,
         /// The partitions, in ascending order.
@@ -119,7 +119,8 @@ pub enum MetadataRecord {
     SubjectVersionRemoved { subject: String, version: u32 },
     /// Replaces all of a subject's configs.
     SubjectConfigured {
-        /// The subject. A context is named by the prefix of its subjects, and the global level by an empty name.
+        /// The subject's name. For a whole context, this is only the prefix of its subjects. An empty name means the
+        /// global settings.
         subject: String,
         configs: BTreeMap<String, String>,
     },
@@ -165,19 +166,21 @@ pub struct PartitionRecord {
 pub struct ReplicaChanges {
     /// The group's initial voters, which apply to any replica whose log has no later membership.
     pub first: Vec<NodeId>,
-    /// During a reassignment, the replicas when the group last settled. Otherwise empty.
+    /// During a reassignment, the replicas as of the last completed one. Otherwise empty.
     pub before: Vec<NodeId>,
-    /// The replicas that are removed once the group has settled without them.
+    /// The replicas that are deleted once the Raft group has committed a membership without them.
     pub leaving: Vec<NodeId>,
-    /// The brokers that lost their replica, and without which the group has not settled yet.
+    /// The brokers that lost their replica, until the Raft group has committed a membership without them.
     pub lost: Vec<NodeId>,
-    /// The replica order to restore once the brokers that lost their replica are back. Empty if none is awaited.
+    /// The replica order to restore once the brokers that lost their replica are back. Empty if no such broker is
+    /// expected.
     pub returning: Vec<NodeId>,
     /// The brokers that had a replica in the past and gave it up.
     pub former: Vec<NodeId>,
-    /// The group's term when it last settled.
+    /// The Raft group's term when it last completed a reassignment.
     pub settled: Term,
-    /// The assignment epoch, which counts the requested changes. A report that the group has settled names its epoch.
+    /// The assignment epoch, which counts the requested replica changes. When the leader reports a change as complete,
+    /// it names the epoch of that change.
     pub wish: u64,
     /// The most recent unsafe recovery. Since level 7.
     pub recovery: Option<UnsafeRecovery>,
@@ -188,16 +191,17 @@ pub struct ReplicaChanges {
 /// A recovery in which a partition continues from the log of one replica (docs/decisions/0026).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnsafeRecovery {
-    /// The number of this recovery of the partition, from 1.
+    /// The number of this recovery among the partition's unsafe recoveries, from 1.
     pub epoch: u32,
-    /// The first term of this epoch, far above all earlier terms. A replica in an earlier term is invalid.
+    /// The first term after the recovery, chosen far above all earlier terms. A replica that is still in an earlier
+    /// term is invalid.
     pub term: Term,
-    /// The broker whose replica survives, until it has reported that it leads.
+    /// The broker whose replica the partition continues from. Cleared once that broker has reported that it leads.
     pub survivor: Option<NodeId>,
 }
 
 impl PartitionRecord {
-    /// Returns the witnesses; see [`ReplicaChanges::witnesses`].
+    /// Returns the brokers whose replicas vote but store no records; see [`ReplicaChanges::witnesses`].
     #[must_use]
     pub fn witnesses(&self) -> &[NodeId] {
         self.changes.as_ref().map_or(&[], |changes| &changes.witnesses)
@@ -209,7 +213,8 @@ impl PartitionRecord {
         self.changes.as_ref()?.recovery
     }
 
-    /// Returns the target replicas, with the preferred leader first.
+    /// Returns the replicas that the partition should have after the current reassignment, with the preferred leader
+    /// first.
     pub fn wanted(&self) -> impl Iterator<Item = NodeId> + '_ {
         let goes =
             |node: &NodeId| self.changes.as_ref().is_some_and(|changes| changes.leaving.contains(node));
@@ -229,25 +234,27 @@ impl PartitionRecord {
         returning.iter().copied().filter(|node| !self.replicas.contains(node))
     }
 
-    /// Returns the replicas that were due for removal, but stay until their awaited replacements have arrived.
+    /// Returns the replicas that were due for removal, but stay until the brokers that replace them have returned.
     pub fn stand_ins(&self) -> impl Iterator<Item = NodeId> + '_ {
         let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
         self.wanted().filter(|node| !returning.is_empty() && !returning.contains(node))
     }
 
-    /// Returns the adding replicas as shown to operators: [`Self::adding`], and the brokers that a paused reassignment
-    /// awaits.
+    /// Returns the replicas shown to operators as being added: [`Self::adding`], and the absent brokers that a paused
+    /// reassignment waits for.
     pub fn reported_adding(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_held_up = self.stand_ins().next().is_some();
         self.adding().chain(self.awaited().filter(move |_| is_held_up))
     }
 
-    /// Returns the removing replicas as shown to operators: [`Self::removing`], and the stand-ins.
+    /// Returns the replicas shown to operators as being removed: [`Self::removing`], and those that stay only until
+    /// their replacements have returned.
     pub fn reported_removing(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.removing().iter().copied().chain(self.stand_ins())
     }
 
-    /// Returns whether the group has settled without the broker's lost replica, so that the broker may get a new one.
+    /// Returns whether the Raft group has finished removing the broker's lost replica, so that the broker may get a new
+    /// one.
     #[must_use]
     pub fn may_rebuild_on(&self, node: NodeId) -> bool {
         !self.is_moving() && self.awaited().any(|awaited| awaited == node)
@@ -266,14 +273,14 @@ impl PartitionRecord {
         self.wanted().filter(comes)
     }
 
-    /// Returns the replicas that are removed once the group has settled without them.
+    /// Returns the replicas that are deleted once the Raft group has committed a membership without them.
     #[must_use]
     pub fn removing(&self) -> &[NodeId] {
         self.changes.as_ref().map_or(&[], |changes| &changes.leaving)
     }
 
-    /// Returns each set of brokers whose majority the group may need: the target replicas, and during a reassignment
-    /// also the previous ones.
+    /// Returns each set of brokers of which the Raft group may need a majority: the desired replicas, and during a
+    /// reassignment also the previous ones.
     pub fn quorums(&self) -> impl Iterator<Item = Vec<NodeId>> + use<> {
         let before = self.changes.as_ref().filter(|_| self.is_moving()).map(|changes| changes.before.clone());
         core::iter::once(self.wanted().collect()).chain(before)

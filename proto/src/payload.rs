@@ -68,7 +68,7 @@ pub const VERSION: u16 = 1;
 
 /// The version for a membership that has changed, or is changing.
 const CHANGED_VERSION: u16 = 2;
-/// Adds u8 witnesses, u32 each, to the previous version. Witnesses imply an assignment epoch. Since feature level 7.
+/// The membership layout that also lists witnesses: a u8 count, and a u32 each. Since feature level 7.
 const WITNESS_VERSION: u16 = 3;
 
 /// Encodes a membership.

@@ -27,7 +27,7 @@ pub struct ProducerState {
 /// The location of an idempotent producer's batch, and the sequence numbers that identify a retry of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RememberedBatch {
-    /// The entry that the batch was appended as. The log may no longer have it.
+    /// The id of the entry that held the batch. The entry may since have been deleted.
     pub entry: EntryId,
     /// The offset of the batch's first record.
     pub base_offset: Offset,

@@ -49,7 +49,7 @@ pub enum PreVote {
 pub enum FirstCampaign {
     /// After the usual random election timeout.
     AfterTimeout,
-    /// Immediately, with quick retries until a peer responds. Meant for the preferred leader.
+    /// Campaigns immediately, and retries quickly until a peer responds. Meant for the preferred leader.
     AtOnce,
 }
 

@@ -84,7 +84,8 @@ impl Raft {
         self.hard_state.term.get() < TERM_MAX
     }
 
-    /// Keeps the current role and raises an alarm. A faulty peer that exhausts the terms must not stop the process.
+    /// Stays in the current role and raises an alarm, because the term is at its maximum and cannot be incremented.
+    /// This is not a panic, so that a faulty peer that inflates the term cannot stop the process.
     fn refuse_to_campaign(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         self.arm_election(now);
         self.announce(outputs);
@@ -280,7 +281,8 @@ impl Raft {
         }
     }
 
-    /// Sends a rejection immediately. It promises nothing, so it need not wait for the disk.
+    /// Rejects a vote request immediately. A rejection promises nothing, so it need not wait for the term to be
+    /// durable.
     fn refuse_vote(&self, to: NodeId, outputs: &mut Vec<Output>) {
         let message = Message::VoteReply { term: self.hard_state.term, granted: false };
         outputs.push(Output::Send { to, message });
@@ -324,7 +326,8 @@ impl Raft {
         }
     }
 
-    /// Forgets the leader if it campaigns for a newer term, which shows that it lost leadership without our noticing.
+    /// Forgets the current leader if that node campaigns for a newer term, which shows that it lost leadership without
+    /// this replica noticing.
     ///
     /// Only a newer term proves this: the request that won the *current* term may arrive late or twice.
     fn forget_campaigning_leader(
@@ -339,9 +342,9 @@ impl Raft {
         }
     }
 
-    /// Forgets the leader if a candidate's log has an entry of a later term, which proves that it had a successor. A
-    /// replica that considers itself a learner has no timer to detect this, yet it may have become a voter that every
-    /// election needs.
+    /// Forgets the current leader if a candidate's log has an entry of a later term, which proves that a newer leader
+    /// existed. A learner runs no election timer and would otherwise never notice. It may have been promoted without
+    /// knowing, so that no election can succeed without its vote.
     fn forget_superseded_leader(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
         if last.term > self.hard_state.term && self.leader.is_some_and(|leader| leader != self.config.node) {
             self.forget_leader(now, outputs);

@@ -16,14 +16,14 @@ pub(crate) struct FollowerState {
     verified: Index,
     /// The highest commit index that the leader has sent.
     leader_commit: Index,
-    /// The leader's commit index when our logs first matched. By then the leader knew which entries this replica had
-    /// lost, so no later commit relies on them.
+    /// The leader's commit index when this replica's log first matched the leader's. From then on the leader knows
+    /// which entries this replica has lost, so no later commit counts the lost copies.
     first_commit: Option<Index>,
     /// The durable index in the last acknowledgement.
     durable_reported: Index,
-    /// The latest leadership confirmation round received from the leader.
+    /// The number of the leader's latest request to confirm its leadership.
     round: Round,
-    /// The round in the last acknowledgement.
+    /// The leadership confirmation number that the last acknowledgement echoed.
     round_reported: Round,
     /// The urgency of the acknowledgement to send at the end of the batch, if one is due.
     answer: Option<Urgency>,
@@ -72,7 +72,7 @@ pub(crate) struct Append<'a> {
     pub(crate) commit: Index,
     /// Whether the leader also wants an acknowledgement before the fsync.
     pub(crate) ack: AckWanted,
-    /// The leader's latest leadership confirmation round.
+    /// The number of the leader's latest request to confirm its leadership.
     pub(crate) round: Round,
     /// The entries to append, in index order.
     pub(crate) entries: &'a [Entry],
@@ -300,12 +300,13 @@ impl Raft {
         self.advance_follower_commit(outputs);
     }
 
-    /// Checks the leader's claim that this replica acknowledged `entry` and later denied holding it.
+    /// Handles the leader's claim that this replica acknowledged `entry` and later denied holding it, and raises an
+    /// alarm if the entry is missing.
     ///
     /// An entry acknowledged in a term is never truncated in that term: the leader's log only grows, and the leader
     /// never replaces matched entries. From earlier terms, the leader names only committed entries. A missing entry
-    /// therefore means that the disk lost it. A torn tail found at startup explains the loss, which then affects only
-    /// the most recently acknowledged entries. The leader still has them.
+    /// therefore means that the disk lost it. If startup truncated an invalid end of the log, that explains the loss.
+    /// Only the most recently acknowledged entries are then affected, and the leader still has them.
     pub(crate) fn on_vouched(&self, from: NodeId, term: Term, entry: EntryId, outputs: &mut Vec<Output>) {
         let is_of_leader = term == self.hard_state.term && self.term_leader == Some(from);
         let held = entry.index <= self.log.start().previous.index || self.log.contains(entry);
@@ -375,7 +376,7 @@ enum Agreement {
         /// See [`AppendResult::Rejected`].
         hint: EntryId,
     },
-    /// Our log has a different, committed entry at that index.
+    /// Our log has a different, committed entry at that index, which cannot happen unless data was lost.
     Impossible,
 }
 

@@ -143,7 +143,8 @@ impl Raft {
         self.broadcast_stepped_down(self.hard_state.term, outputs);
     }
 
-    /// Saves the committed index that each peer has acknowledged, for the next time this replica leads.
+    /// Saves the highest committed index that each peer has acknowledged. When this replica leads again, it uses them
+    /// to detect a peer that has lost data.
     pub(crate) fn keep_vouched(&mut self) {
         let RoleState::Leader(leading) = &self.state else { return };
         for progress in leading.peers().iter().filter(|progress| progress.matched > Index::ZERO) {

@@ -25,22 +25,23 @@ pub(crate) struct LeaderState {
     uncommitted_bytes: u64,
     /// The last index that a majority holds, at least in memory.
     pub(crate) received: Index,
-    /// The last index appended before the last flush, which this replica holds at least in memory. The driver reports a
-    /// failed write before any other input ([`crate::types::Input::AppendFailed`]).
+    /// The last index that this leader is known to hold at least in memory, which is the last one appended before the
+    /// last flush. A failed write would be known by now, because the caller reports it before any other input
+    /// ([`crate::types::Input::AppendFailed`]).
     pub(crate) held: Index,
-    /// The latest leadership confirmation round, and whether it has been sent.
+    /// The number of the latest request to followers to confirm this leadership, and whether it has been sent.
     round: (Round, RoundStage),
-    /// The latest round that a majority has acknowledged.
+    /// The number of the latest leadership confirmation request that a majority has acknowledged.
     pub(crate) confirmed: Round,
     pub(crate) lease: Lease,
-    /// The last entry of this term that is durable on a majority, or zero. Equals the commit index unless a witness
-    /// votes.
+    /// The last entry of this term that is durable on a majority, or zero. It equals the commit index unless the group
+    /// has a witness, a voter that stores no records.
     pub(crate) agreed: Index,
     pub(crate) lag: Option<Lag>,
     /// The leadership transfer in progress.
     pub(crate) hand_over: Option<LeadershipTransfer>,
-    /// The deadline by which a majority of the voters must be up, if it is not yet. For example, the votes may have
-    /// come from nodes whose heartbeats have not arrived here.
+    /// The time at which the leader steps down unless a majority of the voters is up by then. Set only while too few
+    /// are up, which can happen right after an election if the voters' heartbeats have not arrived yet.
     quorum_deadline: Option<Monotonic>,
 }
 
@@ -53,12 +54,12 @@ pub(crate) enum Quorum {
     Lost,
 }
 
-/// Whether a confirmation round has been sent.
+/// Whether the latest request to confirm leadership has been sent to the followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RoundStage {
-    /// The next flush sends the round. Requests until then share it.
+    /// The next flush sends the confirmation request. All reads until then share it.
     Pending,
-    /// The round was sent, so a new request needs a new round.
+    /// The confirmation request was sent, so a later read needs a new one.
     Dispatched,
 }
 
@@ -121,7 +122,8 @@ impl LeaderState {
         peers.chain(hand_over).chain(self.quorum_deadline).chain(self.lag.and_then(|lag| lag.deadline)).min()
     }
 
-    /// Schedules a confirmation request to all peers for the next flush, and returns its round.
+    /// Schedules a request to all peers to confirm this leadership, for the next flush. Returns the request's round
+    /// number.
     pub(crate) fn request_confirmation(&mut self) -> Round {
         if let (Round(last), RoundStage::Dispatched) = self.round {
             self.round = (Round(last + 1), RoundStage::Pending);
@@ -133,7 +135,7 @@ impl LeaderState {
         round
     }
 
-    /// Marks the latest round as sent at `now`, and returns it.
+    /// Marks the latest leadership confirmation request as sent at `now`, and returns its round number.
     pub(crate) fn mark_round_sent(&mut self, now: Monotonic) -> Round {
         if self.round.1 == RoundStage::Pending {
             self.lease.note_round_sent(self.round.0, now);
@@ -142,7 +144,8 @@ impl LeaderState {
         self.round.0
     }
 
-    /// Returns the latest round that a majority has acknowledged, if it has advanced.
+    /// Returns the latest leadership confirmation round that a majority has acknowledged, if it is newer than at the
+    /// last call.
     pub(crate) fn newly_confirmed(&mut self, membership: &Membership, own: NodeId) -> Option<Round> {
         let (latest, _) = self.round;
         let confirmed = quorum::majority_reached(membership, |voter| match voter == own {
@@ -249,7 +252,8 @@ impl LeaderState {
         self.progress(node).map_or(Index::ZERO, |progress| progress.matched)
     }
 
-    /// Returns a peer's contribution to a majority, which is zero until the peer has joined. Otherwise:
+    /// Returns the value that a peer contributes to a majority. That is zero while the peer is rejoining after losing
+    /// its votes. Otherwise:
     /// 1. In a group of five, B votes for C in term 9 and then loses its votes.
     /// 2. This leader of term 6 commits an entry with A and B.
     /// 3. D's vote elects C, which lacks the entry.

@@ -13,9 +13,9 @@ use raftline_proto::time::Monotonic;
 /// The leader's record of its followers' promises not to vote.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    /// An unconfirmed round and its send time.
+    /// A leadership confirmation round that no majority has acknowledged yet, and the time at which it was sent.
     timed: Option<(Round, Monotonic)>,
-    /// The send time of the last timed round that was confirmed.
+    /// The start of the lease: the send time of the last such round that a majority acknowledged.
     since: Option<Monotonic>,
     is_forfeited: bool,
 }

@@ -27,18 +27,22 @@ pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(900);
 /// The default time that a leader waits for progress before it probes a follower again.
 pub const RESEND: Duration = Duration::from_millis(200);
 
-/// The first retry delay of a new group's preferred leader. It doubles up to the resend interval. The other brokers
-/// learn of the group from the same metadata entry, a few milliseconds later.
+/// The delay before the preferred leader of a new group first retries its campaign. It doubles up to the resend
+/// interval. It is short because the other brokers create their replicas from the same metadata entry, only a few
+/// milliseconds later.
 pub const FIRST_WAIT: Duration = Duration::from_millis(10);
 
-/// How long a replica with a torn tail waits for voters that are down before it helps to elect a leader. Machines that
-/// lost power together do not all restart at the same moment.
+/// How long a replica that truncated an invalid end of its log at startup waits for voters that are down, before it
+/// helps to elect a leader. They may hold entries that it lost, and machines that lost power together do not restart at
+/// the same moment.
 pub const TORN_WAIT: Duration = Duration::from_secs(10);
 
-/// The corresponding wait for a voter whose node is up. By then its replica has either campaigned or is closed.
+/// How long a replica that truncated an invalid end of its log waits to hear from a voter whose node is up. By then
+/// that voter has either campaigned or is closed.
 pub const SILENT_WAIT: Duration = Duration::from_secs(3);
 
-/// The first retry of a full transport queue waits for the resend interval divided by this. The delay then doubles.
+/// The divisor that gives the first retry delay for a full transport queue: the resend interval divided by this value.
+/// The delay then doubles.
 pub const BUSY_RETRY_FRACTION: u32 = 8;
 
 /// The longest delay before a full transport queue is retried.

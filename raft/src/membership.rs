@@ -13,21 +13,23 @@ use raftline_proto::entry::HEADER_BYTES;
 use raftline_proto::ids::{Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
-/// A group's progress towards a target membership.
+/// A group's progress towards the desired membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pursuit {
-    /// The target membership is committed, and the leader is one of its voters.
+    /// The desired membership is committed, and the leader is one of its voters.
     Settled,
-    /// The target has not been reached, or this replica cannot determine that it has.
+    /// The desired membership has not been reached, or this replica cannot determine that it has.
     UnderWay,
 }
 
 impl Raft {
-    /// Takes the next step towards `target`, which must not be joint, if this replica leads and the step is possible.
-    /// Call it again after every event. All progress is in the log, so a later leader resumes the change.
+    /// Takes the next step towards the desired membership `target`, which must not be joint, if this replica leads and
+    /// the step is possible. Call it again after every event. All progress is in the log, so a later leader resumes the
+    /// change.
     ///
-    /// A new voter first joins as a learner and is promoted once it keeps up. The group can therefore always commit,
-    /// and a former member that lost its state first learns the decisions that it must not contradict.
+    /// A new voter first joins as a learner and is promoted once it has caught up. The group can therefore keep
+    /// committing during the change. A former member that lost its state also receives the committed entries before it
+    /// may vote again.
     pub fn pursue(&mut self, now: Monotonic, target: &Membership, outputs: &mut Vec<Output>) -> Pursuit {
         if self.settled_membership().is_none() {
             return Pursuit::UnderWay;
@@ -146,8 +148,8 @@ impl Raft {
     }
 
     /// Starts a leadership transfer if this leader is no longer a voter. It keeps leading and retries until a transfer
-    /// succeeds. If it stepped down instead and the announcement were lost, no follower would campaign, because its
-    /// node is up.
+    /// succeeds. It does not simply step down: if that message were lost, no follower would campaign, because the old
+    /// leader's node still sends heartbeats.
     pub(crate) fn transfer_if_not_voter(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if matches!(self.state, RoleState::Leader(_)) && !self.is_voter() {
             self.on_transfer(now, None, outputs);

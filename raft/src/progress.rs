@@ -24,9 +24,11 @@ pub(crate) struct Progress {
     pub(crate) received: Index,
     /// The commit index that the peer last reported.
     pub(crate) commit: Index,
-    /// Whether the peer has reported that it finished joining, and so may count as a voter.
+    /// Whether the peer may count as a voter, because it has reported that it is not catching up after losing its
+    /// votes.
     pub(crate) joined: bool,
-    /// Our last index and the time at the start of the current catch-up round.
+    /// The leader's last index and the time when the current check of the peer's catch-up began. The peer has caught up
+    /// if it reaches that index soon enough.
     catch_up_mark: Option<(Index, Monotonic)>,
     /// The next entry to send.
     pub(crate) next: Index,
@@ -34,26 +36,27 @@ pub(crate) struct Progress {
     pub(crate) phase: Phase,
     /// One past the last entry sent before the stream was last interrupted. See [`Self::is_fresh_rejection`].
     broken_at: Index,
-    /// The entry before `next` when the last resend timeout queried the stream.
+    /// The entry before `next` when the last resend timeout sent an empty append to ask whether the peer has it.
     asked: Option<Index>,
     /// Whether an empty append is due in any case, to assert leadership or to query the peer's log.
     pub(crate) notice: EmptyAppend,
-    /// The latest round that the peer acknowledged. It still followed us after that round began.
+    /// The latest leadership confirmation round that the peer acknowledged. The peer still followed this leader after
+    /// that round began.
     pub(crate) confirmed: Round,
-    /// The round that the peer must acknowledge, even if it holds all entries.
+    /// The leadership confirmation round that the peer must acknowledge, even if it holds all entries.
     wanted_round: Round,
-    /// The last round handed to the transport for this peer.
+    /// The last leadership confirmation round that was handed to the transport for this peer.
     sent_round: Round,
     /// The last commit index handed to the transport for this peer.
     sent_commit: Index,
-    /// The append that was ordered and for which no `Replicated` input has arrived yet.
+    /// The append that the caller was asked to send, until its `Replicated` input reports the outcome.
     ordered: Option<NextAppend>,
     /// The exclusive end index and size in bytes of each unacknowledged message, oldest first.
     in_flight: VecDeque<(Index, u64)>,
     in_flight_bytes: u64,
     /// When to probe again if there is no progress. Invariant: set while the peer is alive, contacted and not idle.
     resend_at: Option<Monotonic>,
-    /// When to retry a full transport queue. The peer's other timer is suspended until then.
+    /// When to retry sending after the transport's queue was full. The peer's resend timer is suspended until then.
     busy_until: Option<Monotonic>,
     /// The last retry delay for a full queue, which doubles until the peer replies. Otherwise every group would retry
     /// at full rate over a link that is broken in one direction.
@@ -74,7 +77,7 @@ pub(crate) enum Phase {
         /// Whether the probe has been sent.
         sent: Sent,
     },
-    /// Entries are sent ahead of acknowledgements, within the windows.
+    /// Entries are sent without waiting for acknowledgements, up to the limits on unacknowledged bytes and messages.
     Stream,
 }
 
@@ -114,7 +117,7 @@ pub(crate) struct NextAppend {
     pub(crate) bytes_max: u64,
     /// The commit index to include.
     pub(crate) commit: Index,
-    /// The confirmation round to include.
+    /// The leadership confirmation round to include.
     pub(crate) round: Round,
     pub(crate) urgency: Urgency,
 }
@@ -150,8 +153,9 @@ impl Progress {
         }
     }
 
-    /// Returns whether the peer could vote without delaying commits. It must have joined, be up, and hold our whole log
-    /// as of some moment at most `within` ago (section 4.2.1 of Ongaro's thesis, with back-to-back rounds).
+    /// Returns whether the peer could become a voter without delaying commits. It must be allowed to vote, be up, and
+    /// hold everything that the leader's log had at some moment at most `within` ago (the catch-up rounds of section
+    /// 4.2.1 of Ongaro's thesis).
     pub(crate) fn keeps_up(&mut self, now: Monotonic, last: Index, within: Duration) -> bool {
         let (end, since) = *self.catch_up_mark.get_or_insert((last, now));
         let holds_mark = self.matched >= end;
@@ -166,7 +170,7 @@ impl Progress {
         self.in_flight_bytes
     }
 
-    /// Returns whether the peer has acknowledged all entries, the commit index and the wanted round.
+    /// Returns whether the peer has acknowledged all entries, the commit index and any pending leadership confirmation.
     pub(crate) fn is_idle(&self, last: Index, commit: Index) -> bool {
         self.phase == Phase::Stream
             && self.joined
@@ -188,7 +192,8 @@ impl Progress {
         self.busy_until.or(self.resend_at)
     }
 
-    /// Returns the append to send now, if any. No other append is ordered until its outcome is reported.
+    /// Returns the append to send to the peer now, if any. No further append is returned until the outcome of this one
+    /// is reported.
     pub(crate) fn order(
         &mut self,
         last: Index,
@@ -244,7 +249,7 @@ impl Progress {
         }
     }
 
-    /// Records that the ordered append was sent with the entries `[from, up_to)`.
+    /// Records that the requested append was sent with the entries `[from, up_to)`.
     pub(crate) fn ordered_sent(
         &mut self,
         from: Index,
@@ -284,7 +289,8 @@ impl Progress {
         self.wait_busy(now, config);
     }
 
-    /// Records that the first ordered entry was trimmed. An `Input::Trimmed` with the new start will follow.
+    /// Records that the requested append could not be sent, because retention deleted its first entry. An
+    /// `Input::Trimmed` with the new log start will follow.
     pub(crate) fn ordered_trimmed(&mut self, now: Monotonic, config: &Config) {
         self.ordered = None;
         self.probe(self.next, Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::Yes });
@@ -403,11 +409,12 @@ impl Progress {
         self.probe(next, Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No });
     }
 
-    /// Queries the peer's log with an empty append after a resend timeout.
+    /// Asks the peer with an empty append whether it has the entries sent so far, after a resend timeout.
     ///
-    /// An entry may be lost, or the fsync or the link may be slow. In the last two cases, resending would make things
-    /// worse: a link that needs longer than the resend interval per entry would carry the same window again and again.
-    /// The stream therefore continues and the query follows it. A peer that lacks an entry rejects the query.
+    /// The timeout may mean a lost entry, a slow fsync or a slow link. In the last two cases, resending would make
+    /// things worse: a link that needs longer than the resend interval per entry would carry the same entries again and
+    /// again. Replication therefore continues, and the empty append follows the entries in flight. A peer that lacks
+    /// one of them rejects it.
     pub(crate) fn on_resend_timeout(&mut self, now: Monotonic, config: &Config) {
         match self.phase {
             Phase::Stream => {

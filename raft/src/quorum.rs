@@ -4,7 +4,7 @@ use raftline_proto::ids::{Membership, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
 
 /// Returns the highest value that a majority of the voters has reached, given each voter's value from `reached`. A
-/// joint membership needs both majorities. Learners do not count. Returns the default if there are no voters.
+/// joint membership needs both majorities. Learners do not count. Returns `T::default()` if there are no voters.
 pub(crate) fn majority_reached<T: Copy + Default + Ord>(
     membership: &Membership,
     mut reached: impl FnMut(NodeId) -> T,

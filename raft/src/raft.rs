@@ -35,7 +35,7 @@ pub struct Raft {
     pub(crate) hard_state: HardState,
     /// The latest hard state known to be durable. Votes and acknowledgements wait for it.
     pub(crate) saved: HardState,
-    /// The latest hard state passed to the driver for saving.
+    /// The latest term and vote that the caller was asked to save.
     ordered: HardState,
     pub(crate) state: RoleState,
     /// The node that this replica currently considers the leader.
@@ -51,11 +51,12 @@ pub struct Raft {
     /// The peer nodes that are up, sorted.
     pub(crate) up: Vec<NodeId>,
     pub(crate) ack_wanted: AckWanted,
-    /// See [`Recovered::torn`].
+    /// Whether startup truncated invalid data at the end of the log. See [`Recovered::torn`].
     pub(crate) torn: bool,
-    /// Set after a torn tail, until this replica again holds every entry that it may have acknowledged.
+    /// Restricts voting after startup truncated an invalid end of the log, until this replica again holds every entry
+    /// that it may have acknowledged.
     pub(crate) torn_wait: Option<Box<TornTailWait>>,
-    /// The next retry delay of a new group's preferred leader.
+    /// The delay before the preferred leader of a new group retries its first campaign.
     pub(crate) first_wait: Duration,
     /// The committed index that each peer had acknowledged as durable when this replica last led. Committed entries are
     /// never replaced, so a peer that lacks one has lost data.
@@ -89,9 +90,9 @@ pub(crate) struct ElectionTimer {
 /// Whether a candidate waits for our vote to be durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grant {
-    /// The grant must be sent once the vote is durable.
+    /// The reply that grants the vote must be sent once the vote is durable.
     Due,
-    /// No grant is pending.
+    /// No vote reply is waiting to be sent.
     None,
 }
 
@@ -249,16 +250,16 @@ impl Raft {
     }
 
     /// Returns whether this replica may lead: it is a voter, or was one before a change that is not known to be
-    /// committed. In the second case it may be the only electable replica, because the others need its vote and only it
-    /// has the entry that removes it.
+    /// committed. In the second case it may be the only electable replica. If it alone has the entry that removes it,
+    /// the others still need its vote, and it denies that vote because their logs are shorter.
     pub(crate) fn is_voter(&self) -> bool {
         let own = self.config.node;
         let before = || self.log.membership_before().is_some_and(|before| before.is_voter(own));
         self.membership().is_voter(own) || (self.log.membership_index() > self.commit && before())
     }
 
-    /// Returns whether this replica led the term, stepped down and cannot campaign. It then repeats the announcement
-    /// until there is a new leader, because followers that missed it would wait for as long as its node is up.
+    /// Returns whether this replica led the term, stepped down and cannot campaign. It then keeps sending `SteppedDown`
+    /// until there is a new leader, because followers that missed the message would not campaign while its node is up.
     pub(crate) fn must_announce_step_down(&self) -> bool {
         let has_led = self.term_leader == Some(self.config.node) && self.leader.is_none();
         has_led && !self.is_voter() && matches!(self.state, RoleState::Follower(_))

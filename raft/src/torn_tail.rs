@@ -16,7 +16,8 @@ use alloc::collections::BTreeMap;
 use raftline_proto::ids::{EntryId, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// The information that a replica with a torn tail collects before it takes part in an election.
+/// The other replicas' log ends, which a replica collects before it takes part in an election if startup truncated an
+/// invalid end of its own log.
 #[derive(Debug)]
 pub(crate) struct TornTailWait {
     /// The time of startup, or of the last contact with a leader.
@@ -32,13 +33,14 @@ impl TornTailWait {
         Self { since, ends: BTreeMap::new(), up_since: BTreeMap::new() }
     }
 
-    /// Discards the collected reports on contact with a leader. If that leader fails before this replica has caught up,
-    /// the other logs may have changed.
+    /// Discards the log ends that peers have reported, on contact with a leader. If that leader fails before this
+    /// replica has caught up, the peers' logs may have changed.
     pub(crate) fn restart(&mut self, now: Monotonic) {
         *self = Self::new(now);
     }
 
-    /// Returns whether `voter` is no obstacle to electing a log that ends with `last`.
+    /// Returns whether a candidate whose log ends with `last` may be elected as far as `voter` is concerned: the
+    /// voter's log is not more up to date, or the wait for its log end has expired.
     fn allows(&self, now: Monotonic, last: EntryId, voter: NodeId, is_up: bool) -> bool {
         let heard = self.ends.get(&voter);
         if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {

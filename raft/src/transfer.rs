@@ -14,12 +14,12 @@ pub(crate) struct LeadershipTransfer {
     pub(crate) to: NodeId,
     /// When the transfer is abandoned.
     pub(crate) deadline: Monotonic,
-    /// Whether the target was asked to campaign.
+    /// Whether the intended new leader was asked to campaign.
     asked: bool,
 }
 
 impl Raft {
-    /// Returns the target of the leadership transfer in progress, if any.
+    /// Returns the node to which leadership is being transferred, if any.
     #[must_use]
     pub fn transferring(&self) -> Option<NodeId> {
         match &self.state {
@@ -59,7 +59,7 @@ impl Raft {
         }
     }
 
-    /// Asks the target to campaign once all entries are durable on it, so that it can win.
+    /// Asks the intended new leader to campaign once all entries are durable on it, so that it can win.
     pub(crate) fn advance_transfer(&mut self, outputs: &mut Vec<Output>) {
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else { return };

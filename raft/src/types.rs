@@ -24,8 +24,9 @@ pub struct LogStart {
     pub offset: Offset,
 }
 
-/// The number of a leadership confirmation round within one term; 0 means none yet. An append reply carries the latest
-/// round that the follower has received in this term.
+/// The number of a leader's request to its followers to confirm its leadership, as needed for linearizable reads. It
+/// restarts in each term, and 0 means none yet. An append reply carries the latest number that the follower has
+/// received in this term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
 
@@ -37,7 +38,7 @@ pub enum Input<'a> {
     /// A message from a peer. `entries` holds the entries of a [`Message::Append`] in index order, and is otherwise
     /// empty.
     Message {
-        /// The sender. The transport has checked its cluster, identity and incarnation.
+        /// The sender. The transport has checked its cluster, its node id and its data directory's id.
         from: NodeId,
         message: Message,
         /// The entries that accompany an append.
@@ -97,7 +98,7 @@ pub enum ReplicateOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicated {
     pub to: NodeId,
-    /// The term of the order. Reports from another term are ignored.
+    /// The term of the `Replicate` output that this report answers. Reports from another term are ignored.
     pub term: Term,
     /// The first entry that was requested.
     pub from: Index,
@@ -147,13 +148,13 @@ pub enum Output {
         from: Index,
         /// One past the last entry to send. Equals `from` for an empty probe or a commit notice.
         up_to: Index,
-        /// The free space in the follower's byte window.
+        /// The number of bytes that may still be sent to the follower without an acknowledgement.
         bytes_max: u64,
         /// The leader's commit index.
         commit: Index,
         /// Whether the follower should also acknowledge before its fsync.
         ack: AckWanted,
-        /// The leader's latest leadership confirmation round.
+        /// The number of the leader's latest request to confirm its leadership.
         round: Round,
         urgency: Urgency,
     },
@@ -171,7 +172,7 @@ pub enum Output {
     /// A majority of the voters still followed this leader after round `through` of [`crate::Raft::confirm`] began. No
     /// leader of a later term can have committed an entry before that. Leaders only.
     Confirmed {
-        /// The latest confirmed round.
+        /// The latest leadership confirmation round that a majority has acknowledged.
         through: Round,
     },
     /// The role, the term or the known leader changed.
@@ -260,7 +261,7 @@ pub enum Message {
         commit: Index,
         /// Whether the leader also wants an acknowledgement before the fsync.
         ack: AckWanted,
-        /// The leader's latest leadership confirmation round.
+        /// The number of the leader's latest request to confirm its leadership.
         round: Round,
     },
     /// A cumulative reply to the appends received so far.
@@ -269,7 +270,8 @@ pub enum Message {
         term: Term,
         /// The state of the replier's log.
         result: AppendResult,
-        /// The latest round received in this term. The replier still followed its leader after that round began.
+        /// The latest leadership confirmation round that the replier has received in this term. The replier still
+        /// followed its leader after that round began.
         round: Round,
     },
     /// Asks the receiver to campaign immediately, as part of a leadership transfer.
@@ -339,11 +341,11 @@ pub enum AppendResult {
     Rejected {
         /// The rejected `previous`, which distinguishes a stale reply from a fresh one.
         previous: Index,
-        /// The next entry to try: the follower's last entry before `previous` whose term is not higher than that of
-        /// `previous`. No later entry can match.
+        /// The entry at which the leader should try to match next: the follower's last entry before `previous` whose
+        /// term is at most that of `previous`. No later entry can match.
         hint: EntryId,
     },
-    /// The follower lost acknowledged entries with its torn tail, and needs them again.
+    /// The follower lost acknowledged entries when startup truncated the invalid end of its log, and needs them again.
     Torn {
         /// The last entry that the follower holds.
         last: EntryId,
@@ -362,7 +364,8 @@ pub enum ProposeError {
     Transferring { to: NodeId },
     /// Too many bytes or entries are uncommitted.
     Busy,
-    /// The membership in force is joint, or not known to be committed.
+    /// An earlier membership change is still in progress: the current membership is joint, or not known to be
+    /// committed.
     ChangeUnderWay,
 }
 
@@ -400,8 +403,8 @@ pub enum Alarm {
         /// The last entry in this replica's log.
         last: EntryId,
     },
-    /// Entries that this replica acknowledged just before it stopped were corrupt, and were truncated as a torn tail.
-    /// The leader resends them.
+    /// Entries that this replica acknowledged just before it stopped were corrupt, and startup truncated them as if
+    /// they were an incomplete write. The leader resends them.
     Torn {
         /// The leader that received the acknowledgement.
         leader: NodeId,
@@ -473,8 +476,9 @@ impl fmt::Display for Alarm {
 pub struct Recovered {
     /// The saved hard state, or the default if none was saved.
     pub hard_state: HardState,
-    /// If this node once had a replica that left the group: the term in which the group's membership last settled. The
-    /// new replica starts in the next term, which invalidates all messages to or from the old one.
+    /// Set if this node had an earlier replica that left the group. The value is the term in which the group last
+    /// completed a reassignment. The new replica starts in the next term, which invalidates all messages to or from the
+    /// old one.
     pub left: Option<Term>,
     /// The start of the log, or the default if it was never trimmed.
     pub start: LogStart,

@@ -16,7 +16,7 @@ use raftline_proto::entry::HEADER_BYTES;
 use raftline_proto::ids::{Index, Membership, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// An entry that some data voters do not hold yet.
+/// An entry that some of the voters that store records do not hold yet, in a group with a witness.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lag {
     index: Index,
@@ -29,15 +29,16 @@ impl Raft {
         self.membership().witnesses.contains(&self.config.node)
     }
 
-    /// Applies rule 1: caps `agreed`, the index that a majority holds, at the index that all data voters hold.
+    /// Caps `agreed`, the index that a majority holds, at the index that all voters with records hold. With a witness,
+    /// an entry commits only once all of them have it.
     pub(crate) fn cap_at_data_voters(&self, agreed: Index) -> Index {
         let held = self.held_by_data_voters(self.membership()).map_or(agreed, |held| held.min(agreed));
         let before = self.log.membership_before().filter(|_| held < self.log.membership_index());
         before.and_then(|before| self.held_by_data_voters(before)).map_or(held, |before| before.min(held))
     }
 
-    /// Applies rules 2 and 3 before the leader sends. Returns the last entry that a witness may receive, if there is a
-    /// limit.
+    /// Demotes a voter with records that has delayed commits for too long. Returns the last entry that a witness may
+    /// receive, if there is a limit: a witness must not get ahead of any voter that stores records.
     pub(crate) fn await_data_voters(&mut self, now: Monotonic, outputs: &mut Vec<Output>) -> Option<Index> {
         let (held, last) = (self.held_by_data_voters(self.membership()), self.log.last().index);
         let RoleState::Leader(leading) = &mut self.state else { return None };
@@ -67,8 +68,8 @@ impl Raft {
         None
     }
 
-    /// Returns the last index that all data voters hold, or `None` if no witness votes or this replica is not the
-    /// leader.
+    /// Returns the last index that all voters with records hold, or `None` if no witness votes or this replica is not
+    /// the leader.
     fn held_by_data_voters(&self, membership: &Membership) -> Option<Index> {
         let RoleState::Leader(leading) = &self.state else { return None };
         membership.witnesses.iter().find(|node| membership.is_voter(**node))?;
@@ -89,5 +90,6 @@ fn step_without(current: &Membership, node: NodeId) -> Membership {
     next
 }
 
-/// How many maximum election timeouts the leader waits for a lagging data voter: 4.5 s by default.
+/// How many maximum election timeouts the leader of a group with a witness waits for a lagging voter before demoting
+/// it: 4.5 s by default.
 const LAG_TIMEOUTS_MAX: u32 = 5;

@@ -1,9 +1,9 @@
-//! Preallocates disk space off the shard's thread: at the end of the active segment, and in the next segment's file.
+//! Preallocates disk space on a background thread: at the end of the active segment, and in the next segment's file.
 //! Both may block on the file system's journal.
 //!
-//! The filler (the thread that writes zeros) and the log share a mark under a lock. The filler advances it chunk by
-//! chunk, and the log may stop the filler at any point. The filler writes only above the mark and the log only below
-//! it, so zeros never overwrite entries.
+//! The filler (the thread that writes zeros) and the log share a file offset, the mark, under a lock. The filler
+//! advances the mark chunk by chunk, and the log may stop the filler at any point. The filler writes only above the
+//! mark and the log only below it, so zeros never overwrite entries.
 
 use crate::disk::{Disk, DiskFile};
 use parking_lot::Mutex;
@@ -23,11 +23,12 @@ pub struct Allocation<D: Disk> {
 pub(crate) enum AllocationWork<D: Disk> {
     /// Extends a segment file ahead of the writes.
     Grow { file: Arc<D::File>, progress: Arc<FillProgress>, made: AllocationMode },
-    /// Creates the blank file for the next segment.
+    /// Creates the next segment's file in advance, containing only zeros.
     CreateBlank { disk: D, path: PathBuf, blank: BlankFile, made: AllocationMode },
-    /// Extends a segment file for entries that are waiting. A running filler continues from `up_to`.
+    /// Extends a segment file to `up_to` for entries that are waiting for space. A running background zero-fill
+    /// continues from there.
     Reserve { file: Arc<D::File>, progress: Arc<FillProgress>, up_to: u64 },
-    /// Extends the next segment's blank file for entries that are waiting.
+    /// Extends the next segment's preallocated file, for entries that are waiting for space.
     GrowBlank { file: Arc<D::File>, blank: BlankFile, bytes: u64 },
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct BlankFile {
     pub(crate) bytes: u64,
 }
 
-/// The preallocation state of one segment, shared by the filler and the log.
+/// The preallocation state of one segment, shared by the log and the background thread that fills the file with zeros.
 pub(crate) struct FillProgress {
     pub(crate) sequence: u64,
     mark: Mutex<FillMark>,
@@ -60,20 +61,21 @@ pub(crate) struct FillProgress {
 struct FillMark {
     /// The file is allocated up to this byte.
     filled: u64,
-    /// Where the filler will stop.
+    /// The file offset at which zero-filling will stop.
     up_to: u64,
-    /// Set once the log has taken over. No job allocates after that.
+    /// Set once the log allocates space in this file itself. No background job allocates after that.
     stopped: bool,
 }
 
-/// The size of one fill and fsync. Another fsync of the same file waits for at most this much.
+/// The number of zeros that are written and fsynced at a time. A concurrent fsync of entries in the same file waits for
+/// at most this much.
 const CHUNK_BYTES: u64 = 512 << 10;
 
 /// The first growth step of a log, and so the size of an idle partition's file.
 pub(crate) const STEP_BYTES_MIN: u64 = 16 << 10;
 /// The largest growth step.
 pub(crate) const STEP_BYTES_MAX: u64 = 4 << 20;
-/// The largest blank file: enough for the entries of one message, plus one step.
+/// The maximum size of a preallocated next segment: enough for the entries of one message, plus one growth step.
 pub(crate) const BLANK_BYTES_MAX: u64 = MESSAGE_BYTES_MAX as u64 + STEP_BYTES_MAX;
 
 impl<D: Disk> Allocation<D> {
@@ -147,12 +149,12 @@ impl FillProgress {
         self.mark.lock().filled
     }
 
-    /// Lets the filler stop because the log will not write to this file again. Does not block.
+    /// Tells the background zero-fill to stop, because the log will not write to this file again. Does not block.
     pub(crate) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
 
-    /// Stops the filler after the chunk in progress, and returns the allocated length.
+    /// Stops the background zero-fill after the chunk in progress, and returns the allocated length.
     pub(crate) fn stop(&self) -> u64 {
         let mut mark = self.mark.lock();
         mark.up_to = mark.filled;
@@ -172,7 +174,7 @@ impl FillProgress {
         Ok(true)
     }
 
-    /// Reserves space up to `up_to` immediately, ahead of the filler.
+    /// Reserves space up to `up_to` immediately, without waiting for the background zero-fill to get there.
     fn reserve_through(
         &self,
         up_to: u64,

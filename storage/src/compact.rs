@@ -45,15 +45,15 @@ pub struct CompactionRule {
 /// The sizes and bounds of a log's compacted (clean) and uncompacted (dirty) parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionExtent {
-    /// The last compaction point, or 0 if there was none or the compacted part has been trimmed.
+    /// The entry through which the log was last compacted, or 0 if it never was or the compacted part has been deleted.
     pub clean_through: Index,
-    /// The offset below which that compaction removed tombstones.
+    /// The offset below which the last compaction removed tombstones.
     pub tombstones_before: Offset,
-    /// The size of the entries at or below that point.
+    /// The size of the entries in the compacted part.
     pub clean_bytes: u64,
-    /// The size of the entries above that point.
+    /// The size of the entries that are not compacted yet.
     pub dirty_bytes: u64,
-    /// The maximum timestamp of the first batch above that point. `None` if it is unknown or there is no batch.
+    /// The maximum timestamp of the first uncompacted batch. `None` if it is unknown or there is no such batch.
     pub dirty_since: Option<Timestamp>,
 }
 
@@ -63,7 +63,7 @@ pub struct Compaction<D: Disk> {
     files: Arc<TempFiles<D>>,
     options: LogOptions,
     rule: CompactionRule,
-    /// The compaction point and tombstone bound of the previous compaction.
+    /// The entry through which the previous compaction ran, and the offset below which it removed tombstones.
     before: (Index, Offset),
     /// The segments to rewrite, in log order.
     pieces: Vec<InputSegment>,
@@ -89,7 +89,7 @@ impl<D: Disk> Compacted<D> {
 /// An input of a pass: a segment of the log, or the output of an earlier pass.
 struct InputSegment {
     header: SegmentHeader,
-    /// The membership block after the header, if any.
+    /// The encoded Raft membership that follows the segment's header, if any.
     membership: Option<Bytes>,
     file: PathBuf,
     up_to: Index,
@@ -100,7 +100,8 @@ struct InputSegment {
     time_max: Option<Timestamp>,
     /// The log's segments that this file replaces.
     replaced: Vec<Replaced>,
-    /// For an output file, the index and dirty part that the log needs after installation.
+    /// For a file written by the job: its sparse index and its uncompacted part, which the log needs once the file is
+    /// installed.
     made: Option<(SparseIndex, Dirty)>,
 }
 
@@ -126,8 +127,8 @@ pub(crate) struct TempFiles<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Creates a job that compacts the log by `rule`, and seals the active segment if the rule covers any of its
-    /// entries. Returns `None` without doing any work if the log is already compacted that far.
+    /// Creates a job that compacts the log by `rule`. If the rule covers entries of the active segment, that segment is
+    /// sealed first. Returns `None` without doing any work if the log is already compacted that far.
     ///
     /// # Errors
     /// [`CompactionError::NotDurable`], [`CompactionError::Running`], or [`CompactionError::Io`] if the active segment
@@ -192,7 +193,7 @@ impl<D: Disk> Log<D> {
         facts
     }
 
-    /// Returns the latest compaction point recorded in any segment, and its tombstone bound.
+    /// Returns the entry through which the log is compacted, and the offset below which its tombstones were removed.
     pub(crate) fn clean(&self) -> (Index, Offset) {
         let ranges = self.segments.iter().filter_map(|segment| segment.header.compacted);
         ranges.map(|range| (range.clean_through, range.tombstones_before)).max().unwrap_or_default()

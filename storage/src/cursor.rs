@@ -29,8 +29,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns a cursor over the in-memory copy kept for the journal, if that holds `from`. A leader can then send new
-    /// entries without a system call.
+    /// Returns a cursor over the in-memory copy of the latest appends, which is kept for the write-ahead journal, if
+    /// that copy holds `from`. A leader can then send new entries without a system call.
     fn cursor_in_copy(&self, from: Index) -> Option<EntryCursor<'_, D>> {
         let (last, redo) = (self.segments.last()?, self.durability.redo.as_ref()?);
         if (last.header.sequence, last.end) != (redo.sequence, redo.end())
@@ -91,13 +91,13 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// A cursor over frames that checks each header against its position in the log.
+/// A cursor over a log's stored entries and gaps (frames), which checks each header against its position in the log.
 pub(crate) struct EntryCursor<'a, D: Disk> {
     log: &'a Log<D>,
-    /// The segment and file offset of the next frame.
+    /// The segment and file offset of the next stored entry.
     nth: usize,
     at: u64,
-    /// The expected index and offset of the next frame.
+    /// The index and record offset that the next stored entry must have.
     index: Index,
     offset: Offset,
     /// Frames whose entries are all below this index are skipped.
@@ -129,7 +129,7 @@ impl Window {
         self.nth == nth && from >= self.at && up_to <= self.at + self.bytes.len() as u64
     }
 
-    /// Returns whether both windows refer to the same bytes in memory.
+    /// Returns whether both buffers are the same bytes in memory.
     pub(crate) fn is(&self, other: &Self) -> bool {
         (self.nth, self.at, self.bytes.as_ptr()) == (other.nth, other.at, other.bytes.as_ptr())
     }
@@ -149,11 +149,12 @@ impl Window {
     }
 }
 
-/// The location and header of one frame.
+/// The location and header of one stored entry, or of one gap that replaces compacted entries.
 pub(crate) struct FrameLocation {
     pub(crate) nth: usize,
     pub(crate) at: u64,
-    /// For a gap, the header of its first entry, with the offset count of the whole gap.
+    /// The entry's header. For a gap of compacted entries, this is the header of the first one, with the offset count
+    /// of the whole gap.
     pub(crate) header: EntryHeader,
     pub(crate) gap: Option<Gap>,
 }
@@ -180,7 +181,7 @@ const WINDOW_BYTES: u64 = 16 << 10;
 const WINDOW_BYTES_MAX: u64 = 1 << 20;
 
 impl<D: Disk> EntryCursor<'_, D> {
-    /// Sets the read-ahead to `bytes`, clamped to the window limits.
+    /// Sets the read-ahead to `bytes`, clamped to the smallest and largest read size.
     pub(crate) fn ahead(&mut self, bytes: u64) {
         self.ahead = bytes.clamp(WINDOW_BYTES, WINDOW_BYTES_MAX);
     }
@@ -190,8 +191,8 @@ impl<D: Disk> EntryCursor<'_, D> {
         Self { source, ..self }
     }
 
-    /// Like [`EntryCursor::frame`], for a peer that verifies checksums itself. Skips the check for a frame whose fsync
-    /// has not started, because its checksum was computed or verified a moment ago.
+    /// Like [`EntryCursor::frame`], for a peer that verifies checksums itself. Skips the checksum of an entry whose
+    /// fsync has not started yet, because that entry was checksummed a moment ago.
     pub(crate) fn frame_for_peer(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
         match self.log.segments.get(step.nth) {
             Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => {
@@ -201,7 +202,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// Verifies the checksum of a frame from [`EntryCursor::next`], and returns a window that holds all its bytes.
+    /// Verifies the checksum of an entry from [`EntryCursor::next`], and returns a buffer that holds all its bytes.
     pub(crate) fn frame(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
         let Some(segment) = self.log.segments.get(step.nth) else { return Ok(&self.window) };
         self.load_window(segment, step.nth, step.at, step.end())?;
@@ -230,7 +231,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// Reads a new window unless the current one holds these bytes.
+    /// Reads these bytes from the segment, unless the current buffer already holds them.
     fn load_window(&mut self, segment: &Segment, nth: usize, from: u64, up_to: u64) -> Result<(), ReadError> {
         if !self.window.holds(nth, from, up_to) {
             let end = segment.end.min(up_to.max(from + self.ahead));

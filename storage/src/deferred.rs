@@ -15,14 +15,15 @@ use raftline_proto::time::Timestamp;
 /// A read of the log as it was when this value was created. Holds at most one file open until it runs.
 pub struct DeferredRead<T>(pub(crate) Box<dyn FnOnce() -> Option<T> + Send>);
 
-/// The target of a search. The read view keeps only the index points that lead to it.
+/// The value that a background search looks for. Only the sparse index points that lead to it are copied to the other
+/// thread.
 #[derive(Clone, Copy, Debug)]
 pub enum SearchKey {
-    /// For [`Log::offset_at_from`].
+    /// A search for the first record at or after a timestamp, by [`Log::offset_at_from`].
     Time(Timestamp),
-    /// For [`Log::newest_from`].
+    /// A search for the record with the highest timestamp, by [`Log::newest_from`].
     Newest,
-    /// For [`Log::end_of_term_from`].
+    /// A search for the end offset of a term, by [`Log::end_of_term_from`].
     EndOfTerm(Term),
 }
 

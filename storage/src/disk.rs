@@ -80,8 +80,9 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// `NotFound` if there is none.
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Opens a directory descriptor that [`Disk::sync_dir`] uses while the result is held. Call it before a name change
-    /// that must become durable: a later lack of descriptors would count as a failed fsync.
+    /// Opens a directory descriptor that [`Disk::sync_dir`] uses for as long as the result is kept. Call it before
+    /// creating, renaming or removing a file. Otherwise the fsync could fail for lack of a descriptor, and a failed
+    /// fsync stops the process.
     ///
     /// # Errors
     /// [`is_out_of_descriptors`] if the process has no descriptor left. Nothing has changed, so retry later.

@@ -1,9 +1,11 @@
-//! Tracks which entries are durable, by issuing sync tickets and processing their confirmations.
+//! Tracks which entries are durable. The log hands out a *ticket* that lists the fsyncs it needs, and the caller runs
+//! them and confirms the ticket.
 //!
 //! A file stays on the list to fsync until an fsync through its last written position is *confirmed*. A dropped or
 //! reordered ticket can therefore never make unsynced bytes count as durable.
 //!
-//! A confirmation carries a position, and positions only grow. It is resolved against the log's *current* contents:
+//! A confirmation carries a byte position, and positions only grow. It is resolved against the log's *current*
+//! contents:
 //! 1. Entries 1 to 5 are written, and an fsync starts through the position after 5.
 //! 2. A new leader truncates 4 and 5 and appends other entries, which get higher positions.
 //! 3. The fsync completes. The last entry at or below its position is now 3, so only 3 counts as durable.
@@ -24,8 +26,8 @@ use std::sync::Arc;
 const CACHED_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> Log<D> {
-    /// Returns a ticket for the fsyncs that make all written entries durable, or `None` if they already are. Several
-    /// tickets may be in flight.
+    /// Returns a ticket: the list of fsyncs that make all written entries durable. Returns `None` if they already are.
+    /// Several tickets may be in flight.
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
         let (through, unread) = (self.end_position(), self.evictable());
         let durability = &mut self.durability;
@@ -56,8 +58,9 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns the bytes that a follower can evict from the page cache, each time its active segment grows by
-    /// [`CACHED_BYTES`]. Consumers read from the leader.
+    /// Returns the part of the active segment that a follower can evict from the page cache, each time the segment
+    /// grows by [`CACHED_BYTES`]. A follower rarely reads that data again, because consumers usually read from the
+    /// leader.
     fn evictable(&self) -> Option<Evictable<D>> {
         let (active, (file, _)) = (self.segments.last()?, self.durability.files.last()?);
         let steps_before = self.durability.ticketed.since(active.header.base_position) / CACHED_BYTES;
@@ -65,8 +68,9 @@ impl<D: Disk> Log<D> {
         is_due.then(|| Evictable { file: Arc::clone(file), up_to: (steps_before - 1) * CACHED_BYTES })
     }
 
-    /// Confirms a ticket that ran successfully, and returns the last durable entry of the current log. Also removes the
-    /// segments that were waiting for their replacement, or for a new log start, to become durable.
+    /// Records that the fsyncs from [`Log::begin_sync`] succeeded, and returns the last durable entry of the current
+    /// log. Also deletes the segment files that a truncation or trim made obsolete, which had to stay until that change
+    /// was durable.
     pub fn durable_through(&mut self, SyncPoint { position, ticket, is_for_journal }: SyncPoint) -> EntryId {
         let written = self.written_position();
         assert!(position <= written, "a sync through {position}, but nothing was written above {written}");
@@ -99,7 +103,7 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> Durability<D> {
-    /// Counts a new ticket and updates the mean fsync size.
+    /// Counts a newly requested fsync, and updates the mean number of bytes per fsync.
     fn note_ticket(&mut self, through: Position) {
         let bytes = through.since(self.ticketed);
         self.ticketed = through;
@@ -107,7 +111,8 @@ impl<D: Disk> Durability<D> {
         self.sync_bytes_mean = self.sync_bytes_mean - self.sync_bytes_mean / 8 + bytes / 8;
     }
 
-    /// Keeps a copy of entries written at file offset `at` for the journal, while they are small and contiguous.
+    /// Keeps a copy of the entries written at file offset `at`, so that the shared write-ahead journal can make them
+    /// durable. Does so only while the unsynced writes are small and contiguous.
     pub(crate) fn note_appended(&mut self, header: &SegmentHeader, at: u64, parts: &[IoSlice<'_>]) {
         let SegmentHeader { group, sequence, base_position, .. } = *header;
         let before = self.redo.take().filter(|redo| (redo.sequence, redo.end()) == (sequence, at));

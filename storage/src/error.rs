@@ -23,8 +23,8 @@ pub enum OpenError {
     /// Bytes that were known to be durable are corrupt or missing. They are not truncated, because they may have been
     /// acknowledged.
     #[error(
-        "{}: damaged at byte {at} (log position {position}, durable floor {floor}): {reason}. Nothing was cut. \
-         {CORRUPTION_ADVICE}",
+        "{}: damaged at byte {at} (log position {position}, fsynced up to floor {floor}): {reason}. Nothing \
+         was cut from the log. {CORRUPTION_ADVICE}",
         file.display()
     )]
     Corrupt {
@@ -32,14 +32,15 @@ pub enum OpenError {
         file: PathBuf,
         /// The offset within the file.
         at: u64,
-        /// The same place as a log position.
+        /// The location of the corruption, as a byte position in the whole log.
         position: Position,
         /// The position up to which the log was known to be durable.
         floor: Position,
         reason: Damage,
     },
     /// Written by a newer Raftline.
-    #[error("{}: {what} version {found} is newer than version {known} known here: run a newer Raftline", file.display())]
+    #[error("{}: {what} version {found} is newer than version {known}, the newest that this program supports: run a newer \
+     Raftline", file.display())]
     NewerVersion {
         file: PathBuf,
         /// The versioned structure: "segment format" or "entry".
@@ -68,10 +69,10 @@ pub enum Damage {
     #[error("{0}")]
     Entry(EntryError),
     /// A valid entry in a newer layout.
-    #[error("entry version {found} is newer than known here: run a newer Raftline")]
+    #[error("entry version {found} is newer than this program supports: run a newer Raftline")]
     NewerEntry { found: u8 },
     /// A valid entry of another group.
-    #[error("found an entry of group {found} in the log of group {expected}")]
+    #[error("found an entry of Raft group {found} in the log of group {expected}")]
     Group {
         /// The group that owns the log.
         expected: GroupId,
@@ -79,13 +80,17 @@ pub enum Damage {
         found: GroupId,
     },
     /// A valid entry with an unexpected index.
-    #[error("expected entry {expected}, found entry {found}")]
+    #[error("entries are missing or out of order: expected entry {expected}, found entry {found}")]
     Index { expected: Index, found: Index },
-    /// A base offset that does not follow the previous entry.
-    #[error("expected base offset {expected}, found {found}")]
+    /// A valid entry whose base offset is not the next offset after the previous entry.
+    #[error(
+        "an entry's offsets do not continue those of the previous entry: expected base offset {expected}, found {found}"
+    )]
     Offset { expected: Offset, found: Offset },
-    /// A term lower than the previous entry's, left over from an older history.
-    #[error("the term decreases from {previous} to {found}")]
+    /// A valid entry whose term is lower than the previous entry's. It is left over from earlier contents of the log.
+    #[error(
+        "an entry is out of order: its Raft term {found} is lower than the previous entry's term {previous}"
+    )]
     Term {
         /// The term of the previous entry.
         previous: Term,
@@ -95,14 +100,17 @@ pub enum Damage {
     #[error("{0}")]
     Header(#[from] HeaderError),
     /// The segment continues after an entry that the log lacks, so an earlier segment is missing or corrupt.
-    #[error("this segment follows entry {previous}, which the log does not hold")]
+    #[error(
+        "an earlier segment is missing or corrupt: this segment follows entry {previous}, which the log does not hold"
+    )]
     Detached {
         /// The entry after which the segment continues.
         previous: EntryId,
     },
-    /// The log ends below the durable floor, with no invalid bytes to explain it.
+    /// The log ends before the position known to have been fsynced, and no invalid bytes explain that.
     #[error(
-        "the log ends here, below its durable floor: the rest was zeroed, or the next segment is missing"
+        "the log ends here, although later data had been fsynced: the rest was zeroed, or the next segment is \
+         missing"
     )]
     Missing,
 }
@@ -120,7 +128,7 @@ pub enum HeaderError {
     #[error("the segment header was never written")]
     Absent,
     /// The file is not a segment.
-    #[error("not a segment: magic {found:#010x}")]
+    #[error("the file is not a log segment: its magic number is {found:#010x}")]
     Magic {
         /// The value in the magic field.
         found: u32,
@@ -134,17 +142,19 @@ pub enum HeaderError {
         computed: u32,
     },
     /// Written by a newer Raftline.
-    #[error("segment format version {found} is newer than known here: run a newer Raftline")]
+    #[error("segment format version {found} is newer than this program supports: run a newer Raftline")]
     Version { found: u16 },
-    /// A field out of range.
+    /// A field of the segment header is out of range.
     #[error("segment header field {0} is out of range")]
     Range(&'static str),
-    /// A header that was written for another file.
-    #[error("the header of segment {found} in the file of segment {expected}")]
+    /// The segment header was written for another segment file.
+    #[error(
+        "the file was renamed or overwritten: found the header of segment {found} in the file of segment {expected}"
+    )]
     Sequence {
-        /// The sequence in the file name.
+        /// The segment number in the file's name.
         expected: u64,
-        /// The sequence in the header.
+        /// The segment number in the header.
         found: u64,
     },
 }
@@ -154,7 +164,7 @@ pub enum HeaderError {
 /// After a partial write, complete rejected entries may remain in the file. They become void once another entry is
 /// written. A restart before that recovers them, as it may recover any unacknowledged entry.
 #[derive(Debug, thiserror::Error)]
-#[error("the log ends at entry {last}: {source}")]
+#[error("failed to append to the log, which still ends at entry {last}: {source}")]
 pub struct AppendError {
     /// The last entry that the log really holds.
     pub last: EntryId,
@@ -167,7 +177,7 @@ pub enum CompactionError {
     /// Only durable entries can be compacted.
     #[error("cannot compact through entry {through}: the log is durable only through {durable}")]
     NotDurable {
-        /// The requested compaction point.
+        /// The entry through which the log was to be compacted.
         through: Index,
         /// The last durable entry.
         durable: EntryId,
@@ -193,7 +203,7 @@ pub enum CompactionError {
         file: PathBuf,
         /// The offset within the file.
         at: u64,
-        /// The same place as a log position.
+        /// The location of the corruption, as a byte position in the whole log.
         position: Position,
         reason: Damage,
     },
@@ -202,7 +212,8 @@ pub enum CompactionError {
 /// The reason why the result of a compaction or repair was not installed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// A file system operation failed. Some leading outputs may be installed, and the log is intact. Retry later.
+    /// A file system operation failed. Some of the first new segments may already be installed, and the log is intact.
+    /// Retry later.
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },
     /// An fsync failed. Stop the process.
@@ -218,7 +229,7 @@ pub enum InstallError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The requested data is before the start of the log.
-    #[error("the log starts after entry {previous} at offset {offset}: the requested data was trimmed away")]
+    #[error("the requested data was deleted: the log now starts after entry {previous}, at offset {offset}")]
     Trimmed {
         /// The entry before the log's first entry.
         previous: EntryId,
@@ -234,7 +245,7 @@ pub enum ReadError {
         file: PathBuf,
         /// The offset within the file.
         at: u64,
-        /// The same place as a log position.
+        /// The location of the unreadable bytes, as a byte position in the whole log.
         position: Position,
         source: io::Error,
     },
@@ -244,7 +255,7 @@ pub enum ReadError {
         file: PathBuf,
         /// The offset within the file.
         at: u64,
-        /// The same place as a log position.
+        /// The location of the corruption, as a byte position in the whole log.
         position: Position,
         reason: Damage,
     },

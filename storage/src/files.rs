@@ -24,7 +24,7 @@ pub fn log_dir(data_dir: &Path, group: GroupId) -> PathBuf {
 pub(crate) struct OpenFiles<D: Disk> {
     pub(crate) disk: D,
     pub(crate) dir: PathBuf,
-    /// At most [`OPEN_FILES_MAX`] files by sequence, with the most recently used last.
+    /// The open files by segment number, with the most recently used last. At most [`OPEN_FILES_MAX`].
     open: Mutex<Vec<(u64, Arc<D::File>)>>,
     /// The file of a segment that is about to be replaced by a rename.
     pinned: Mutex<Option<(u64, Arc<D::File>)>>,
@@ -89,7 +89,7 @@ impl<D: Disk> OpenFiles<D> {
         }
     }
 
-    /// Queues future removals for the caller instead of performing them.
+    /// Makes later file removals go into a queue, which the caller processes, instead of happening immediately.
     pub(crate) fn remove_later(&self) {
         self.removed.lock().get_or_insert_default();
     }

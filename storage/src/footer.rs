@@ -18,20 +18,22 @@ use raftline_proto::ids::{EntryId, Index, Offset, Term};
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
-/// A job that writes one footer. It reads some or all of the segment, so run it off the log's thread.
+/// A job that writes the footer (index and summary) of one sealed segment. It reads some or all of the segment, so run
+/// it off the log's thread.
 pub struct FooterJob<D: Disk> {
     disk: D,
     path: PathBuf,
     header: SegmentHeader,
     /// The file offset where the log's entries end. Truncated entries may follow.
     end: u64,
-    /// The file offset from which a draft covers the segment, and the segment's metadata with that draft's summary.
+    /// The summary that was collected while the entries were written, if any: the file offset from which it covers the
+    /// segment, and the segment's metadata including that summary.
     drafted: Option<(u64, Box<Scanned>)>,
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns the next footer job: a sealed segment of at least `bytes_min` whose entries are all `committed`. Each
-    /// segment is returned only once.
+    /// Returns a job that writes the footer of the next sealed segment that lacks one. The segment must have at least
+    /// `bytes_min`, and all its entries must be `committed`. Each segment is returned only once.
     pub fn footer_wanted(&mut self, committed: Index, bytes_min: u64) -> Option<FooterJob<D>> {
         let durable = self.durability.through;
         let wants = |pair: &[Segment]| {
@@ -64,8 +66,8 @@ impl<D: Disk> Log<D> {
         Scanned { up_to, end, next_offset, terms, index, ..Scanned::empty(header, None) }
     }
 
-    /// Takes the footer's summary of the segment that starts at `from`, as a substitute for [`Log::replay`]. Summaries
-    /// exist only for footers used at open, and each is returned once, in log order.
+    /// Takes the stored summary of the segment that starts at `from`, so that the caller need not [`Log::replay`] that
+    /// segment. Only segments that were opened from their footers have one. Each is returned once, in log order.
     pub fn take_summary(&mut self, from: Index) -> Option<SegmentSummary> {
         let (first, _) = self.summaries.front()?.first()?;
         if first.id.index == from { self.summaries.pop_front() } else { None }
@@ -79,8 +81,8 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> FooterJob<D> {
-    /// Scans the part that no draft covers, and appends the footer. Does nothing if that part is corrupt or the file
-    /// was replaced.
+    /// Scans the part of the segment that was not summarised while it was written, and appends the footer. Does nothing
+    /// if that part is corrupt or the file was replaced.
     ///
     /// # Errors
     /// Any I/O error. It is harmless: the next startup scans the segment.
@@ -142,8 +144,9 @@ pub(crate) fn read<F: DiskFile>(
     Ok(scanned.filter(|scanned| scanned.end <= at).map(|scanned| (at, scanned)))
 }
 
-/// Returns whether the file's last bytes cannot belong to a record, which a producer could craft to look like a footer.
-/// Space for entries is allocated in whole pages, and a compacted segment's header says where its entries end.
+/// Returns whether a file of `len` bytes can end in a footer. Its last bytes must lie outside the space for entries,
+/// because a producer could craft a record that looks like a footer. That space is allocated in whole pages, and a
+/// compacted segment's header says where it ends.
 fn may_have_one(len: u64, header: SegmentHeader) -> bool {
     header.compacted.map_or(len != whole_pages(len), |range| len > range.end)
 }

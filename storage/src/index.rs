@@ -8,7 +8,7 @@ use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Timestamp;
 
-/// An indexed entry, from which a search starts walking.
+/// One element of a segment's sparse index: an entry from which a search starts reading forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point {
     pub(crate) index: Index,
@@ -21,7 +21,7 @@ pub(crate) struct Point {
     time_max: Option<Timestamp>,
 }
 
-/// The points of one segment, ascending in every field.
+/// The sparse index of one segment. Its points ascend in every field.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SparseIndex {
     points: Vec<Point>,
@@ -29,7 +29,8 @@ pub(crate) struct SparseIndex {
     time_first: Option<(Index, Timestamp)>,
 }
 
-/// The spacing of points. Walking the headers between two takes a few microseconds, and a point costs 40 bytes.
+/// The distance between two points of the sparse index. Reading the entry headers between them takes a few
+/// microseconds, and a point costs 40 bytes.
 pub(crate) const POINT_EVERY_BYTES: u64 = 16 << 10;
 
 impl SparseIndex {
@@ -75,14 +76,14 @@ impl SparseIndex {
         self.last_where(|point| point.at <= at)
     }
 
-    /// Returns the point from which a walk reaches the first entry with a timestamp of `time` or later.
+    /// Returns the index point from which reading forward reaches the first entry with a timestamp of `time` or later.
     pub(crate) fn by_time(&self, time: Timestamp) -> Option<Point> {
         let at = self.points.partition_point(|point| point.time_max < Some(time));
         self.points.get(at).copied()
     }
 
-    /// Returns a copy with only the first point and those in `kept`. Searches find the same entries, after a longer
-    /// walk.
+    /// Returns a copy of the index with only the first point and those in `kept`. Searches find the same entries, but
+    /// read further to reach them.
     pub(crate) fn thinned(&self, kept: &[Option<Point>]) -> Self {
         let mut points: Vec<Point> = kept.iter().flatten().chain(self.points.first()).copied().collect();
         points.sort_unstable_by_key(|point| point.at);

@@ -1,9 +1,9 @@
-//! The shared journal, which makes small appends to many logs durable with one write and one fsync
+//! The shared write-ahead journal, which makes small appends to many logs durable with one write and one fsync
 //! (docs/decisions/0030).
 //!
-//! Entries are still written to their segments. A sync round copies them into the journal, and a later *checkpoint*
-//! fsyncs the segments. The file has two halves, each holding one *lap*. One half accepts records while the other is
-//! checkpointed. Startup replays the records into the segments.
+//! Entries are still written to their segments. Each batch of fsyncs (a *round*) copies them into the journal, and a
+//! later *checkpoint* fsyncs the segments. The file has two halves, and one filling of a half is a *lap*. One half
+//! accepts records while the other is checkpointed. Startup replays the records into the segments.
 //!
 //! A record names a file and an offset, and the bytes there never change. The order of records is therefore irrelevant,
 //! and replaying one twice is harmless as long as the file is the same. See [`SharedJournal::release`].
@@ -33,43 +33,45 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A log that appends more than this in one round fsyncs its own file. In measurements, one more fsync costs as much as
-/// writing this many bytes twice.
+/// A log that appends more than this between two fsyncs bypasses the shared journal and fsyncs its own file. In
+/// measurements, one more fsync costs as much as writing this many bytes twice.
 pub(crate) const REDO_BYTES_MAX: u64 = 128 << 10;
 
-/// The number of logs in a round at which the journal becomes cheaper. A single log needs one fsync either way, and is
-/// then written only once.
+/// The number of logs that must need an fsync at the same time for the shared journal to be cheaper. A single log needs
+/// one fsync either way, and without the journal its data is written only once.
 const ROUND_LOGS_MIN: usize = 2;
 
-/// The limits at which a lap ends.
+/// The limits at which the journal stops filling one half of its file (a lap), checkpoints it and switches to the other
+/// half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LapLimits {
     /// The size of each half in a newly created journal: a multiple of 8, at most 1 GiB.
     pub bytes: u64,
-    /// How long a lap accepts records after its first one.
+    /// How long one half of the journal accepts records after its first one.
     pub age: Duration,
-    /// The number of segment files that a lap may hold open. They stay open until they are fsynced, because a closed
-    /// file may lose its write-back error.
+    /// The number of segment files that one half of the journal may refer to. They stay open until they are fsynced,
+    /// because the kernel may forget a closed file's write-back error.
     pub files: usize,
 }
 
-/// One shard's journal, owned by the shard's thread. Its writes and jobs run on other threads.
+/// The write-ahead file that the logs of one shard share, so that one fsync covers all their small appends. The shard's
+/// thread owns it; its writes and jobs run on other threads.
 pub struct SharedJournal<D: Disk> {
     disk: D,
     dir: PathBuf,
     owner: Incarnation,
-    /// The limits for laps, which may change at any time.
+    /// The limits at which the journal switches halves. They may change at any time.
     pub limits: LapLimits,
     file: JournalFile<D>,
-    /// Two laps if the file is open, otherwise none.
+    /// The state of the file's two halves, or empty if the file is not open.
     laps: Vec<Lap<D>>,
-    /// Set if the last round's write failed. Nothing is written after such a hole, because replay would take it for
-    /// corruption or for the end.
+    /// Set if the last write to the journal failed and so left a hole. Nothing is written after a hole, because replay
+    /// would take it for corruption or for the end.
     has_hole: Arc<AtomicBool>,
 }
 
 enum JournalFile<D: Disk> {
-    /// No round has needed the file yet, or none since its creation last failed.
+    /// The journal file does not exist, and has not been needed since startup or since its creation last failed.
     Absent,
     Wanted,
     Creating,
@@ -78,13 +80,13 @@ enum JournalFile<D: Disk> {
     Open(Arc<D::File>),
 }
 
-/// One half of the file.
+/// The state of one half of the journal file, from its first record until its checkpoint.
 struct Lap<D: Disk> {
     header: LapHeader,
     stage: LapStage,
-    /// The total size of the lap's records.
+    /// The total size of the records in this half of the journal.
     end: u64,
-    /// The segment files that the lap's records belong to, by group.
+    /// The segment files whose appends this half of the journal holds, by group.
     files: BTreeMap<GroupId, Vec<Arc<D::File>>>,
     file_count: usize,
 }
@@ -92,12 +94,12 @@ struct Lap<D: Disk> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LapStage {
     Empty,
-    /// The lap accepts records until this time. Invariant: at most one lap is open.
+    /// This half of the journal accepts records until the given time. Invariant: at most one half is open.
     Open(Monotonic),
-    /// The lap awaits its checkpoint.
+    /// This half of the journal accepts no more records, and waits for its segment files to be fsynced.
     Ended,
     InCheckpoint,
-    /// Writing the next header failed, and is retried at this time.
+    /// Writing the header that frees this half for reuse failed, and is retried at this time.
     Refused(Monotonic),
 }
 
@@ -159,10 +161,11 @@ impl<D: Disk> SharedJournal<D> {
         (self.file, self.laps) = (JournalFile::Open(file), headers.map(Lap::new).into());
     }
 
-    /// Moves the small appends among a round's tickets into one journal write. Those tickets have nothing left to
-    /// fsync, and are done when the write is. Only one round may be in flight.
+    /// Combines the small appends among a batch of pending log fsyncs (tickets) into one journal write. Those tickets
+    /// then have nothing left to fsync, and complete when the journal write does. Only one batch may be in flight.
     ///
-    /// If the file does not exist, schedules its creation when the round would have benefited and `may_make` allows it.
+    /// If the journal file does not exist, schedules its creation if this batch would have benefited and `may_make`
+    /// allows it.
     pub fn absorb_tickets<'t>(
         &mut self,
         now: Monotonic,
@@ -213,8 +216,8 @@ impl<D: Disk> SharedJournal<D> {
         (write.logs() > 0).then_some(write)
     }
 
-    /// Returns whether the journal holds no record of the group. If it does, schedules the checkpoint. Until then, the
-    /// group's closed log must not get new files. Otherwise:
+    /// Returns whether the journal holds no record of the group. If it holds any, schedules the checkpoint that removes
+    /// them. Until then, the group's closed log must not get new files. Otherwise:
     /// 1. A replica is deleted and recreated, with a segment of the same name and header.
     /// 2. Replay writes the old replica's entries over the new one's.
     pub fn release(&mut self, group: GroupId) -> bool {
@@ -224,7 +227,8 @@ impl<D: Disk> SharedJournal<D> {
         !self.laps.iter().any(|lap| lap.files.contains_key(&group))
     }
 
-    /// Ends the open lap now, because its descriptors are needed or the process is stopping.
+    /// Stops filling the current half of the journal so that it is checkpointed now, because its file descriptors are
+    /// needed or the process is stopping.
     pub fn end_lap(&mut self) {
         self.laps.iter_mut().filter(|lap| lap.is_open()).for_each(|lap| lap.stage = LapStage::Ended);
     }
@@ -239,7 +243,7 @@ impl<D: Disk> SharedJournal<D> {
         self.laps.iter().filter_map(of_lap).min()
     }
 
-    /// Ends laps that are too old, and allows failed jobs to be retried.
+    /// Schedules the checkpoint of a journal half that has reached its age limit, and allows failed jobs to be retried.
     pub fn tick(&mut self, now: Monotonic) {
         for lap in &mut self.laps {
             if matches!(lap.stage, LapStage::Open(until) | LapStage::Refused(until) if until <= now) {
@@ -251,8 +255,8 @@ impl<D: Disk> SharedJournal<D> {
         }
     }
 
-    /// Returns the next job for another thread: a checkpoint, or creating the file. Call it only while no round is in
-    /// flight.
+    /// Returns the next job for another thread: a checkpoint, or creating the journal file. Call it only while no batch
+    /// of fsyncs is running.
     pub fn next_job(&mut self) -> Option<JournalJob<D>> {
         if !matches!(self.file, JournalFile::Wanted) {
             return self.next_checkpoint();

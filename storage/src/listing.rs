@@ -42,8 +42,8 @@ impl SegmentListing {
 }
 
 impl<D: Disk> Log<D> {
-    /// Checks that each segment of this log has a file. Opens only those missing from the listing, which may be newer
-    /// than it.
+    /// Checks that each segment of this log still has a file. A segment that is missing from `listing` is checked by
+    /// opening it, because it may have been created after the listing.
     ///
     /// # Errors
     /// [`ReadError::Unreadable`] for the first missing file.

@@ -36,7 +36,8 @@ pub struct LogOptions {
     pub segment_ms: i64,
 }
 
-/// One group's log, owned by one thread. Its tickets, allocations and read slices may be sent to others.
+/// The Raft log of one group, owned by one thread. Its fsync jobs, preallocation jobs and read buffers may be sent to
+/// other threads.
 pub struct Log<D: Disk> {
     pub(crate) group: GroupId,
     pub(crate) options: LogOptions,
@@ -51,14 +52,15 @@ pub struct Log<D: Disk> {
     /// The first entry of each term. Invariant: strictly ascending in term and index.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
-    /// The footer summaries of the segments that were not scanned at open, until they are taken.
+    /// The summaries stored in the footers of segments that were not scanned when the log was opened. Each stays until
+    /// the caller takes it.
     pub(crate) summaries: VecDeque<SegmentSummary>,
     pub(crate) drafts: SummaryDrafts,
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
     /// Set if a truncation or reset had no disk space for its new segment.
     pub(crate) pending_segment: Option<Box<PendingSegment>>,
-    /// The trim that takes effect at the next confirmed fsync.
+    /// A deletion of the oldest segments, which takes effect at the next confirmed fsync.
     pub(crate) pending_start: Option<PendingStart<D>>,
     /// The result of recent trims, until the caller takes it.
     pub(crate) trim_report: Option<Box<TrimReport>>,
@@ -88,23 +90,26 @@ pub(crate) struct Durability<D: Disk> {
     pub(crate) files: Vec<(Arc<D::File>, Position)>,
     /// The directories with new names, kept until an fsync through the position is confirmed.
     pub(crate) dirs: Vec<(PathBuf, Position, DirHold)>,
-    /// The end position of the last ticket, and the mean size of about the last eight tickets.
+    /// The log position that the last requested fsync covers, and the mean number of bytes in about the last eight
+    /// fsyncs.
     pub(crate) ticketed: Position,
     pub(crate) sync_bytes_mean: u64,
-    /// The segments that left the log. Each is removed once the position, the end of its replacement's header, is
-    /// durable.
+    /// Obsolete segments, each with the log position at which its replacement's header ends. A segment's file is
+    /// deleted once that position is durable.
     pub(crate) dead: Vec<(u64, Position)>,
-    /// The number of tickets issued.
+    /// The number of times that [`Log::begin_sync`] has handed out fsyncs.
     pub(crate) tickets: u64,
-    /// A copy of the bytes written since the last ticket, while they are small and contiguous.
+    /// A copy of the bytes written since the last fsync was requested, for the shared journal. Kept only while the
+    /// writes are small and contiguous.
     pub(crate) redo: Option<Box<Redo>>,
-    /// Whether the last confirmed ticket was eligible for the journal. See [`crate::SyncPoint`].
+    /// Whether the last confirmed writes were eligible for the shared journal. See [`crate::SyncPoint`].
     pub(crate) is_for_journal: bool,
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log of `group` in `dir`, which need not exist. `floor` is the durable floor from [`crate::StateFile`].
-    /// Invalid data above it is a torn tail and is truncated. On return, the whole log is durable.
+    /// Opens the log of `group` in `dir`, which need not exist. `floor` is the position up to which the log is known to
+    /// be fsynced, from [`crate::StateFile`]. Invalid data above it counts as an incomplete write and is truncated. On
+    /// return, the whole log is durable.
     ///
     /// # Errors
     /// [`OpenError::Corrupt`] if data below the floor is invalid, in which case nothing is changed. A segment with a
@@ -160,8 +165,8 @@ impl<D: Disk> Log<D> {
         Ok(log)
     }
 
-    /// Returns whether [`Log::open`] would report corruption below `floor`. Reads no more than it would, and changes
-    /// nothing.
+    /// Returns whether [`Log::open`] would report corruption below `floor`, the position known to be fsynced. Reads no
+    /// more than opening would, and changes nothing.
     #[must_use]
     pub fn ends_below(disk: &D, dir: &Path, group: GroupId, floor: Position) -> bool {
         let found = recover::recover(disk, dir, group, floor, Footers { below: floor, except: None });
@@ -249,9 +254,10 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Makes the data found above the floor durable. It may have come from the page cache: its writer may have been
-    /// killed before the fsync, or a failed fsync may have marked unwritten pages clean. The bytes are therefore
-    /// rewritten and then fsynced. There are usually few, because the floor is recorded about once a second.
+    /// Makes the data above `floor`, the last position known to be fsynced, durable. That data may exist only in the
+    /// page cache: its writer may have been killed before the fsync, or a failed fsync may have marked unwritten pages
+    /// clean. The bytes are therefore rewritten and then fsynced. There are usually few, because the floor is recorded
+    /// about once a second.
     fn resync_above_floor(&mut self, floor: Position) -> io::Result<()> {
         let is_compacted = |segment: &Segment| segment.header.compacted.is_some();
         if self.end_position() <= floor && !self.segments.iter().any(is_compacted) {
@@ -280,7 +286,8 @@ impl<D: Disk> Log<D> {
         dir.ancestors().take(depth).try_for_each(|dir| self.files.disk.sync_dir(dir))
     }
 
-    /// Makes the start flag of the first segment durable, because it may have come from the page cache. Otherwise:
+    /// Fsyncs the header flag that marks the first segment as the start of the log, because the flag may exist only in
+    /// the page cache. Otherwise:
     /// 1. Retention sets the flag, the fsync fails, and the process stops.
     /// 2. The next startup trusts the flag and removes the earlier segments.
     /// 3. A power cut clears the flag, so the segment continues after entries that no longer exist.
@@ -392,7 +399,8 @@ impl<D: Disk> Log<D> {
         self.durability.last
     }
 
-    /// Returns the highest position known to be durable, which the caller records as the floor for the next startup.
+    /// Returns the highest byte position known to be durable. The caller saves it, so that the next startup can tell
+    /// corruption from an incomplete write.
     #[must_use]
     pub fn durable_position(&self) -> Position {
         self.durability.through
@@ -532,18 +540,19 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Returns the position after the last entry. While a new segment is pending, truncated entries still count.
+    /// Returns the byte position after the last entry. If a truncation is still waiting for its new segment, the
+    /// truncated entries still count.
     pub(crate) fn end_position(&self) -> Position {
         let owed = self.pending_segment.as_ref().map_or(Position::ZERO, |owed| owed.end);
         self.segments.last().map_or(Position::ZERO, Segment::end_position).max(owed)
     }
 
-    /// Returns the position after all bytes ever written to the log, including dead ones.
+    /// Returns the byte position after everything ever written to the log, including truncated entries.
     pub(crate) fn written_position(&self) -> Position {
         let owed = self.pending_segment.as_ref().map_or(Position::ZERO, |owed| owed.written);
         self.segments.last().map_or(Position::ZERO, Segment::written_position).max(owed)
     }
 }
 
-/// The chunk size for rewriting data above the floor.
+/// The chunk size for rewriting, at startup, the data that was not known to be fsynced.
 const RESYNC_BYTES: u64 = 256 << 10;

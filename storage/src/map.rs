@@ -51,7 +51,7 @@ pub fn lease_file(file: &File) -> io::Result<()> {
 
 /// A shared map of a file's first `len` bytes, which also sees later writes to that range.
 pub(crate) struct Map {
-    /// Declared before `raw`, so that it is dropped first.
+    /// The map's protection against SIGBUS. Declared before `raw`, so that it is dropped before the memory is unmapped.
     guarded: SigbusGuard,
     /// Accessed only through pointers, so that no reference covers bytes that are still to be written.
     raw: MmapRaw,
@@ -122,13 +122,13 @@ static PAGES_LOST: AtomicU64 = AtomicU64::new(0);
 /// The address range of one map, readable by the signal handler, which must not lock or allocate.
 struct MapSlot {
     from: AtomicUsize,
-    /// 0 while the slot is free.
+    /// The end address of the map, or 0 while this entry is unused.
     up_to: AtomicUsize,
     /// The number of pages that the map has lost.
     lost: AtomicU64,
 }
 
-/// A block of slots. Blocks form a linked list and are never freed.
+/// A block of address ranges for the signal handler. Blocks form a linked list and are never freed.
 struct Row {
     places: [MapSlot; ROW],
     next: AtomicPtr<Row>,
@@ -151,7 +151,7 @@ impl MapSlot {
 
 static FIRST: Row = Row::new();
 
-/// The free slots and the last block, or `None` before the first map.
+/// The unused address range entries, and the last block of the list. `None` before the first map is created.
 static FREE: Mutex<Option<(Vec<&'static MapSlot>, &'static Row)>> = Mutex::new(None);
 
 /// Protects a map against lost pages, which occur if the file is shortened or an evicted page has a bad sector.

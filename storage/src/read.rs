@@ -44,19 +44,21 @@ pub struct BatchesRead {
     pub failed: Option<ReadError>,
 }
 
-/// How many bytes of other entries a read skips after its first batch. Snapshots can be large.
+/// The maximum number of bytes of entries without records that a read skips after its first batch. The limit is needed
+/// because snapshot entries can be large.
 pub(crate) const PASSED_OVER_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether the recipient of entries verifies their checksums itself.
 #[derive(Clone, Copy)]
 pub enum Receiver {
-    /// As for [`Log::read_entries`].
+    /// The recipient trusts the entries, so the read verifies all checksums, as [`Log::read_entries`] does.
     Trusts,
-    /// As for [`Log::read_for_peer`].
+    /// The recipient verifies checksums itself, so the read may skip those of recent entries, as [`Log::read_for_peer`]
+    /// does.
     Checks,
 }
 
-/// Contiguous entries within one window.
+/// Contiguous entries within one read buffer.
 struct Part {
     window: Window,
     from: u64,
@@ -252,8 +254,9 @@ impl<D: Disk> Log<D> {
         newest.map_or(Ok(None), |newest| self.offset_at(newest, up_to))
     }
 
-    /// Returns the last term at or below `term` that has entries here, and its end offset, capped at `up_to`. A reader
-    /// whose log ends in that term diverges from this log there. Returns `None` if the log starts in a later term.
+    /// Returns the last term at or below `term` that has entries in this log, and its end offset, capped at `up_to`. A
+    /// consumer that has read further in that term has diverged from this log at that offset. Returns `None` if the log
+    /// starts in a later term.
     ///
     /// # Errors
     /// Fails if the log cannot be read.
@@ -287,7 +290,8 @@ impl<D: Disk> Log<D> {
         ReadError::Trimmed { previous: self.start.0, offset: self.start.1 }
     }
 
-    /// Returns the last segment that starts at or before `offset`. If it holds no records, they are in later entries.
+    /// Returns the last segment that starts at or before `offset`. If that segment holds no records, the record at
+    /// `offset` is in a later one.
     fn segment_of_offset(&self, offset: Offset) -> Option<usize> {
         let first = self.segments.first()?;
         let count = self.segments.partition_point(|segment| segment.header.base_offset <= offset);
@@ -343,7 +347,7 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 }
 
-/// An iterator over a log's entries that expands gaps.
+/// An iterator over a log's entries. It yields one placeholder for each entry that compaction removed.
 struct Replay<'a, D: Disk> {
     cursor: EntryCursor<'a, D>,
     /// The gap being expanded. Its entries from `from` onwards, if any, come next.

@@ -12,7 +12,8 @@ use crate::segment::Segment;
 use raftline_proto::ids::Offset;
 use std::io;
 
-/// Reading and verifying this much takes about as long as a round trip to another thread.
+/// The largest read that runs on the log's own thread. Reading and verifying this much takes about as long as a round
+/// trip to another thread.
 const INLINE_READ_BYTES_MAX: u64 = 128 << 10;
 
 /// The result of [`Log::begin_read`].

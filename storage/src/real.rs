@@ -351,7 +351,10 @@ impl DiskFile for RealFile {
             let at = from + bytes.len() as u64;
             match rustix::io::pread(&self.file, spare_capacity(&mut bytes), at) {
                 Ok(0) => {
-                    let error = format!("{} bytes long, but at least {up_to} were written", self.len()?);
+                    let error = format!(
+                        "the file was shortened: it is {} bytes long, but at least {up_to} were written",
+                        self.len()?
+                    );
                     return Err(self.named(&io::Error::new(io::ErrorKind::UnexpectedEof, error)));
                 }
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
@@ -375,15 +378,15 @@ enum Reservation {
     NotSupported,
 }
 
-/// The limit on copied bytes that readers hold. Beyond it, reads return mapped pages, which the kernel can reclaim.
-/// Touching a reclaimed page blocks on the disk, but the process does not run out of memory.
+/// The limit on the bytes that readers hold in copied buffers. Beyond it, reads return memory-mapped pages, which the
+/// kernel can reclaim. Touching a reclaimed page blocks on the disk, but the process does not run out of memory.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
 
 /// Linux takes at most this many parts in one `pwritev`.
 const PARTS_MAX: usize = 1024;
 
-/// The zero-fill buffer. A larger write would get a larger page cache folio, all of whose blocks each later small write
-/// and fsync must walk.
+/// The buffer for filling files with zeros. It is small because a larger write would get a larger page cache folio, and
+/// each later small write and fsync must walk all blocks of its folio.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Returns whether `syncfs` reports write-back errors, which it does since Linux 5.8.

@@ -4,9 +4,9 @@
 //! This module only reads. [`crate::Log::open`] acts on the result, whereas the offline tools and the simulator's
 //! checkers just inspect it.
 //!
-//! The scan stops at the first bytes that are not the next entry. If it has reached the durable floor, the rest was
-//! never acknowledged and is truncated. Otherwise acknowledged data may be missing: nothing is truncated, and the error
-//! names the location.
+//! The scan stops at the first bytes that are not the next entry. If it has reached the durable floor, the position
+//! known to be fsynced, the rest was never acknowledged and is truncated. Otherwise acknowledged data may be missing:
+//! nothing is truncated, and the error names the location.
 
 mod chain;
 mod damaged;
@@ -36,13 +36,14 @@ use std::path::{Path, PathBuf};
 pub struct Recovery {
     /// The segment files found, in order of their sequence.
     pub segments: Vec<SegmentReport>,
-    /// The length of the torn tail that was truncated, up to its last non-zero byte.
+    /// The length of the incomplete write that was truncated from the end of the log, up to its last non-zero byte.
     pub bytes_cut: u64,
     /// Whether invalid data followed the last entry: an incomplete write, or corrupt entries.
     pub torn: bool,
     /// The bytes that were rewritten and fsynced because they were not known to be durable.
     pub bytes_settled: u64,
-    /// Whether the directory holds staged shipped segments ([`crate::ship::Staging`]).
+    /// Whether the directory holds segment files that were received from a leader but not installed
+    /// ([`crate::ship::Staging`]).
     pub has_staged: bool,
 }
 
@@ -72,11 +73,11 @@ pub(crate) struct Recovered {
     pub(crate) memberships: Memberships,
     /// The footer summaries of the segments that were not scanned.
     pub(crate) summaries: VecDeque<SegmentSummary>,
-    /// Sequences of the files that are not part of the log.
+    /// The numbers of the segment files that are not part of the log.
     pub(crate) dead: Vec<u64>,
     /// The last file, if it was preallocated and never used.
     pub(crate) blank: Option<BlankFile>,
-    /// Higher than any sequence in use.
+    /// The number for the next segment file, which is higher than any in use.
     pub(crate) next_sequence: u64,
     /// Whether only zeros follow the last entry, so that the last segment can be appended to.
     pub(crate) tail_is_zero: bool,
@@ -126,8 +127,8 @@ pub(crate) fn recover<D: Disk>(
     Ok(recovered)
 }
 
-/// Returns the last sequence that a file covers. These sequences are never reused, because a compacted segment voids
-/// any file with a sequence that it replaced.
+/// Returns the highest segment number that a file covers; a compacted segment covers all those that it replaced. These
+/// numbers must not be reused, because recovery would discard the new file as already replaced.
 fn last_sequence(scan: &Scan) -> u64 {
     scan.state.as_ref().map_or(scan.sequence, |scanned| scanned.header.last_sequence()).max(scan.sequence)
 }

@@ -22,30 +22,32 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// The repair of a log's first hole. The log must not be open elsewhere.
+/// The repair of a log's first corrupt range (hole), using entries from another replica. The log must not be open
+/// elsewhere.
 pub struct Repair<D: Disk> {
     disk: D,
     path: PathBuf,
     group: GroupId,
     missing: EntryRange,
-    /// The hole's byte range in the file, which may extend past the file's end.
+    /// The corrupt byte range in the file, which may extend past the file's end.
     hole: Range<u64>,
     /// The file offset for the next entry.
     at: u64,
-    /// How much of the hole may stay empty: the size of the lost segments' headers.
+    /// How many bytes of the corrupt range may stay unfilled, because they held the headers of lost segments and not
+    /// entries.
     headers_bytes: u64,
-    /// The files without a valid header whose entries are written into the hole.
+    /// The segment files without a valid header. The repaired segment takes over their entries.
     superseded: Vec<PathBuf>,
-    /// The file's bytes after the hole are kept up to this offset.
+    /// The file offset up to which the intact bytes after the corrupt range are kept.
     kept_up_to: u64,
 }
 
-/// The result of applying entries to a hole.
+/// The result of writing another replica's entries into a corrupt range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patched {
     /// These entries are still missing. The range is unchanged if the supplied entries were rejected.
     Missing(EntryRange),
-    /// The hole is filled, durably. The log may have another one.
+    /// The corrupt range is filled, durably. The log may have another one.
     Complete,
 }
 
@@ -163,7 +165,7 @@ impl<D: Disk> Repair<D> {
         Ok(Patched::Missing(self.missing))
     }
 
-    /// Validates `entries` as the hole's next contents, and returns the last one's id.
+    /// Checks that `entries` are the next ones missing from the corrupt range, and returns the last one's id.
     fn check(&self, entries: &[u8]) -> Option<EntryId> {
         let room_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
         let (mut rest, mut last) = (entries, self.missing.previous);
@@ -235,8 +237,8 @@ pub fn salvage<D: Disk>(
     Ok(None)
 }
 
-/// Replaces a closed log with an empty one that starts at its durable floor. The replica must not vote until it has
-/// caught up.
+/// Replaces a closed log with an empty one that starts at `floor`, the byte position up to which the old log was
+/// fsynced. The replica must not vote until it has caught up.
 ///
 /// # Errors
 /// As [`Repair::patch`], except that the old log may already be removed.
@@ -299,8 +301,8 @@ fn find_frame<F: DiskFile>(
     Ok(None)
 }
 
-/// Returns whether compaction changed the entry. It may then have lost a tombstone for a record that this log still
-/// has.
+/// Returns whether compaction changed the entry. Such an entry must not be used for a repair, because it may have lost
+/// the tombstone for a record that this log still has.
 fn is_compacted(header: &EntryHeader, payload: &[u8]) -> bool {
     let lacks_records = |batch: BatchHeader| batch.record_count < batch.offset_count;
     header.kind == EntryKind::Gap

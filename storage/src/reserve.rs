@@ -22,14 +22,14 @@ pub struct SpaceDemand {
 }
 
 impl SpaceDemand {
-    /// Returns the demand of a batch with this size and maximum timestamp.
+    /// Returns the disk space needs of a batch with this size and maximum timestamp.
     #[must_use]
     pub fn batch(bytes: u32, time_max: Timestamp) -> Self {
         let bytes = HEADER_BYTES as u64 + u64::from(bytes);
         Self { bytes, largest: bytes, times: Some((time_max, time_max)), may_start_segment: false }
     }
 
-    /// Returns the demand of an existing entry.
+    /// Returns the disk space needs of an existing entry.
     #[must_use]
     pub fn entry(entry: &EntryInfo) -> Self {
         let time_max = match &entry.body {
@@ -72,8 +72,8 @@ impl SpaceDemand {
         }
     }
 
-    /// Returns the file length that a segment ending at `end` needs for its part of this demand. An oversized entry
-    /// gets a segment of its own.
+    /// Returns the file length that a segment ending at `end` needs for those of the entries that it will hold. An
+    /// oversized entry gets a segment of its own.
     fn needs(self, end: u64, is_empty: bool, segment_bytes: u64) -> u64 {
         let cap = if is_empty {
             segment_bytes.max(end + self.largest + SLACK_BYTES)
@@ -116,7 +116,7 @@ impl<D: Disk> Log<D> {
         self.needs_one_file_at_most(demand) && self.shortfall(demand).is_none()
     }
 
-    /// Returns whether the demand needs at most one new segment, since only one blank file is kept ready.
+    /// Returns whether the entries need at most one new segment. Only one segment file is preallocated in advance.
     fn needs_one_file_at_most(&self, demand: SpaceDemand) -> bool {
         let LogOptions { segment_bytes, segment_ms } = self.options;
         let is_spread =
@@ -185,7 +185,7 @@ impl<D: Disk> Log<D> {
 enum Shortfall {
     /// The active segment's file is too short.
     ActiveTooShort,
-    /// The next segment's blank file is too short.
+    /// The preallocated file for the next segment is too short.
     BlankTooShort,
     /// The next segment has no file yet.
     NoBlankFile,

@@ -194,8 +194,8 @@ impl<D: Disk> Log<D> {
         Some(Allocation::new(AllocationWork::Grow { file, progress, made }))
     }
 
-    /// Returns the allocation mode that suits this log's fsync size. A log that uses the journal seldom fsyncs its own
-    /// file.
+    /// Chooses between zero-filling and only reserving disk space. Zero-filling pays off only for a log that often
+    /// fsyncs small writes to its own file, which a log that uses the shared journal seldom does.
     pub(crate) fn allocation_mode(&self) -> AllocationMode {
         if self.durability.is_for_journal || self.has_large_rounds() {
             AllocationMode::Reserved
@@ -208,8 +208,8 @@ impl<D: Disk> Log<D> {
         self.durability.sync_bytes_mean > SYNC_BYTES_WORTH_FILLING
     }
 
-    /// Returns the initial size of the next segment's file. It uses disk space in either mode, and thousands of idle
-    /// logs keep theirs forever.
+    /// Returns the initial size of the next segment's file. It is kept small, because it uses disk space whether it is
+    /// zero-filled or only reserved, and thousands of idle logs keep such a file forever.
     pub(crate) fn first_step(&self) -> u64 {
         match self.has_large_rounds() {
             true => STEP_BYTES_MAX.min(self.options.segment_bytes),
@@ -217,8 +217,9 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns a job that creates the next segment's file. Any log that has records or has rolled before keeps one
-    /// ready. It may soon fill up or be truncated, and time limits or retention seal many idle logs at once.
+    /// Returns a job that creates the next segment's file in advance. Any log that has records or has rolled before
+    /// keeps one ready, because it may need a new segment at any time: when it fills up, when it is truncated, or when
+    /// a time limit seals many idle logs at once.
     fn file_wanted(&mut self) -> Option<Allocation<D>> {
         let busy_from = BUSY_FROM_BYTES.min(self.options.segment_bytes / 2);
         let active = self.segments.last()?;
@@ -288,7 +289,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Stops the filler and records the space that it allocated.
+    /// Stops the background zero-fill, and records the space that it allocated.
     pub(crate) fn stop_filling(&mut self) {
         if let Some(progress) = self.filling.take() {
             let filled = progress.stop();
@@ -312,9 +313,9 @@ pub(crate) fn exceeds_segment_ms(first: Option<Timestamp>, time: Option<Timestam
 
 /// Ensures that the segment's file has `needed` bytes of allocated space.
 ///
-/// If the filler is behind, the space is only reserved, because the writing thread should not write everything twice.
-/// The write itself must not allocate: with delayed allocation, a full disk could fail the fsync, which ends the
-/// process.
+/// If the background zero-fill is behind, the space is only reserved, so that the writing thread does not write
+/// everything twice. The write itself must not allocate: with delayed allocation, a full disk could fail the fsync,
+/// which ends the process.
 pub(crate) fn grow<D: Disk>(
     files: &OpenFiles<D>,
     active: &mut Segment,
@@ -360,7 +361,8 @@ pub(crate) fn grow<D: Disk>(
 /// and 300 µs on a 1 MiB fsync, while filling costs about 900 µs per MiB.
 const SYNC_BYTES_WORTH_FILLING: u64 = 128 << 10;
 
-/// The size at which a log without records gets a second file. An unused log has only one.
+/// The size at which a log without records also gets its next segment file preallocated. Below it, an unused log has
+/// only one file.
 const BUSY_FROM_BYTES: u64 = 64 << 10;
 
 /// The directories to fsync for a new log: its own, `groups`, and the data directory, where `groups` may be new.

@@ -20,11 +20,12 @@ pub struct Scrub<D: Disk> {
     groups_dir: PathBuf,
     /// The groups that remain in this pass, in ascending order. `None` between passes.
     groups: Option<VecDeque<GroupId>>,
-    /// The position in the first of those groups.
+    /// The position that the scan has reached in the first remaining group.
     place: ScrubPoint,
 }
 
-/// The next frame to check in a group, in the first file whose sequence is at least this one.
+/// The scrubber's position within one group's log: the next entry to check, in the first file whose segment number is
+/// at least the stored one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ScrubPoint {
     sequence: u64,

@@ -61,8 +61,8 @@ pub struct SegmentHeader {
     pub base_offset: Offset,
     /// The log position of the file's byte 0. Invariant: at or above every position of earlier segments.
     pub base_position: Position,
-    /// If the previous segment holds only a snapshot, its number of entries through `previous`; otherwise 0. A repair
-    /// can replace those entries with gaps.
+    /// If the previous segment holds only a snapshot, the number of its entries through `previous`; otherwise 0. If
+    /// that snapshot becomes corrupt, a repair replaces this many entries with placeholders.
     pub snapshot_before: u32,
     /// Whether a membership block follows the header, which is the case once the group's initial membership has
     /// changed.
@@ -71,23 +71,24 @@ pub struct SegmentHeader {
     pub compacted: Option<CompactedRange>,
 }
 
-/// The second header of a compacted segment. An ordinary segment is valid up to its first invalid entry, whereas a
-/// compacted one is corrupt unless it is complete.
+/// The second header of a compacted segment, which describes the segments that it replaces. An ordinary segment is
+/// valid up to its first invalid entry, whereas a compacted one is corrupt unless it is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactedRange {
-    /// The segment replaces those from its own sequence through this one.
+    /// The number of the last segment that this one replaces. It replaces all from its own number through this one.
     pub last_sequence: u64,
     /// One past its last entry.
     pub up_to: Index,
     /// The offset after its last record.
     pub next_offset: Offset,
-    /// The log position of its end. The segment usually has fewer bytes than the positions that it covers.
+    /// The log position at which the replaced segments ended. The compacted segment usually has fewer bytes than the
+    /// positions that it covers.
     pub end_position: Position,
     /// Where its entries end in the file.
     pub end: u64,
     /// With this segment installed, the log is compacted through this entry; 0 if not at all.
     pub clean_through: Index,
-    /// That compaction removed the tombstones below this offset.
+    /// The offset below which the compaction removed tombstones.
     pub tombstones_before: Offset,
 }
 
@@ -369,18 +370,20 @@ const SUFFIX: &str = ".segment";
 pub(crate) struct Segment {
     /// The header as stored on disk.
     pub(crate) header: SegmentHeader,
-    /// One past the last live entry. For all but the last segment, this is the next one's base index.
+    /// The index after the last entry that has not been truncated. For all but the last segment, this is the next one's
+    /// base index.
     pub(crate) up_to: Index,
     /// The file offset after the last live entry.
     pub(crate) end: u64,
     /// The offset after the last live record.
     pub(crate) next_offset: Offset,
-    /// The file offset from which only zeros were ever written. Invariant: `end <= written`.
+    /// The file offset after all bytes ever written, including truncated entries. Only zeros follow it. Invariant: `end
+    /// <= written`.
     pub(crate) written: u64,
     /// The preallocated length of the file. Invariant: `written <= allocated`, unless a write failed.
     pub(crate) allocated: u64,
     pub(crate) index: SparseIndex,
-    /// The part of a compacted segment after the compaction point. An ordinary segment may be entirely dirty.
+    /// The part of a compacted segment that is not compacted yet. An ordinary segment may be entirely uncompacted.
     pub(crate) dirty: Dirty,
     /// Whether the segment holds a snapshot.
     pub(crate) is_snapshot: bool,
@@ -388,12 +391,13 @@ pub(crate) struct Segment {
     pub(crate) has_footer: bool,
 }
 
-/// The part of a segment after its compaction point.
+/// The part of a segment that is not compacted yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dirty {
-    /// The file offset where the part starts. Unused in an ordinary segment.
+    /// The file offset where the uncompacted part starts. Unused in an ordinary segment.
     pub(crate) at: u64,
-    /// The part's first entry with a timestamp, and that timestamp. An ordinary segment uses its index instead.
+    /// The first uncompacted entry with a timestamp, and that timestamp. For an ordinary segment, the sparse index
+    /// provides these.
     pub(crate) time: Option<(Index, Timestamp)>,
 }
 
@@ -419,7 +423,7 @@ impl Segment {
         self.position(self.end)
     }
 
-    /// Returns the log position after all bytes written to this segment, including dead ones.
+    /// Returns the log position after all bytes written to this segment, including truncated entries.
     pub(crate) fn written_position(&self) -> Position {
         self.position(self.written)
     }
@@ -429,7 +433,8 @@ impl Segment {
         self.header.base_index()
     }
 
-    /// Returns whether this is a compacted segment that was later truncated, so that its header covers dead entries.
+    /// Returns whether this is a compacted segment that was later truncated, so that its header still covers the
+    /// truncated entries.
     pub(crate) fn ends_before_its_range(&self) -> bool {
         self.header.compacted.is_some_and(|range| self.end < range.end)
     }

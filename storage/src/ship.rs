@@ -1,8 +1,8 @@
 //! Segment shipping: copies sealed segments to another replica as files (docs/decisions/0028).
 //!
 //! A segment arrives in chunks, into a staging file in the log's directory. Once complete, it is verified, fsynced and
-//! renamed to mark that. All segments of a shipment then replace the log atomically with the rename of the first one.
-//! Until then, the others do not attach to the log.
+//! renamed to mark it as complete. All segments of a transfer then replace the log atomically, when the first segment
+//! is renamed into place. Until then, recovery ignores the others, because they do not continue the old log.
 
 use crate::allocate::whole_pages;
 use crate::deferred::DeferredRead;
@@ -55,7 +55,8 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// The shipped segments in a log's directory that are not installed yet. All its operations block on the disk.
+/// The segment files that a replica has received from its leader but not installed yet. All operations on them block on
+/// the disk.
 pub struct Staging<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -166,8 +167,8 @@ impl<D: Disk> Staging<D> {
         Ok(position)
     }
 
-    /// Removes the staged segments that start at or before `through`. Any that remain are found when the log is next
-    /// opened.
+    /// Removes the received segment files that start at or before `through`. Any that remain are found when the log is
+    /// next opened.
     pub fn discard(&self, through: Index) {
         for name in self.disk.list(&self.dir).unwrap_or_default() {
             if first_of(&name).is_some_and(|first| first <= through) {
@@ -187,8 +188,8 @@ impl<D: Disk> Staging<D> {
         Ok((scanned.end == segment.bytes).then(|| Scanned { summary: outliner.finish(), ..scanned }))
     }
 
-    /// Fsyncs a staged file and removes it on failure, because the next process would read unwritten data from the page
-    /// cache.
+    /// Fsyncs a received segment file. On failure the file is removed, because the next process would otherwise read
+    /// data from the page cache that never reached the disk.
     fn sync(&self, file: &D::File, path: &Path) -> Result<(), InstallError> {
         file.sync_data().map_err(|source| {
             drop(self.disk.remove(path));
@@ -217,7 +218,8 @@ pub(crate) fn first_of(name: &str) -> Option<Index> {
     u64::from_str_radix(first, 16).ok().map(Index)
 }
 
-/// Rewrites a segment's sequence and positions, which are local to each replica. Safe to repeat after a crash.
+/// Rewrites a received segment's number and byte positions, because they differ between replicas. Safe to repeat after
+/// a crash.
 fn rebase<F: DiskFile>(
     file: &F,
     bytes: u64,
@@ -265,10 +267,14 @@ fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
 }
 
 fn misfit() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the shipped segments are not those that were announced")
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the segment files received from the leader do not match the leader's list of them",
+    )
 }
 
 const PARTIAL: &str = ".shipping";
 const WHOLE: &str = ".shipped";
-/// The fsync interval for a staged file, which bounds how long other logs' fsyncs are delayed.
+/// The number of bytes after which a segment file that is being received is fsynced, which bounds how long other logs'
+/// fsyncs are delayed.
 const SYNC_EVERY_BYTES: u64 = 2 << 20;

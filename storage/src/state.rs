@@ -25,28 +25,29 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The state that is stored for a group outside its log.
+/// The Raft state that is stored for a group outside its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
     /// The term and vote, which must be durable before the replica sends messages that depend on them.
     pub hard_state: HardState,
     /// An index known to be committed. May lag behind.
     pub commit_hint: Index,
-    /// A log position known to be durable. May lag behind.
+    /// A byte position up to which the group's log is known to be fsynced. May lag behind.
     pub floor: Position,
 }
 
 impl GroupState {
-    /// The hard state of a replica that lost its votes, until its peers report their terms. No real state is joining in
-    /// term 0.
+    /// The placeholder for a replica that lost its term and vote, until its peers report their terms. It cannot be
+    /// confused with a real state, because no replica is joining in term 0.
     pub const VOTES_UNKNOWN: HardState = HardState { term: Term::ZERO, voted_for: None, joining: true };
 }
 
-/// The value of [`StateFile::followed`] when it is not even known in which groups this shard has voted. The next
-/// applied metadata index replaces it.
+/// The value of [`StateFile::deletions_through`] after the state file was lost, when it is not even known in which
+/// groups this shard has voted. The next applied metadata index replaces it.
 pub const GROUPS_UNKNOWN: Index = Index(u64::MAX);
 
-/// Returns the metadata index through which deletions are applied, after also applying them through `through`.
+/// Returns the new metadata index through which group deletions are applied: it was `before`, and they have now been
+/// applied through `through`.
 fn deletions_after(before: Index, through: Index) -> Index {
     if before == GROUPS_UNKNOWN { through } else { before.max(through) }
 }
@@ -56,20 +57,21 @@ fn deletions_after(before: Index, through: Index) -> Index {
 pub struct StateReplacement {
     /// The group states. No term may be lower than one in which this node has voted or acknowledged entries.
     pub groups: BTreeMap<GroupId, GroupState>,
-    /// See [`StateFile::followed`].
+    /// The metadata index through which group deletions are applied. See [`StateFile::deletions_through`].
     pub deletions_through: Index,
-    /// The generation of the previous file.
+    /// The generation of the previous state file, which counts how often it was opened.
     pub generation: u64,
-    /// See [`StateFile::recorded`].
+    /// The number of records to report as ever written. See [`StateFile::recorded`].
     pub recorded: u64,
 }
 
-/// Whether changed commit hints and floors justify a write on their own.
+/// Whether the state file is written when only commit indexes and fsynced log positions have changed, and no term or
+/// vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LazyWrites {
-    /// Defer them until the group's next hard state or a later flush.
+    /// Delays such changes until the group's next term or vote change, or a later flush.
     Hold,
-    /// Write them now. Used about once a second under traffic, and when the shard becomes idle or stops.
+    /// Writes such changes now. Used about once a second under traffic, and when the shard becomes idle or stops.
     Flush,
 }
 
@@ -80,12 +82,12 @@ pub struct StateFile<D: Disk> {
     groups: BTreeMap<GroupId, GroupState>,
     /// The groups whose hard state changed, or that were removed, since the last write.
     due: BTreeSet<GroupId>,
-    /// Groups whose hint or floor changed.
+    /// The groups whose known commit index or fsynced log position changed since the last write.
     lazily_due: BTreeSet<GroupId>,
     /// The metadata index through which group deletions are applied, and whether it still has to be written.
     deletions_through: Index,
     deletions_due: bool,
-    /// The last record that holds a hard state or a removal.
+    /// The sequence number of the last record that holds a term and vote, or a group's removal.
     last_critical_record: u64,
     recovery: StateRecovery,
 }
@@ -93,8 +95,8 @@ pub struct StateFile<D: Disk> {
 /// The findings of opening a state file, for logging.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateRecovery {
-    /// Whether the file was missing: the shard is new, or has lost its votes. The caller knows whether the directory is
-    /// new, and must reject the second case.
+    /// Whether the file was missing. Either the data directory is new, or the saved votes are lost. The caller knows
+    /// which, and must refuse to start in the second case.
     pub created: bool,
     /// The number of valid records read.
     pub records: u64,
@@ -111,18 +113,18 @@ pub enum StateError {
     /// An fsynced record is corrupt. It may hold a vote, so this broker must not vote without it.
     #[error(
         "{}: damaged at byte {at}, in a record that was fsynced: {reason}. The record may hold a vote, so this \
-         broker must not vote without it. Start the broker while the other brokers form a majority, and it is \
-         readmitted; or restore the file. If neither is possible, run `raftline cluster replace NODE`, and empty \
-         the data directory only if that succeeds",
+         broker must not vote without it. Start the broker while the other brokers form a majority, and it \
+         rebuilds the file with their help; or restore the file. If neither is possible, run `raftline cluster \
+         replace NODE`, and empty the data directory only if that succeeds",
         file.display()
     )]
     Damaged { file: PathBuf, at: u64, reason: SlotError },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
         "{}: the file was shortened, to {bytes} bytes. The votes at its end are lost, and this broker must not \
-         vote without them. Start the broker while the other brokers form a majority, and it is readmitted; or \
-         restore the file. If neither is possible, run `raftline cluster replace NODE`, and empty the data \
-         directory only if that succeeds",
+         vote without them. Start the broker while the other brokers form a majority, and it rebuilds the file \
+         with their help; or restore the file. If neither is possible, run `raftline cluster replace NODE`, and \
+         empty the data directory only if that succeeds",
         file.display()
     )]
     Shortened {
@@ -131,7 +133,8 @@ pub enum StateError {
         bytes: u64,
     },
     /// Written by a newer Raftline.
-    #[error("{}: state file version {found} is newer than version {known} known here: run a newer Raftline", file.display())]
+    #[error("{}: state file version {found} is newer than version {known}, the newest that this program supports: run a \
+     newer Raftline", file.display())]
     NewerVersion {
         file: PathBuf,
         found: u16,
@@ -177,7 +180,7 @@ impl<D: Disk> StateTicket<D> {
         }
     }
 
-    /// Returns the hard states that this ticket makes durable.
+    /// Returns the terms and votes that this fsync makes durable.
     #[must_use]
     pub fn hard_states(&self) -> &[(GroupId, HardState)] {
         &self.hard_states
@@ -228,8 +231,8 @@ impl<D: Disk> StateFile<D> {
         })
     }
 
-    /// Durably replaces any existing state file with `replacement`. A floor found in the `floors` file takes
-    /// precedence.
+    /// Durably replaces any existing state file with `replacement`. If the `floors` file has a log's fsynced position,
+    /// that position overrides the one in `replacement`.
     ///
     /// # Errors
     /// Any I/O error.
@@ -259,8 +262,8 @@ impl<D: Disk> StateFile<D> {
         .map(drop)
     }
 
-    /// Sets the minimum number of records for a rewrite, which also needs four records per group. For simulations that
-    /// are too short to reach the default.
+    /// Sets the minimum number of records at which the file is rewritten. A rewrite also requires four records per
+    /// group. For simulations that are too short to reach the default minimum.
     #[must_use]
     pub fn rewritten_from(mut self, records: u64) -> Self {
         self.slot_file.slots_min = records;
@@ -275,7 +278,7 @@ impl<D: Disk> StateFile<D> {
         Self::inspect_all(disk, dir, shard).map(|(groups, _)| groups)
     }
 
-    /// Like `inspect`, but also returns [`StateFile::followed`].
+    /// Like `inspect`, but also returns [`StateFile::deletions_through`].
     ///
     /// # Errors
     /// See [`StateError`].
@@ -309,7 +312,8 @@ impl<D: Disk> StateFile<D> {
         Ok((!content.recovery.created).then_some(content.generation))
     }
 
-    /// Returns the condition of the floors file that the last process left.
+    /// Returns whether the floors file, which records how far each log was fsynced, is intact, missing, corrupt or a
+    /// copy.
     ///
     /// # Errors
     /// Any I/O error.
@@ -317,8 +321,8 @@ impl<D: Disk> StateFile<D> {
         floors::inspect(disk, dir)
     }
 
-    /// Returns the floors in the floors file, regardless of the state file. Returns none if that file is missing or
-    /// corrupt.
+    /// Returns each log's fsynced position from the floors file alone, ignoring the state file. The result is empty if
+    /// the floors file is missing or corrupt.
     #[must_use]
     pub fn floors(disk: &D, dir: &Path) -> BTreeMap<GroupId, Position> {
         floors::read(disk, dir).map(|found| found.floors).unwrap_or_default()
@@ -365,7 +369,8 @@ impl<D: Disk> StateFile<D> {
         self.due.insert(group);
     }
 
-    /// Raises a group's commit hint, which is written lazily. Ignores a lower value.
+    /// Raises the index known to be committed in a group. The value is written with a later flush. Ignores a lower
+    /// value.
     pub fn note_commit(&mut self, group: GroupId, commit: Index) {
         let state = self.groups.entry(group).or_default();
         if commit > state.commit_hint {
@@ -374,7 +379,8 @@ impl<D: Disk> StateFile<D> {
         }
     }
 
-    /// Raises a group's durable floor, which is written lazily. Ignores a lower value.
+    /// Raises the position up to which a group's log is known to be fsynced. The value is written with a later flush.
+    /// Ignores a lower value.
     pub fn note_floor(&mut self, group: GroupId, floor: Position) {
         let state = self.groups.entry(group).or_default();
         if floor > state.floor {
@@ -384,17 +390,18 @@ impl<D: Disk> StateFile<D> {
         }
     }
 
-    /// Writes the floors and this file's fsynced position to the floors file. Call it after a confirmed fsync and
-    /// before the acknowledgements. Otherwise corruption of acknowledged data would look like a torn tail.
+    /// Writes the fsynced positions of the logs and of this file to the floors file. Call it after a confirmed fsync
+    /// and before acknowledging the data. Otherwise recovery could mistake corruption of acknowledged data for an
+    /// incomplete write.
     ///
     /// # Errors
-    /// Any I/O error. The floors of the last flush then apply.
+    /// Any I/O error. The positions from the last flush then apply.
     pub fn write_floors(&mut self) -> io::Result<()> {
         self.floors.write(self.slot_file.known_synced())
     }
 
-    /// Removes a group with the next [`StateFile::begin_sync`]. The metadata log through index `followed` records its
-    /// deletion. The group's directory may be removed only after both facts are durable.
+    /// Removes a group's state with the next [`StateFile::begin_sync`]. `followed` is a metadata index that includes
+    /// the group's deletion, and is saved too. The group's directory may be removed only after both are durable.
     pub fn remove(&mut self, group: GroupId, followed: Index) {
         if self.groups.remove(&group).is_some() {
             self.lazily_due.remove(&group);
@@ -405,7 +412,7 @@ impl<D: Disk> StateFile<D> {
     }
 
     /// Prepares for a removed group to be recreated by metadata entry `through`. Earlier metadata is then outdated, and
-    /// the next [`StateFile::write_floors`] erases the group's old floor.
+    /// the next [`StateFile::write_floors`] erases the fsynced position of the group's old log.
     pub fn prepare_recreate(&mut self, through: Index) {
         self.advance_deletions(through);
         self.floors.outdate();
@@ -430,7 +437,8 @@ impl<D: Disk> StateFile<D> {
         self.due.contains(&group)
     }
 
-    /// Returns whether [`StateFile::begin_sync`] would write anything. [`LazyWrites::Flush`] includes hints and floors.
+    /// Returns whether [`StateFile::begin_sync`] would write anything. With [`LazyWrites::Flush`], changed commit
+    /// indexes and fsynced log positions count too.
     #[must_use]
     pub fn is_due(&self, lazy: LazyWrites) -> bool {
         let flush = lazy == LazyWrites::Flush;
@@ -439,8 +447,9 @@ impl<D: Disk> StateFile<D> {
             || (flush && (!self.lazily_due.is_empty() || self.mark_wanted()))
     }
 
-    /// Writes the pending records and returns a ticket for their fsync, or `None` if none are pending. Several tickets
-    /// may be in flight. Occasionally a ticket rewrites the file, and pending records then wait until it is done.
+    /// Writes the pending records and returns a ticket, the job that fsyncs them. Returns `None` if no record is
+    /// pending. Several tickets may be in flight. Occasionally a ticket rewrites the whole file, and new records then
+    /// wait until it is done.
     ///
     /// # Errors
     /// Fails without disk space or descriptors. All records stay pending, and the call may be retried.
@@ -478,16 +487,16 @@ impl<D: Disk> StateFile<D> {
         Ok(Some(StateTicket { work, written, hard_states }))
     }
 
-    /// Confirms a ticket that ran successfully. After a rewrite, returns the old file. Closing it frees its disk space,
-    /// which may block.
+    /// Records that an fsync from [`StateFile::begin_sync`] succeeded. After a rewrite, returns the old file. Closing
+    /// that file frees its disk space, which may block.
     pub fn done(&mut self, ticket: StateTicket<D>) -> Option<Arc<D::File>> {
         self.slot_file.synced(ticket.written);
         self.slot_file.end_rewrite()
     }
 
-    /// Returns whether the last hard states are fsynced but no record says so yet. Until one does, their corruption
-    /// would look like a torn tail. Any later record serves, so a mark is written only if there is nothing else to
-    /// flush.
+    /// Returns whether the latest terms and votes are fsynced, but no later record in the file says so yet. Until one
+    /// does, their corruption would look like an incomplete write. Every record carries that information, so an empty
+    /// record is written only if there is nothing else to flush.
     fn mark_wanted(&self) -> bool {
         self.slot_file.is_synced(self.last_critical_record)
             && !self.slot_file.is_marked_synced(self.last_critical_record)

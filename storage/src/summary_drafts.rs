@@ -8,13 +8,13 @@ use crate::segment::Segment;
 use crate::segment_summary::{SegmentSummary, SummaryBuilder};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 
-/// The drafts of one log's most recent segments, oldest first.
+/// The summaries that are being collected for the footers of one log's most recent segments, oldest first.
 #[derive(Default)]
 pub(crate) struct SummaryDrafts(Vec<Draft>);
 
 struct Draft {
     sequence: u64,
-    /// The byte range of the file that the draft covers.
+    /// The byte range of the segment file that this partial summary covers.
     from: u64,
     up_to: u64,
     builder: SummaryBuilder,
@@ -45,8 +45,8 @@ impl SummaryDrafts {
         }
     }
 
-    /// Removes a sealed segment's draft. Returns the file offset where it starts, and the summary from there to the
-    /// end.
+    /// Removes the summary collected for a sealed segment. Returns the file offset where its coverage starts, and the
+    /// summary from there to the end.
     pub(crate) fn take(&mut self, segment: &Segment) -> Option<(u64, SegmentSummary)> {
         let draft = self.0.remove(self.0.iter().position(|draft| draft.ends_with(segment))?);
         Some((draft.from, draft.builder.finish()))
@@ -54,7 +54,7 @@ impl SummaryDrafts {
 }
 
 impl Draft {
-    /// Returns whether the draft reaches the segment's end, which is false after truncation or compaction.
+    /// Returns whether the collected summary reaches the segment's end, which is false after truncation or compaction.
     fn ends_with(&self, segment: &Segment) -> bool {
         self.sequence == segment.header.sequence
             && self.up_to == segment.end
@@ -62,11 +62,12 @@ impl Draft {
     }
 }
 
-/// This many bytes at the start of a segment get no draft, so that a small log spends no memory on one.
+/// No summary is collected for this many bytes at the start of a segment, so that a small log spends no memory on one.
 const UNDRAFTED_BYTES: u64 = 256 << 10;
 
-/// A draft is dropped when it reaches this many producers and kept entries.
+/// A summary that is being collected is dropped when it holds this many producers and entries, which bounds its memory.
 const DRAFT_COUNT_MAX: usize = 256;
 
-/// Drafts this many segments behind are dropped, and their footer jobs read the segments.
+/// The collected summary of a segment is dropped once the log is this many segments further. Writing that footer then
+/// rereads the segment.
 const DRAFTS_MAX: u64 = 32;

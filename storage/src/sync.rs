@@ -1,4 +1,4 @@
-//! Sync tickets, which list the fsyncs that one log needs, and the rounds that run many tickets together.
+//! Runs fsyncs. A *ticket* lists the fsyncs that one log needs, and a *round* runs the tickets of many logs together.
 
 use crate::disk::{DirHold, Disk, DiskFile};
 use crate::journal::{JournalWrite, Redo};
@@ -17,7 +17,8 @@ pub struct SyncTicket<D: Disk> {
     /// The open descriptors of `dirs`, so that the fsyncs need no new ones.
     pub(crate) _holds: Vec<DirHold>,
     pub(crate) through: SyncPoint,
-    /// A copy of the written bytes, if the ticket covers one small append to one file. The journal may take it over.
+    /// A copy of the written bytes, if they are one small append to one file. The shared journal can then make them
+    /// durable in place of this fsync.
     pub(crate) redo: Option<Box<Redo>>,
     pub(crate) evictable: Option<Evictable<D>>,
 }
@@ -28,14 +29,15 @@ pub(crate) struct Evictable<D: Disk> {
     pub(crate) up_to: u64,
 }
 
-/// The point through which a ticket makes a log durable. Later tickets of a log compare greater.
+/// The point through which a set of fsyncs makes a log durable. Later points of the same log compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SyncPoint {
     /// The position through which all writes are covered.
     pub(crate) position: Position,
-    /// The ticket's number. A change that does not move the log's end is covered by the tickets issued after it.
+    /// The sequence number of this fsync request. It orders changes that do not move the log's end, which any later
+    /// request covers.
     pub(crate) ticket: u64,
-    /// Whether the journal took over the ticket, or would have if it had space.
+    /// Whether the shared journal made these writes durable, or would have if it had had space.
     pub(crate) is_for_journal: bool,
 }
 
@@ -54,7 +56,7 @@ impl<D: Disk> SyncTicket<D> {
         &self.files
     }
 
-    /// Returns how many leading bytes of the last segment may be evicted from the page cache in this round.
+    /// Returns how many leading bytes of the last segment may be evicted from the page cache along with this fsync.
     #[must_use]
     pub fn evictable_bytes(&self) -> Option<u64> {
         self.evictable.as_ref().map(|unread| unread.up_to)
@@ -73,9 +75,9 @@ impl<D: Disk> SyncTicket<D> {
     }
 }
 
-/// The merged tickets of one sync round. Each directory is fsynced once.
+/// A batch of fsyncs for many logs, in which each directory is fsynced only once.
 ///
-/// The order within a round does not matter, because nothing counts as durable until the whole round is done.
+/// The order within the batch does not matter, because nothing counts as durable until all of it is done.
 pub struct SyncSet<D: Disk> {
     disk: D,
     files: Vec<Arc<D::File>>,
@@ -89,7 +91,7 @@ pub struct SyncSet<D: Disk> {
 pub const SYNC_EACH_MAX: usize = 8;
 
 impl<D: Disk> SyncSet<D> {
-    /// Creates an empty round.
+    /// Creates an empty batch of fsyncs.
     #[must_use]
     pub fn new(disk: D) -> Self {
         Self {
@@ -102,7 +104,7 @@ impl<D: Disk> SyncSet<D> {
         }
     }
 
-    /// Adds a log's ticket.
+    /// Adds the fsyncs that one log needs.
     pub fn add(&mut self, ticket: &SyncTicket<D>) {
         // Logs share no files, but groups created in one turn share their parent directory.
         self.files.extend(ticket.files.iter().map(Arc::clone));
@@ -115,7 +117,7 @@ impl<D: Disk> SyncSet<D> {
         }
     }
 
-    /// Adds a state file's ticket.
+    /// Adds the fsync or rewrite that a state file needs.
     pub fn add_state(&mut self, ticket: &StateTicket<D>) {
         match &ticket.work {
             StateWork::Sync(file) => self.files.push(Arc::clone(file)),
@@ -123,7 +125,7 @@ impl<D: Disk> SyncSet<D> {
         }
     }
 
-    /// Adds the journal write, which replaces the fsyncs of the tickets that it took over.
+    /// Adds a write of the shared journal, which replaces the fsyncs of the logs whose appends it holds.
     pub fn add_journal(&mut self, write: &Arc<JournalWrite<D>>) {
         self.journal = Some(Arc::clone(write));
     }
@@ -134,14 +136,14 @@ impl<D: Disk> SyncSet<D> {
         self.files.len() + self.dirs.len() + self.rewrites.len() + usize::from(self.journal.is_some())
     }
 
-    /// Returns whether the round has no work.
+    /// Returns whether the batch has nothing to fsync or write.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Splits the round into at most `parts` parts that may run concurrently. The round is done when all of them are. A
-    /// round that uses `syncfs` is not split.
+    /// Splits the batch of fsyncs into at most `parts` parts that may run concurrently. The batch is done when all of
+    /// them are. A batch that uses `syncfs` is not split.
     #[must_use]
     pub fn split(self, parts: usize) -> Vec<SyncPart<D>> {
         if self.is_empty() {
@@ -174,7 +176,7 @@ impl<D: Disk> SyncSet<D> {
         split
     }
 
-    /// Runs the whole round on this thread.
+    /// Runs all fsyncs of the batch on this thread.
     ///
     /// # Errors
     /// Returns the first failure, which names the file. Never retry: stop the process.
@@ -183,7 +185,7 @@ impl<D: Disk> SyncSet<D> {
     }
 }
 
-/// The share of a sync round that one thread runs.
+/// The part of a batch of fsyncs that one thread runs.
 pub struct SyncPart<D: Disk> {
     disk: D,
     files: Vec<Arc<D::File>>,
@@ -212,8 +214,9 @@ pub(crate) fn sync_files<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[Path
     at_once.flatten().unwrap_or_else(|| sync_each(disk, files, dirs))
 }
 
-/// Many files are fsynced in this many batches, with parallel write-back within a batch. One by one takes more than
-/// twice as long. All at once would make concurrent rounds wait for a whole checkpoint.
+/// The number of steps in which a large set of files is fsynced, with parallel write-back within each step. Fsyncing
+/// one file at a time takes more than twice as long. Writing all back at once would stall concurrent fsyncs until the
+/// whole set is done.
 const SYNC_STEPS: usize = 16;
 
 fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {

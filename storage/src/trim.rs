@@ -18,13 +18,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::vec;
 
-/// A segment that becomes the log's first once its marked header is durable.
+/// A segment that becomes the log's first once the header flag that marks it as such is durable.
 pub(crate) struct PendingStart<D: Disk> {
     pub(crate) sequence: u64,
     /// The index of its first entry.
     pub(crate) first: Index,
     pub(crate) file: Arc<D::File>,
-    /// The number of the last ticket issued before its header was written.
+    /// The number of the last fsync request before the flag was written. Only a later request makes the flag durable.
     pub(crate) after: u64,
 }
 
@@ -39,12 +39,12 @@ pub struct TrimReport {
     pub bytes: u64,
 }
 
-/// The prefix of a log that retention no longer covers.
+/// The oldest part of a log, which has exceeded its retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiredPrefix {
     /// The records below this offset may be deleted.
     pub below: Offset,
-    /// The limit that the last of those records exceeds.
+    /// The retention limit, age or size, that the last expired record exceeds.
     pub reason: TrimReason,
 }
 
@@ -95,11 +95,12 @@ impl<D: Disk> Log<D> {
         outlived
     }
 
-    /// Starts trimming the oldest segments that hold no record at or above `below` and no entry at or above `up_to`.
-    /// The last segment always stays. Returns whether a trim is in progress.
+    /// Starts deleting the oldest segments that hold no record at or above `below` and no entry at or above `up_to`.
+    /// The last segment always stays. Returns whether such a deletion is in progress.
     ///
-    /// The next ticket makes the new start durable, and [`Log::durable_through`] completes the trim. No trim starts
-    /// while a compacted segment is being installed ([`Log::place_next`]), because the marked file might be replaced.
+    /// The next fsync makes the new log start durable, and [`Log::durable_through`] then removes the segments. Nothing
+    /// starts while a compacted segment is being installed ([`Log::next_install`]), because the file marked as the new
+    /// start might be replaced.
     ///
     /// # Errors
     /// Fails if the new first segment's header cannot be written. The log is unchanged.
@@ -133,8 +134,8 @@ impl<D: Disk> Log<D> {
         self.trim_report.take().map(|let_go| *let_go)
     }
 
-    /// Completes a trim to segment `sequence`, whose start flag is durable. It no longer matters which earlier files a
-    /// power cut restores.
+    /// Removes the segments before `sequence`, now that its header durably marks it as the log's start. Recovery
+    /// ignores any earlier files that a power cut brings back.
     pub(crate) fn complete_trim(&mut self, sequence: u64) {
         let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == sequence) else {
             return;

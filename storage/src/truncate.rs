@@ -13,9 +13,9 @@ use std::io;
 pub(crate) struct PendingSegment {
     /// The sequences of the segments that it will replace.
     pub(crate) dead: Vec<u64>,
-    /// The position after all bytes written to those segments.
+    /// The log position after all bytes written to the segments that will be replaced.
     pub(crate) written: Position,
-    /// The position after their last entry.
+    /// The log position after the last entry of the segments that will be replaced.
     pub(crate) end: Position,
     /// Whether the segment starts a new log, after a reset.
     pub(crate) is_reset: bool,

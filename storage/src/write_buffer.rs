@@ -31,10 +31,10 @@ pub(crate) struct BufferedEntry {
 pub(crate) enum EntryPlace {
     /// Any position outside a snapshot's segment.
     Anywhere,
-    /// Before the segment's first record, because the entry may allow all earlier records to be deleted.
+    /// The entry must precede all records of its segment, because it may allow all earlier records to be deleted.
     BeforeRecords,
-    /// In a segment that holds only a snapshot. Earlier segments can then be deleted, and a corrupt snapshot can be
-    /// replaced.
+    /// The entry must be in a segment that holds only a snapshot. Earlier segments can then be deleted, and a corrupt
+    /// snapshot can be replaced.
     Snapshot {
         /// Whether this is the snapshot's first part, which starts a new segment.
         begins: bool,

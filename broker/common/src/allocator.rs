@@ -35,9 +35,9 @@ pub fn trim() {
     }
 }
 
-/// Releases the free top of this thread's arena, which `malloc_trim` skips, at most once after each [`trim`]. glibc
-/// releases the top when it exceeds the trim threshold, so this allocates and frees enough untouched buffers to exceed
-/// it.
+/// Returns the free memory at the top of this thread's glibc arena to the kernel, at most once after each [`trim`].
+/// `malloc_trim` skips that memory. glibc releases it only when it exceeds the trim threshold, so this function
+/// allocates and frees enough untouched buffers to exceed the threshold.
 pub fn trim_thread_arena() {
     thread_local!(static SEEN: Cell<u32> = const { Cell::new(0) });
     let trims = TRIMS.load(Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! The commit that the running program was built from.
 //!
-//! Only the top crate knows the commit, so that a new commit does not rebuild every crate. It registers the commit here at startup.
+//! Only the crate with `main` is compiled with the commit hash, so that a new commit does not rebuild every crate. That
+//! crate registers the hash here at startup.
 
 use std::sync::OnceLock;
 

@@ -45,7 +45,8 @@ impl Clock {
         Now { monotonic: self.monotonic(), wall: Self::wall() }
     }
 
-    /// Sets the reported wall time to the system clock minus `ahead_of_right`, its known error in milliseconds.
+    /// Resets the reported wall time from the system clock. `ahead_of_right` is the number of milliseconds by which the
+    /// system clock is known to run ahead, and is subtracted.
     pub fn sync_to_system(&self, ahead_of_right: i64) {
         let ahead = Self::wall_micros().saturating_sub(micros(self.monotonic()));
         self.ahead.store(ahead.saturating_sub(ahead_of_right.saturating_mul(1000)), Ordering::Relaxed);
@@ -94,7 +95,8 @@ fn micros(time: Monotonic) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
-/// Returns the time since boot, including suspensions. Every request calls this several times.
+/// Returns the time since boot, including time spent suspended. It must be cheap, because every request calls it
+/// several times.
 fn micros_since_boot() -> u64 {
     let time = clock_gettime(ClockId::Boottime);
     let (seconds, nanos) =

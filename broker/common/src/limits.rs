@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-/// Roughly the longest that entries are durable only in the journal. Such entries keep their files open, so this is
-/// well below `IDLE_LOG_INTERVAL`.
+/// Roughly the longest time that entries stay in the shared write-ahead journal before their own segment files are
+/// fsynced. Those files must stay open until then, so this is well below `IDLE_LOG_INTERVAL`, after which idle files
+/// are closed.
 pub const LAP_AGE: Duration = Duration::from_secs(10);
 
-/// The maximum bytes read for fetches and peers that are not yet written to sockets. Beyond it, a fetch gets one batch
-/// per partition.
+/// The limit on bytes that were read for consumers and peers but not yet written to their sockets. Above the limit, a
+/// fetch gets only one batch per partition.
 pub const READ_BYTES_HELD_MAX: u64 = 256 << 20;
 
 /// How long topic creation waits for brokers that have not registered yet.

@@ -33,8 +33,8 @@ impl LogLimit {
         Self { lines: 1, period, state: Mutex::default() }
     }
 
-    /// Returns `None` if the line must be suppressed. Otherwise returns the number of suppressed lines for it to
-    /// report.
+    /// Returns `None` if the log line must be suppressed. Otherwise returns how many lines were suppressed since the
+    /// last logged one, so that the caller can mention them.
     pub fn admit(&self, now: Monotonic) -> Option<u64> {
         // The counters are consistent after every step, so a poisoned lock is harmless.
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -75,7 +75,7 @@ impl KeyedLogLimit {
     }
 }
 
-/// The maximum names per period. More lines would go unread.
+/// The maximum number of distinct names that are logged per period. Nobody would read more lines than that.
 const NAMES_MAX: usize = 100;
 
 #[cfg(test)]

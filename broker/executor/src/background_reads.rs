@@ -1,9 +1,10 @@
-//! Reads other than fetches that may block on the disk: entries for a lagging or corrupt follower, chunks of shipped
-//! segments, snapshots and offset searches. They share the reader threads with fetches, but have their own queue.
+//! Reads other than fetches that may block on the disk: entries for a lagging or corrupt follower, chunks of segment
+//! files that are copied to another replica, snapshots and offset searches. They share the reader threads with fetches,
+//! but have their own queue.
 //!
 //! Each read goes to a reader thread once and returns with its data, so it finishes even if the page cache evicts the
-//! data at once. If it returns nothing, the log repeats the read on the shard's thread. Only that read may close the
-//! replica.
+//! data at once. If the reader thread fails, the read is repeated on the shard's own thread. Only the failure of that
+//! second read may close the replica.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -48,10 +49,11 @@ pub enum ReadResult {
     Reply(OutReply),
 }
 
-/// A group, and a sequence number that is never reused.
+/// The key of a background read: its Raft group, and a sequence number that is never reused.
 pub(crate) type ReadKey = (GroupId, u64);
 
-/// The unanswered background reads. The APIs bound the reads of clients, and a peer has only a few per group.
+/// The background reads that have not been answered yet. The queue needs no limit of its own: the APIs limit clients'
+/// requests, and a peer has only a few reads per group.
 #[derive(Default)]
 pub(crate) struct BackgroundReads {
     orders: BTreeMap<ReadKey, BackgroundRead>,
@@ -81,8 +83,8 @@ impl BackgroundReads {
         true
     }
 
-    /// Cancels the group's pending replication reads when its leadership here ends. Otherwise:
-    /// 1. The leader of term 2 requests entry 7, and the read waits.
+    /// Cancels the group's pending reads for followers when this replica stops leading. Otherwise:
+    /// 1. This replica, as leader of term 2, requests entry 7, and the read waits.
     /// 2. The leader of term 3 replaces entries 6 and 7.
     /// 3. The new entry 7 is read, and is sent in a message that places it after the old entry 6.
     pub(crate) fn cancel_replication(&mut self, group: GroupId, answers: &mut Vec<Event<Payload>>) {

@@ -1,5 +1,6 @@
 //! Log compaction. Jobs run on another thread, one at a time, and the shard's thread starts them and installs their
-//! results. A queued compaction is only a rule, because the log may change before the job starts.
+//! results. The queue holds only each compaction's parameters; the job is built when it starts, because the log may
+//! change until then.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ struct Running<D: Disk> {
     output: Option<Compacted<D>>,
     /// True while one of the new segments is being renamed into place.
     placing: bool,
-    /// A trim that was postponed until that rename has finished.
+    /// A deletion of old segments that waits until the compacted segment has been renamed into place.
     trim: Option<Trim>,
 }
 
@@ -72,7 +73,8 @@ impl<D: Disk> Compactions<D> {
         Some((group, self.placement.take()?))
     }
 
-    /// Postpones the trim and returns true if a compacted segment of the group is being renamed into place.
+    /// Returns true if a compacted segment of the group is being renamed into place. In that case `trim`, a deletion of
+    /// old segments, is saved to run after the rename.
     pub(crate) fn postpones_trim(&mut self, group: GroupId, trim: Trim) -> bool {
         let running = self.running.as_mut().filter(|running| running.group == group && running.placing);
         running.is_some_and(|running| {

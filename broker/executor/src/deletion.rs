@@ -1,5 +1,5 @@
-//! Deletion of replicas. A group is first removed from the state file, and its directory is renamed to trash only when
-//! that removal is durable.
+//! Deletes replicas. The Raft group is first removed from the state file, which holds terms and votes. Only once that
+//! removal is durable is the group's directory renamed, to mark it for background deletion.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,25 @@ use raftline_storage::Disk;
 use super::{Environment, Executor};
 use crate::payload::Payload;
 
-/// The deleted groups of a shard, by stage of their deletion.
+/// The Raft groups that are being deleted from this broker, sorted into the stages of deletion.
 #[derive(Default)]
 pub(crate) struct Deletions {
     /// Groups whose deletion has not been written to the state file.
     unrecorded: Vec<GroupId>,
-    /// Groups whose deletion the round in flight makes durable.
+    /// Groups whose deletion is written to the state file, and becomes durable when the running batch of fsyncs
+    /// completes.
     syncing: Vec<GroupId>,
-    /// Groups whose directories may be renamed now.
+    /// Groups whose deletion is durable, so that their directories may be renamed for background removal.
     to_rename: Vec<GroupId>,
     /// Every unfinished deletion: the groups above, and those whose directories are being renamed.
     unfinished: BTreeMap<GroupId, DeletionProgress>,
 }
 
-/// The progress of one deletion, which ends when only trash remains of the group.
+/// The progress of deleting one replica. It is finished once the directory is renamed for background removal and no job
+/// uses it.
 #[derive(Clone, Copy, Debug, Default)]
 struct DeletionProgress {
-    /// True once the directory has been renamed to trash.
+    /// True once the replica's directory has been renamed for background removal.
     is_renamed: bool,
     /// The number of background jobs that are still running for the group.
     jobs: usize,
@@ -53,17 +55,17 @@ impl Deletions {
         }
     }
 
-    /// Notes that the round that is starting covers every deletion so far.
+    /// Records that the batch of fsyncs that is now starting will make every deletion so far durable.
     pub(crate) fn round_begun(&mut self) {
         self.syncing.append(&mut self.unrecorded);
     }
 
-    /// Notes that the deletions covered by the last round are durable.
+    /// Records that the batch of fsyncs has completed, so the deletions that it covered are durable.
     pub(crate) fn round_done(&mut self) {
         self.to_rename.append(&mut self.syncing);
     }
 
-    /// Lets the directories be renamed without waiting for the state file.
+    /// Allows the deleted groups' directories to be renamed without waiting for an fsync of the state file.
     pub(crate) fn skip_round(&mut self) {
         self.to_rename.append(&mut self.unrecorded);
     }
@@ -83,15 +85,17 @@ impl Deletions {
         }
     }
 
-    /// Counts a finished preallocation of a deleted group. Returns false if the group is not being deleted.
+    /// Records that a disk space preallocation has finished for a group that is being deleted. Returns false if the
+    /// group is not being deleted.
     pub(crate) fn absorb_allocation(&mut self, group: GroupId) -> bool {
         let Some(departure) = self.unfinished.get_mut(&group) else { return false };
         departure.jobs = departure.jobs.saturating_sub(1);
         true
     }
 
-    /// Counts a finished open job of a deleted group. Returns false if the group is not being deleted. The job may have
-    /// created the directory after its rename, so the rename is repeated.
+    /// Records that a job that opens the log has finished for a group that is being deleted. Returns false if the group
+    /// is not being deleted. The job may have recreated the directory after it was renamed away, so the rename is
+    /// repeated.
     pub(crate) fn absorb_open(&mut self, group: GroupId) -> bool {
         let Some(departure) = self.unfinished.get_mut(&group) else { return false };
         departure.jobs = departure.jobs.saturating_sub(1);
@@ -124,7 +128,8 @@ impl<D: Disk> Executor<D> {
         self.deletions.unrecorded.push(group);
     }
 
-    /// Finishes the deletions of which nothing remains, and opens the new replicas that waited for them.
+    /// Finishes each deletion whose directory is gone and whose jobs have ended, and opens any new replica of the same
+    /// group that waited for it.
     pub(crate) fn finish_deletions(
         &mut self,
         outside: &mut impl Environment<D>,

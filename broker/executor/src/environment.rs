@@ -33,17 +33,18 @@ pub trait Environment<D: Disk> {
     /// Sends the response to a client's request.
     fn reply(&mut self, request: RequestId, reply: OutReply);
 
-    /// Returns the fetch's share of a byte budget, if the fetch belongs to a response that other partitions may fill.
+    /// Returns this partition's share of the fetch response's byte limit, if other partitions of the same response
+    /// compete for that limit.
     fn fetch_share(&self, _request: RequestId) -> Option<FetchShare> {
         None
     }
 
-    /// Runs the round on other threads, with [`SyncRound::run`] or as parallel parts, and passes the result to
-    /// [`super::Executor::sync_done`]. At most one round is in flight.
+    /// Runs a batch of fsyncs on other threads, with [`SyncRound::run`] or as parallel parts, and passes the result to
+    /// [`super::Executor::sync_done`]. At most one batch runs at a time.
     fn start_sync(&mut self, round: SyncRound<D>);
 
-    /// Returns true if a journal may be created, because no version without journal support will start on this disk
-    /// again.
+    /// Returns true if the shared write-ahead journal may be created. That is safe once no older Raftline version,
+    /// which would ignore the journal, can start on this disk again.
     fn may_journal(&self) -> bool;
 
     /// Runs [`OpenJob::run`] on another thread, and passes the result to [`super::Executor::log_opened`]. An
@@ -52,8 +53,8 @@ pub trait Environment<D: Disk> {
         Some(job)
     }
 
-    /// Runs [`ReadJob::run`] on another thread, and passes the result to [`super::Executor::read_done`]. The executor
-    /// runs a returned job at once.
+    /// Runs [`ReadJob::run`] on another thread, and passes the result to [`super::Executor::read_done`]. An environment
+    /// without threads returns the job, and the executor runs it at once.
     fn read(&mut self, job: ReadJob<D>) -> Option<ReadJob<D>> {
         Some(job)
     }
@@ -63,14 +64,14 @@ pub trait Environment<D: Disk> {
     /// job at a time.
     fn compact(&mut self, job: CompactionJob<D>);
 
-    /// Runs [`FileWork::run`] on another thread, and passes the result to [`super::Executor::files_done`]. The executor
-    /// runs a returned job at once.
+    /// Runs [`FileWork::run`] on another thread, and passes the result to [`super::Executor::files_done`]. An
+    /// environment without threads returns the job, and the executor runs it at once.
     fn work_on_files(&mut self, work: FileWork<D>) -> Option<FileWork<D>> {
         Some(work)
     }
 
-    /// Frees the trash on another thread, at any time or never, since the next start finds the remains. The executor
-    /// frees returned trash at once.
+    /// Deletes obsolete files on another thread. This may happen late or never, because the next startup finds any that
+    /// remain. An environment without threads returns them, and the executor deletes them at once.
     fn free(&mut self, trash: Trash<D>) -> Option<Trash<D>> {
         Some(trash)
     }
@@ -83,7 +84,7 @@ pub trait Environment<D: Disk> {
     /// Runs the preallocation on another thread, and passes the result to [`super::Executor::allocated`].
     fn allocate(&mut self, group: GroupId, allocation: Allocation<D>);
 
-    /// Publishes a new metadata image to the broker's view and to the other shards.
+    /// Publishes the new cluster metadata to the broker's APIs and to the other shards.
     fn publish_image(&mut self, image: Arc<MetadataImage>);
 
     /// Reports a change of a group's term, leader or local role.
@@ -101,7 +102,8 @@ pub trait Environment<D: Disk> {
     /// Reports to the operator that a group's storage failed and its replica is closed.
     fn group_failed(&mut self, group: GroupId, reason: &str);
 
-    /// Reports that a replica lost data and may be repaired. Precedes [`Environment::group_failed`].
+    /// Reports that a replica's log lost data, and is eligible for automatic repair. Called before
+    /// [`Environment::group_failed`].
     fn group_damaged(&mut self, _group: GroupId) {}
 
     /// Reports that a repaired log is about to be reopened.
@@ -110,10 +112,12 @@ pub trait Environment<D: Disk> {
     /// Reports that a log which failed to open is readable now, and that its replica is about to be opened.
     fn group_reopened(&mut self, _group: GroupId) {}
 
-    /// Reports that a replica which had lost its votes is about to be opened.
+    /// Reports that a replica whose saved term and vote were lost may safely rejoin its group, and is about to be
+    /// opened.
     fn group_readmitted(&mut self, _group: GroupId) {}
 
-    /// Reports that shipped segments, with the entries through the given index, have replaced a log.
+    /// Reports that a log was replaced by segment files copied from the leader, which hold the entries through the
+    /// given index.
     fn segments_installed(&mut self, _group: GroupId, _through: Index) {}
 
     /// Reports that the shard has closed a replica, after [`Environment::group_failed`] or for a fault that the shard found
@@ -129,7 +133,9 @@ pub trait Environment<D: Disk> {
     /// Submits a command to the controller. The command is repeated until the controller has decided it.
     fn report(&mut self, command: ControllerCommand);
 
-    /// Starts verifying the copies, and later submits [`Event::CopiesVerified`]. An environment without other brokers returns that event at once.
+    /// Starts a checksum scan of the replicas that will remain after a partition's replication factor is lowered, and
+    /// later submits the result as [`Event::CopiesVerified`]. An environment without other brokers returns that event
+    /// at once.
     fn verify_copies(&mut self, check: CopyCheck) -> Option<Event<Payload>> {
         Some(Event::CopiesVerified { group: check.group, assignment: check.assignment })
     }
@@ -147,6 +153,6 @@ pub trait Environment<D: Disk> {
     /// Reports that a group's replica was deleted from this broker.
     fn group_deleted(&mut self, group: GroupId);
 
-    /// Reports that the shard has finished draining.
+    /// Reports that the shard has finished its part of a graceful shutdown.
     fn drained(&mut self);
 }

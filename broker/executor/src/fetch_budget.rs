@@ -14,7 +14,8 @@ pub struct FetchBudget {
 
 #[derive(Debug, Default)]
 struct FoundBytes {
-    /// The bytes found, by position in the request. Invariant: without the last element, their sum is below the budget.
+    /// The number of bytes read for each partition, keyed by the partition's position in the request. Invariant: the
+    /// sum without the last partition is below the budget.
     by_place: BTreeMap<usize, u64>,
     sum: u64,
 }

@@ -1,5 +1,5 @@
-//! Reads for consumers. Small reads of cached data run during the turn. All others run on a reader thread, so that they
-//! delay no producer.
+//! Reads for consumers. Small reads of cached data run directly in the shard's event loop. All others run on a reader
+//! thread, so that they delay no producer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -41,13 +41,14 @@ impl<D: Disk> ReadJob<D> {
     }
 }
 
-/// The fetches that were not answered in their own turn. The APIs bound their number.
+/// The fetches that could not be answered immediately, because they need a reader thread. The APIs limit their number.
 #[derive(Default)]
 pub(crate) struct PendingFetches {
     reads: BTreeMap<RequestId, LogRead>,
     /// Fetches that wait because [`limits::BACKGROUND_READS_MAX`] reads are running, oldest first. They keep no file open.
     queued: VecDeque<RequestId>,
-    /// Fetches whose clients asked in this turn for an immediate response.
+    /// Fetches that must stop waiting for more data, because their clients asked for an immediate response in this
+    /// iteration of the event loop.
     completed: BTreeSet<RequestId>,
     /// Fetches that started before this replica was last elected.
     outdated: BTreeSet<RequestId>,
@@ -74,8 +75,9 @@ impl PendingFetches {
         }
     }
 
-    /// Forces a response for each fetch that `events` completes. The shard does not track a fetch while it is being
-    /// read, so a short read would otherwise be parked although its client has stopped waiting.
+    /// Marks the fetches that `events` asks to answer immediately. The shard does not track a fetch while a reader
+    /// thread serves it. Without the mark, a read that finds too little data would wait for more, although its client
+    /// has stopped waiting.
     pub(crate) fn note_completed(&mut self, events: &[Event<Payload>]) {
         self.completed.clear();
         self.outdated.retain(|request| self.reads.contains_key(request));
@@ -215,8 +217,8 @@ fn refusal(why: FetchError) -> OutReply {
     OutReply::Shard(Reply::Fetched(Err(why)))
 }
 
-/// Converts a read error into the consumer's error. Retention may have moved the log start after the shard checked the
-/// offset, before the shard was notified.
+/// Converts a read error into the error for the consumer. The offset may be out of range although the shard checked it,
+/// because retention can move the log start before the shard learns of that.
 fn fetch_error(error: &ReadError, asked: Offset, high_watermark: Offset) -> FetchError {
     match *error {
         ReadError::Trimmed { previous: _, offset } => {
@@ -228,7 +230,7 @@ fn fetch_error(error: &ReadError, asked: Offset, high_watermark: Offset) -> Fetc
     }
 }
 
-/// Returns true if a read got everything below `up_to`. Otherwise it stopped because the next batch did not fit, and
+/// Returns true if the read reached `up_to`. If not, it stopped because the next batch exceeded the byte limit, so
 /// waiting for more data is useless.
 fn reaches(read: &BatchesRead, up_to: Offset) -> bool {
     let Some(last) = read.batches.last() else { return true };

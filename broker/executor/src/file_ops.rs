@@ -1,6 +1,6 @@
 //! Background file operations, such as removing deleted groups and old segments and installing compacted segments. They
-//! wait for the file system's journal, so they run on another thread, one job at a time. Freeing extents takes much
-//! longer still, so deleted files are only renamed here and become [`Trash`].
+//! can block on the file system's journal, so they run on another thread, one job at a time. Freeing a file's disk
+//! blocks takes much longer still, so deleted files are only renamed here, and are freed later as [`Trash`].
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,9 +31,9 @@ pub struct FileWork<D: Disk> {
     /// A compacted segment to rename into place.
     placement: Option<(GroupId, SegmentInstall<D>)>,
     groups_dir: PathBuf,
-    /// The directory and trash name of each deleted group.
+    /// For each deleted group: its directory, and the new name that marks the directory for removal.
     groups: Vec<(GroupId, PathBuf, PathBuf)>,
-    /// The path and trash name of each old segment.
+    /// For each obsolete segment: its path, and the new name that marks the file for removal.
     files: Vec<(PathBuf, PathBuf)>,
 }
 
@@ -56,8 +56,8 @@ pub(crate) struct Placed<D: Disk> {
 }
 
 impl<D: Disk> FileWork<D> {
-    /// Runs the operations on the calling thread. A group's trash name is durable before any of its files is freed, so
-    /// a crash cannot bring back a half-deleted log.
+    /// Runs the operations on the calling thread. The rename of a deleted group's directory is made durable before any
+    /// of its files is removed, so a crash cannot bring back a half-deleted log.
     #[must_use]
     pub fn run(self) -> FileWorkDone<D> {
         let Self { disk, footer, journal, repair, staging, placement, groups_dir, mut groups, files } = self;
@@ -129,7 +129,8 @@ impl FileQueue {
         Self { is_busy: false, footers_due: BTreeSet::new(), footer_from_bytes: limits::FOOTER_FROM_BYTES }
     }
 
-    /// Schedules a check for missing footers. The metadata log needs none, because a start reads all of it.
+    /// Schedules a check for sealed segments that lack a footer, the index that lets startup skip scanning them. The
+    /// metadata log needs no footers, because startup reads all of it anyway.
     pub(crate) fn check_footers(&mut self, group: GroupId) {
         if group != GroupId::COORDINATOR {
             self.footers_due.insert(group);
@@ -158,8 +159,8 @@ impl<D: Disk> Executor<D> {
         self
     }
 
-    /// Starts the next file operations, and hands the trash over to be freed. Call this only between sync rounds,
-    /// because a round in flight may have to fsync a directory by its name.
+    /// Starts the next background file operations, and passes obsolete files on for deletion. Call this only while no
+    /// batch of fsyncs is running, because such a batch may still need a directory under its old name.
     pub(crate) fn start_file_work(
         &mut self,
         outside: &mut impl Environment<D>,

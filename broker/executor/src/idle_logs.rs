@@ -14,9 +14,10 @@ use crate::limits;
 /// The recently used logs, which may have open files.
 #[derive(Debug)]
 pub(crate) struct IdleTracker {
-    /// The limit on open files of the logs in `active`. The logs in `previously_active` may have as many again.
+    /// The limit on the files that the logs in `active` keep open. The logs in `previously_active` may keep the same
+    /// number open in addition.
     files_max: usize,
-    /// The length of `active` at which open files are counted again.
+    /// The number of active logs at which their open files are counted again.
     active_max: usize,
     /// Logs used since the last check, each listed once.
     active: Vec<GroupId>,
@@ -24,7 +25,7 @@ pub(crate) struct IdleTracker {
     previously_active: Vec<GroupId>,
     /// The time of the last check, or `None` while no file is open.
     checked_at: Option<Monotonic>,
-    /// True if logs should have been closed early but still had writes to fsync.
+    /// True if too many files are open, but some logs could not be closed because they still had writes to fsync.
     is_crowded: bool,
     /// The time of the last periodic count of open files.
     counted: Option<Monotonic>,

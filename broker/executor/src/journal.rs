@@ -1,5 +1,5 @@
-//! Opens and replays the shard's journal before any log is opened, and empties it at shutdown. The storage crate
-//! decides which writes use the journal.
+//! Opens the shard's write-ahead journal and replays it into the segment files before any log is opened, and empties it
+//! at shutdown. The storage crate decides which writes use the journal.
 
 use std::io;
 use std::path::Path;
@@ -30,7 +30,7 @@ pub fn open_journal<D: Disk>(
     let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
     let Replayed { records, was_damaged, is_torn, .. } = replayed;
     if was_damaged {
-        tracing::warn!(file = %file.display(), records, "the journal was damaged: check the disk. Replicas that lost entries are closed and repaired \
+        tracing::warn!(file = %file.display(), records, "the write-ahead journal was damaged: check the disk. Replicas that lost entries are closed and repaired \
          automatically");
     } else if records > 0 || is_torn {
         tracing::info!(shard, records, is_torn, "journal replayed");
@@ -39,14 +39,16 @@ pub fn open_journal<D: Disk>(
 }
 
 impl<D: Disk> Executor<D> {
-    /// Sets the size and maximum age of the journal's laps, for short simulations that write little.
+    /// Sets the size and the age at which the journal is checkpointed and switches to its other half. For short
+    /// simulations that write little.
     #[must_use]
     pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
         self.journal.limits = LapLimits { bytes, age, ..self.journal.limits };
         self
     }
 
-    /// Checkpoints the journal on the calling thread, so that the segments of a stopped broker are complete without it.
+    /// Fsyncs the segment files that the journal covers and empties the journal, on the calling thread. A stopped
+    /// broker's segments are then complete without the journal.
     pub(crate) fn empty_journal(&mut self) -> io::Result<()> {
         self.journal.end_lap();
         while let Some(job) = self.journal.next_checkpoint() {

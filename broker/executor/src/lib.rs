@@ -82,13 +82,15 @@ use sync_round::SyncRounds;
 use trash::Garbage;
 use vote_recovery::VoteRecovery;
 
-/// The performer of one shard's effects. The module documentation describes a turn.
+/// Performs the I/O for one shard, which is a set of Raft groups that share an event loop: it writes, fsyncs, reads and
+/// sends as the shard's effects direct. The module documentation gives the calling order.
 ///
-/// Each part is defined in the submodule that works on it. Steps that span several parts are methods of the executor.
+/// Each field's type is defined in the submodule that works on it. Steps that span several fields are methods of the
+/// executor.
 pub struct Executor<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
-    /// The time of the last turn.
+    /// The time at which the last iteration of the event loop ran.
     now: Monotonic,
 
     // Writes and their durability.
@@ -161,8 +163,8 @@ impl<D: Disk> Executor<D> {
         self
     }
 
-    /// Limits the logs to about `files_max` open files between turns. A few files that are being written may exceed the
-    /// limit.
+    /// Limits the logs to about `files_max` open files between iterations of the event loop. A few files that are being
+    /// written may exceed the limit.
     #[must_use]
     pub fn with_files_max(mut self, files_max: usize) -> Self {
         // Most files that the journal's two laps keep open are also open in a log, and cost nothing extra.
@@ -191,8 +193,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Ends the turn: writes the buffered entries, continues opening logs, removes deleted files, and starts a sync
-    /// round if none is in flight.
+    /// Ends one iteration of the event loop: writes the buffered entries, continues opening logs, removes deleted
+    /// files, and starts a batch of fsyncs unless one is running.
     pub fn end_turn(
         &mut self,
         now: Now,
@@ -260,14 +262,15 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Returns the highest metadata index of any [`Effect::Delete`] or [`Effect::Followed`], including those of earlier
-    /// processes.
+    /// Returns the metadata index below which metadata is outdated and must not open a replica. It is the highest index
+    /// of any [`Effect::Delete`] or [`Effect::Followed`], including those from before a restart.
     #[must_use]
     pub fn followed(&self) -> Index {
         self.state.deletions_through()
     }
 
-    /// Returns the generation of the shard's state file, which the directory's identity records.
+    /// Returns how many times the shard's state file has been opened. The identity file stores this number, so that an
+    /// old copy of the state file is detected.
     #[must_use]
     pub fn state_generation(&self) -> u64 {
         self.state.generation()
@@ -307,7 +310,7 @@ impl<D: Disk> Executor<D> {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns a group's log for checkers and offline comparisons, or `None` if the log is not open.
+    /// Returns a group's log for tests and offline comparisons, or `None` if the log is not open.
     #[must_use]
     pub fn log(&self, group: GroupId) -> Option<&Log<D>> {
         self.logs.groups.get(&group).map(|open| &open.log)
@@ -329,14 +332,14 @@ impl<D: Disk> Executor<D> {
         self.logs.take_became_idle()
     }
 
-    /// Returns true while a sync round is in flight.
+    /// Returns true while a batch of fsyncs is running.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
         self.rounds.is_in_flight()
     }
 
-    /// Writes and fsyncs everything, including the floors, on the calling thread. This is the last step of a graceful
-    /// shutdown, and no round may be in flight.
+    /// Writes and fsyncs everything on the calling thread, including the record of how far each log is durable. This is
+    /// the last step of a graceful shutdown, and no batch of fsyncs may be running.
     ///
     /// # Errors
     /// Returns the disk's I/O error.
@@ -483,10 +486,11 @@ impl<D: Disk> Executor<D> {
         answers.push(Event::Failed { group, cause, reason });
     }
 
-    /// Writes the durable floors. Call this before acknowledging data that has just become durable.
+    /// Records how far each log is known to be fsynced (its durable floor). Call this before acknowledging data that
+    /// has just become durable, so that recovery never mistakes corruption of that data for an incomplete write.
     fn write_floors(&mut self) {
         if let Err(error) = self.state.write_floors() {
-            tracing::debug!(%error, "failed to write the durable floors; retrying at the next flush");
+            tracing::debug!(%error, "failed to record how far each log is fsynced; retrying at the next flush");
         }
     }
 }

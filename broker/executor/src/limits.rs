@@ -9,17 +9,19 @@ pub const REPLAY_ENTRIES_MAX: usize = 4096;
 /// The maximum payload bytes read for one `Replay` event.
 pub const REPLAY_BYTES_MAX: u64 = 8 << 20;
 
-/// The size of one half of a shard's journal. Startup replays at most both halves.
+/// The size of one half of a shard's write-ahead journal. The halves are filled alternately, and startup replays at
+/// most both.
 pub const LAP_BYTES: u64 = 16 << 20;
 
-/// Durable floors and commit hints are written at least this often while they change.
+/// The longest delay before changes to a log's fsynced position and known commit index are written to the state file.
 pub const LAZY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest that entries wait for preallocation of their segment. The write then allocates the space itself, or
-/// fails.
+/// The longest time that entries wait for disk space to be preallocated in their segment. After that, the write
+/// allocates the space itself, or fails.
 pub const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The maximum bytes of entries that wait for preallocation in one shard. Further entries do not wait.
+/// The limit on the bytes of entries that wait for disk space preallocation in one shard. Beyond it, entries are
+/// written without waiting.
 pub const SPACE_WAIT_BYTES_MAX: u64 = 64 << 20;
 
 /// A log closes its files after one to two of these intervals without a read or write.
@@ -40,27 +42,30 @@ pub const SHORTAGE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum memory for a compaction's key map. More keys need more passes over the log.
 pub const COMPACTION_MEMORY_BYTES: u64 = 16 << 20;
 
-/// The maximum fetches that one shard runs on the reader threads, and separately the maximum other reads. Each holds
-/// one file open, and up to four while it runs.
+/// The limit on fetches that one shard runs on the reader threads at once. Other reads have a separate limit of the
+/// same size. Each read holds one file open, and up to four while it runs.
 pub const BACKGROUND_READS_MAX: usize = 8;
 
-/// The maximum bytes of a corrupt range that another replica sends at once. A single entry may be larger.
+/// The maximum size of the entries in one message with which another replica repairs a corrupt range. A single entry
+/// may be larger.
 pub const REPAIR_BYTES_MAX: u64 = 4 << 20;
 
-/// The smallest sealed segment that gets a footer. Startup loads a smaller one in a single read anyway.
+/// The smallest sealed segment that gets a footer, the index that lets startup skip scanning it. A smaller segment is
+/// scanned in a single read anyway.
 pub const FOOTER_FROM_BYTES: u64 = 256 << 10;
 
-/// The minimum total size of sealed segments for shipping them as files. Less data arrives sooner as entries.
+/// The minimum total size of sealed segments for copying them to an empty replica as files. For less data, ordinary
+/// Raft replication is faster.
 pub const SHIPPED_BYTES_MIN: u64 = 256 << 10;
 
-/// The maximum segments in one shipment, so that their names fit into one message.
+/// The maximum number of segment files copied to a replica in one transfer, so that their list fits into one message.
 pub const SHIPPED_SEGMENTS_MAX: usize = 100_000;
 
-/// The maximum chunks of shipped segments, each of up to 256 KiB, that wait for a shard's disk.
+/// The maximum number of received segment file chunks, each of up to 256 KiB, that wait to be written by one shard.
 pub const CHUNKS_WAITING_MAX: usize = 256;
 
 /// The timeout of a group coordinator's append, after which the coordinator restarts.
 pub const GROUP_APPEND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// The bytes of its log that a loading group coordinator reads at once.
+/// The number of bytes that a group coordinator reads from its log at once while it loads its state.
 pub const GROUP_LOAD_BYTES: u64 = 4 << 20;

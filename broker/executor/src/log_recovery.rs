@@ -1,4 +1,4 @@
-//! Opens logs and replays their entries to the shard, a bounded amount per turn.
+//! Opens logs and replays their entries to the shard, a bounded amount in each iteration of the event loop.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -22,7 +22,8 @@ use crate::payload::Payload;
 /// The logs that are being opened, and the ones that wait for another attempt.
 #[derive(Default)]
 pub(crate) struct Openings {
-    /// Logs that count as torn when they are opened, because the journal was torn.
+    /// Logs that may have lost their last entries, because the shared journal ended in an incomplete write. They are
+    /// treated as having a torn tail when they are opened.
     torn: BTreeSet<GroupId>,
     /// Groups whose open job is running or awaits a retry, with their latest configuration.
     being_opened: BTreeMap<GroupId, LogConfig>,
@@ -31,7 +32,8 @@ pub(crate) struct Openings {
     /// Groups that are retried at `retry_at`, after a descriptor shortage or another I/O error.
     retries: Vec<GroupId>,
     retry_at: Option<Monotonic>,
-    /// The retried groups whose error was not a descriptor shortage. Their replicas are closed until a retry succeeds.
+    /// The groups to retry whose log failed to open for a reason other than a lack of file descriptors. Their replicas
+    /// stay closed until a retry succeeds.
     unopened: BTreeSet<GroupId>,
 }
 
@@ -55,7 +57,7 @@ impl Openings {
         }
     }
 
-    /// Forgets that the log of a deleted group was torn or failed to open.
+    /// Forgets that a deleted group's log had an incomplete last write or failed to open.
     pub(crate) fn forget_faults(&mut self, group: GroupId) {
         self.torn.remove(&group);
         self.unopened.remove(&group);
@@ -108,7 +110,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Handles the result of an [`OpenJob`]. The log's entries are then replayed over one or more turns.
+    /// Handles the result of an [`OpenJob`]. The log's entries are then replayed over one or more iterations of the
+    /// event loop.
     pub fn log_opened(
         &mut self,
         opened: OpenedLog<D>,
@@ -137,12 +140,12 @@ impl<D: Disk> Executor<D> {
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
                         partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
-                        "log recovered: its torn tail was truncated. The usual cause is a write that was \
-                         interrupted"
+                        "log recovered: incomplete data at its end (a torn tail) was truncated. The usual cause \
+                         is a write that was interrupted"
                     );
                 } else if recovery.bytes_settled > 0 {
                     let bytes_settled = recovery.bytes_settled;
-                    tracing::info!(partition, %last, bytes_settled, "log recovered: repeated the fsync of data that was not durable");
+                    tracing::info!(partition, %last, bytes_settled, "log recovered: data that the previous process may not have fsynced was fsynced again");
                 }
                 tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
                 // All recovered entries are durable now, and may be acknowledged.
@@ -306,7 +309,8 @@ impl<D: Disk> Executor<D> {
     }
 }
 
-/// Classifies an error from opening a log that was durable up to `floor`: lost data, or another failure.
+/// Classifies an error from opening a log as either lost data or another failure. `floor` is the position up to which
+/// the log was known to be fsynced.
 fn cause_of(error: &OpenError, floor: Position) -> FailureCause {
     match error {
         OpenError::Corrupt { .. } => FailureCause::Damage,
@@ -354,7 +358,8 @@ impl<D: Disk> OpenJob<D> {
         for _ in 0..MENDED_MAX {
             let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
-            tracing::warn!(%group, %error, "dropped a corrupt part of the log ({mended}); the log holds the same information elsewhere");
+            tracing::warn!(%group, %error, "dropped a corrupt part of the log ({mended}); nothing is lost, because the rest of the log holds the \
+             same information");
             result = open();
         }
         if let Ok(log) = &mut result {
@@ -364,8 +369,8 @@ impl<D: Disk> OpenJob<D> {
     }
 }
 
-/// The maximum number of corrupt parts that one log drops at startup. A log has two snapshots, and three parts around
-/// them.
+/// The maximum number of corrupt parts that one log discards at startup. A log has two snapshots, and three ranges of
+/// entries before, between and after them.
 const MENDED_MAX: usize = 4;
 
 /// The result of an [`OpenJob`], to pass to [`Executor::log_opened`].
@@ -375,7 +380,7 @@ pub struct OpenedLog<D: Disk> {
     result: Result<Log<D>, OpenError>,
 }
 
-/// The entries and bytes that may still be replayed in this turn.
+/// The number of entries and bytes that may still be replayed in this iteration of the event loop.
 struct ReplayBudget {
     entries: usize,
     bytes: u64,

@@ -1,5 +1,5 @@
-//! Translates between a state machine's runtime and the shard that holds its log: requests become events, and replies
-//! become runtime calls.
+//! Connects a state machine, such as the group coordinator, to the shard that holds its log. The state machine's
+//! requests become shard events, and the shard's replies become calls to the machine's runtime.
 
 use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
@@ -94,7 +94,7 @@ fn batch_of(records: &[KeyValue], now: Timestamp) -> Result<bytes::Bytes, BatchE
     Ok(builder.build())
 }
 
-/// Passes the log's reply to the runtime.
+/// Passes the shard's reply for a log operation to the state machine's runtime.
 ///
 /// # Errors
 /// Fails if the runtime cannot continue.

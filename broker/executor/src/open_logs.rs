@@ -1,7 +1,7 @@
 //! The open logs of a shard, and the effects that modify them.
 //!
-//! Appends are buffered and written together. Failed appends are reported at the end of the turn, once per group, with
-//! the log's end at that time.
+//! Appends are buffered and written together. Failed appends are reported at the end of each iteration of the event
+//! loop, once per group, with the log's end at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,9 +25,9 @@ pub(crate) struct OpenLogs<D: Disk> {
     pub(crate) groups: BTreeMap<GroupId, Box<OpenLog<D>>>,
     /// Groups with buffered entries, each listed once.
     unwritten: Vec<GroupId>,
-    /// Groups with a failed append in this turn, each listed once.
+    /// Groups with a failed append in this iteration of the event loop, each listed once.
     refused: Vec<GroupId>,
-    /// Groups with writes that no sync round covers yet.
+    /// Groups with writes for which no fsync has been started yet.
     pub(crate) dirty: BTreeSet<GroupId>,
     /// Groups whose logs were truncated and need disk space for a new segment.
     pub(crate) needing_segment: BTreeSet<GroupId>,
@@ -41,13 +41,14 @@ pub(crate) struct OpenLog<D: Disk> {
     pub(crate) log: Log<D>,
     /// True while entries are buffered. The group is then listed in `OpenLogs::unwritten`.
     pub(crate) unwritten: bool,
-    /// True after an append failed in this turn. Later appends of the turn would leave a gap, so they are dropped.
+    /// True after an append failed in this iteration of the event loop. Later appends in the same iteration would leave
+    /// a gap in the log, so they are dropped.
     pub(crate) refused: bool,
     /// True if the last write failed.
     pub(crate) full: bool,
-    /// The reason for the latest trim.
+    /// The reason for the latest deletion of old records.
     pub(crate) trim_reason: Option<TrimReason>,
-    /// True while a preallocation that no event waits for is running.
+    /// True while disk space is being preallocated ahead of need, with no entries waiting for it.
     pub(crate) allocating: bool,
     /// The number of running preallocations of any kind.
     pub(crate) allocations: usize,
@@ -96,12 +97,13 @@ impl<D: Disk> OpenLogs<D> {
         (self.names)(group)
     }
 
-    /// Counts the pending writes, refusals and fsyncs.
+    /// Counts the logs with a pending write, an unreported append failure or a pending fsync.
     pub(crate) fn waiting(&self) -> usize {
         self.unwritten.len() + self.refused.len() + self.dirty.len() + self.needing_segment.len()
     }
 
-    /// Takes a ticket from each log with unsynced writes, and starts the preallocations that those logs want.
+    /// Collects the fsyncs that each log with unsynced writes needs, and starts any disk space preallocation that those
+    /// logs request.
     pub(crate) fn begin_sync(&mut self, outside: &mut impl Environment<D>) -> Vec<(GroupId, SyncTicket<D>)> {
         let mut logs = Vec::new();
         for group in std::mem::take(&mut self.dirty) {
@@ -173,7 +175,8 @@ impl<D: Disk> OpenLogs<D> {
         true
     }
 
-    /// Writes the buffered entries, then drops the group's further appends of this turn.
+    /// Writes the group's buffered entries, and drops its further appends until the end of this iteration of the event
+    /// loop.
     pub(crate) fn refuse_appends(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
         self.write(group, shortages);
         if self.groups.get_mut(&group).is_some_and(|open| !std::mem::replace(&mut open.refused, true)) {
@@ -206,7 +209,7 @@ impl<D: Disk> OpenLogs<D> {
         match open.log.write() {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
-                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "appends succeed again");
+                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "appends succeed again after an earlier write error");
                 }
             }
             Err(AppendError { last, source }) => {
@@ -224,8 +227,8 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Reports this turn's failed appends ahead of all other answers. Another answer could otherwise make the shard
-    /// append after the missing entries.
+    /// Reports the failed appends to the shard ahead of all other results. If the shard saw another result first, it
+    /// could append more entries after those that were never written.
     pub(crate) fn report_failed_appends(&mut self, answers: &mut Vec<Event<Payload>>) {
         for group in std::mem::take(&mut self.refused) {
             if let Some(open) = self.groups.get_mut(&group) {
@@ -270,8 +273,8 @@ impl<D: Disk> OpenLogs<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Truncates or resets a log. This happens even after a failed append in the same turn, because the shard assumes
-    /// that it did. The `AppendFailed` at the end of the turn then reports the resulting end of the log.
+    /// Truncates or resets a log. This happens even if an append has just failed, because the shard already assumes the
+    /// new end of the log. The `AppendFailed` event that follows then reports where the log really ends.
     pub(crate) fn truncate_or_reset(
         &mut self,
         group: GroupId,
@@ -299,7 +302,8 @@ impl<D: Disk> Executor<D> {
                     tracing::warn!(
                         partition = self.logs.name_of(group),
                         %last,
-                        "the log was truncated and needs free disk space to continue"
+                        "the log was truncated, and accepts no entries until there is disk space for a new \
+                         segment: free some disk space"
                     );
                     self.logs.needing_segment.insert(group);
                 }
@@ -335,7 +339,8 @@ impl<D: Disk> Executor<D> {
         answers.push(Event::ExpiredFound { group, outlived });
     }
 
-    /// Trims the oldest segments. They are removed after the next sync round.
+    /// Starts deleting the oldest segments. Their files are removed after the next batch of fsyncs has made the new log
+    /// start durable.
     pub(crate) fn trim(&mut self, group: GroupId, trim: Trim, answers: &mut Vec<Event<Payload>>) {
         self.logs.write(group, &mut self.shortages);
         if self.compactions.postpones_trim(group, trim) {
@@ -353,7 +358,7 @@ impl<D: Disk> Executor<D> {
             }
             // The remaining segments stay until the next retention check.
             Err(error) => {
-                tracing::warn!(partition = (self.logs.names)(group), %error, "old segments could not be removed")
+                tracing::warn!(partition = (self.logs.names)(group), %error, "old segments could not be removed; retrying at the next retention check")
             }
         }
         // Report only segments that the limit held back. Segments below the limit remain only after a failed write.

@@ -36,7 +36,7 @@ pub struct PeerMessage {
     pub body: PeerBody,
 }
 
-/// A broker's announcement of a group's leader.
+/// A message in which a broker tells its peers which node leads a Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderAnnouncement {
     pub term: Term,
@@ -53,19 +53,20 @@ pub enum PeerBody {
     Alive(HeartbeatPayload),
     /// The sender's knowledge of the group's leader.
     Leads(LeaderAnnouncement),
-    /// The complete list of the sender's closed replicas.
+    /// The complete list of the sender's replicas that are offline after a storage error.
     Closed {
-        /// The groups of the closed replicas.
+        /// The Raft groups whose replicas are offline on the sender.
         groups: Vec<GroupId>,
     },
-    /// The metadata index through which the sender's APIs serve the metadata.
+    /// The index of the last metadata entry that is visible through the sender's client APIs.
     Applied(Index),
-    /// A repair or shipping message between replicas, with its entries.
+    /// A message between replicas that is not part of Raft, such as for repairing a log or copying segment files, with
+    /// the data that it carries.
     Side { message: SideMessage, entries: Vec<Bytes> },
     /// A Raft message.
     Raft {
         message: Message,
-        /// The entries of an append: whole entries, concatenated across the parts.
+        /// The encoded entries that an append carries, split over any number of buffers.
         entries: Vec<Bytes>,
     },
 }
@@ -110,7 +111,7 @@ pub trait PeerSender: Send + 'static {
 /// The response to a client's request.
 #[derive(Clone, Debug)]
 pub enum OutReply {
-    /// The shard's own reply, unchanged.
+    /// A reply from the shard that is passed on unchanged.
     Shard(Reply),
     /// The records for a fetch.
     Fetched(FetchedBatches),
@@ -123,17 +124,17 @@ pub enum OutReply {
     },
     /// One part of a state machine's snapshot.
     Snapshot {
-        /// The part's bytes, in the machine's own encoding.
+        /// The bytes of this snapshot part, in the state machine's own encoding.
         state: Arc<[u8]>,
-        /// The offset of the first record after the part.
+        /// The offset of the first record after this snapshot part in the log.
         offset: Offset,
         /// True for the last part of the snapshot.
         is_last: bool,
     },
     /// The result of a query for the end of a term.
     EndOfTerm {
-        /// The requested term or the latest earlier one, and the offset after its last record. `None` if the log starts
-        /// later.
+        /// The requested term, or else the latest term before it, with the offset after its last record. `None` if the
+        /// log starts in a later term.
         found: Option<(Term, Offset)>,
         /// The log start offset.
         start: Offset,

@@ -1,4 +1,5 @@
-//! Readmission: rebuilds a lost or corrupt state file from the terms that other brokers report (docs/decisions/0024).
+//! Readmission: lets a broker vote again after its state file of Raft terms and votes was lost or corrupted. The file
+//! is rebuilt from the terms that other brokers report (docs/decisions/0024).
 
 use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term};
 use raftline_proto::metadata::PartitionRecord;
@@ -14,15 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-/// The failure reason of a replica that is closed until it is readmitted.
-pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have \
-                              told their terms: start those, or see `raftline partition recover`";
+/// The reason shown for a replica that stays offline because its saved term and vote were lost.
+pub const VOTES_LOST: &str = "its votes were lost with a state file. The replica opens automatically once \
+                              the brokers with the other replicas have reported their Raft terms: start those \
+                              brokers, or see `raftline partition recover`";
 
-/// A state file's record count is less than this step times the higher of its generation and the number of its
-/// directory's next start.
+/// The factor from which a rebuilt state file gets a record count above any that peers have seen. A real count is
+/// always below this factor times the higher of the file's generation and the directory's next start number.
 pub(crate) const RECORDED_STEP: u64 = 1 << 40;
 
-/// The replica states that other brokers have reported since this broker stopped.
+/// The terms and log ends that other brokers have reported since this broker stopped. They are used to rebuild this
+/// broker's lost terms and votes.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// The reported terms, by group and broker.
@@ -35,13 +38,13 @@ pub struct Survey {
     led: BTreeMap<(GroupId, Term), Membership>,
 }
 
-/// One broker's part of a [`Survey`].
+/// One broker's answer in a [`Survey`]: the terms and log ends of its replicas.
 #[derive(Debug, Default)]
 pub struct ReplicaTerms {
     pub terms: Vec<(GroupId, Term)>,
     /// The other voter of each group whose only voters are this broker and one other.
     pub partners: Vec<(GroupId, NodeId)>,
-    /// The groups in which this broker has also lost its votes.
+    /// The groups in which the reporting broker has lost its saved term and vote too.
     pub voteless: Vec<GroupId>,
     /// The last entry of each open log.
     pub ends: Vec<(GroupId, EntryId)>,
@@ -60,7 +63,7 @@ impl ReplicaTerms {
         self.terms.iter().map(|(group, _)| *group).filter(|group| !abstaining.contains(group)).collect()
     }
 
-    /// Adds a replica of broker `own`.
+    /// Adds the state of one replica to the answer of the reporting broker, `own`.
     pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
         if replica.failure.as_deref() == Some(VOTES_LOST) {
             return self.voteless.push(group);
@@ -81,7 +84,7 @@ impl ReplicaTerms {
 }
 
 impl Survey {
-    /// Adds one broker's report.
+    /// Adds the terms and log ends that broker `from` has reported.
     pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
         self.partners.extend(told.partners.into_iter().map(|(group, partner)| ((group, from), partner)));
         self.voteless.extend(told.voteless.into_iter().map(|group| (group, from)));
@@ -95,8 +98,8 @@ impl Survey {
         }
     }
 
-    /// Returns a broker whose term is still needed to readmit the replica on `own`. The metadata group needs only its
-    /// leader's term, because a majority has confirmed that.
+    /// Returns a broker that must still report its term before the replica on `own`, which lost its votes, may rejoin.
+    /// The metadata group needs only its leader's term, because a majority has confirmed that term.
     #[must_use]
     pub fn awaited(&self, partition: &PartitionRecord, own: NodeId) -> Option<NodeId> {
         let spared = match partition.replicas.len() {
@@ -115,14 +118,15 @@ impl Survey {
         self.silent(partition, own).nth(spared)
     }
 
-    /// Returns true if [`Survey::is_led_without`] proves that no later term had a leader. It proves nothing after an
-    /// unsafe recovery, because the majority may be the abandoned one.
+    /// Returns true if the reports prove that no term after the highest reported one had a leader; see
+    /// [`Survey::is_led_without`]. They prove nothing after an unsafe recovery, because the reporting majority may
+    /// consist of the replicas that the recovery abandoned.
     fn has_sound_majority(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         partition.recovery().is_none() && self.is_led_without(partition.group, own)
     }
 
-    /// Returns true if a majority without `absent` is in the highest reported term, counted by the voters that its
-    /// leader knows. No later term has then had a leader, so this leader holds all committed entries.
+    /// Returns true if the highest reported term has a leader, and a majority of that leader's voters, not counting
+    /// `absent`, is in that term. No later term can then have had a leader, so this leader holds all committed entries.
     #[must_use]
     pub fn is_led_without(&self, group: GroupId, absent: NodeId) -> bool {
         let term = self.highest(group);
@@ -163,25 +167,25 @@ impl Survey {
     }
 }
 
-/// The initial states of a shard's readmitted replicas. A replica with too few reports has
-/// [`GroupState::VOTES_UNKNOWN`].
+/// The rebuilt Raft states of a shard's replicas, after their terms and votes were lost. A replica for which too few
+/// other brokers have reported their terms has [`GroupState::VOTES_UNKNOWN`].
 #[derive(Clone, Debug)]
 pub struct Readmitted {
     pub groups: BTreeMap<GroupId, GroupState>,
-    /// The metadata index as of which `groups` is complete.
+    /// The index of the metadata from which the list of `groups` was taken.
     pub followed: Index,
 }
 
 impl Readmitted {
-    /// Returns the state before any report, in which the shard opens no replica. Not valid for shard 0, which holds the
-    /// metadata.
+    /// Returns the state to use before any other broker has reported its terms, in which the shard opens no replica.
+    /// Not valid for shard 0, which holds the metadata group.
     #[must_use]
     pub const fn nothing() -> Self {
         Self { groups: BTreeMap::new(), followed: GROUPS_UNKNOWN }
     }
 
-    /// Durably replaces a shard's state file. `generation` and the number of `starts` come from the directory's
-    /// identity.
+    /// Durably replaces a shard's state file with these rebuilt states. The file's `generation` and the number of
+    /// `starts` come from the data directory's identity file.
     ///
     /// # Errors
     /// Returns the disk's I/O error. The call may be repeated.
@@ -211,18 +215,18 @@ impl Readmitted {
     }
 }
 
-/// The information that a shard still lacks.
+/// The information that a shard must still recover from other brokers after losing its state file of terms and votes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unknown {
-    /// The groups in which the shard has voted.
+    /// The shard does not even know in which Raft groups it has voted.
     Groups,
-    /// The shard's terms in these groups.
+    /// The shard knows its groups, but not its terms in the groups listed here.
     Terms(BTreeSet<GroupId>),
 }
 
 impl Unknown {
-    /// Reads the missing information from a shard's state file, or returns `None` if it is complete. No engine may be
-    /// running.
+    /// Determines from a shard's state file which lost information is still missing, or returns `None` if none is. The
+    /// shard must not be running.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
@@ -232,7 +236,7 @@ impl Unknown {
         Ok(Self::after(&Readmitted { groups, followed }))
     }
 
-    /// Returns the information that is still missing after a readmission.
+    /// Returns the information that the given rebuilt states still lack, or `None` if they are complete.
     #[must_use]
     pub fn after(Readmitted { groups, followed }: &Readmitted) -> Option<Self> {
         if *followed == GROUPS_UNKNOWN {
@@ -245,11 +249,11 @@ impl Unknown {
     }
 }
 
-/// The information that a broker has collected after losing its votes.
+/// The metadata and the peers' terms that a broker has collected in order to rebuild its lost terms and votes.
 pub struct Readmission<'a> {
     pub node: NodeId,
     pub shards: u32,
-    /// The metadata, confirmed by a majority since this broker stopped.
+    /// A version of the cluster metadata that a majority has confirmed since this broker stopped.
     pub image: &'a MetadataImage,
     pub survey: &'a Survey,
 }
@@ -323,7 +327,8 @@ impl Readmission<'_> {
     }
 }
 
-/// The extent of a log whose replica awaits readmission. An operator may have to recover the partition from it.
+/// The extent of a log whose replica is offline because its term and vote were lost. An operator may have to recover
+/// the partition from this log.
 #[derive(Clone, Debug)]
 pub struct WaitingLog {
     pub last: EntryId,
@@ -331,8 +336,9 @@ pub struct WaitingLog {
 }
 
 impl WaitingLog {
-    /// Reads the whole log, which must not be open. Returns `None` if opening it would fail: it ends below its `floor`,
-    /// or it has no floor and is torn.
+    /// Reads the whole log, which must not be open. `floor` is the position up to which the log was known to be
+    /// fsynced. Returns `None` if opening the log would fail: it ends below `floor`, or it ends in invalid data and
+    /// `floor` is unknown.
     #[must_use]
     pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId, floor: Option<Position>) -> Option<Self> {
         let log =
@@ -344,13 +350,14 @@ impl WaitingLog {
     }
 }
 
-/// Returns the durable floors of a shard's logs, as far as they are still known.
+/// Returns the position up to which each of a shard's logs was fsynced (its durable floor), where that is still known.
 pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<GroupId, Position> {
     StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
 }
 
-/// Returns the floors in the state file that their logs do not reach, for when only the floors file is lost. The state
-/// file's other floors lag, and would make corruption above them look like a torn tail.
+/// Returns the logs that end before the fsynced position (floor) in the state file, and so have lost data. This matters
+/// when only the separate floors file is lost. The state file's other floors are not returned: they may be outdated, so
+/// corruption above them would be mistaken for an incomplete write.
 fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId, Position)> {
     let told = floors_of(disk, data_dir, shard);
     let states =
@@ -370,8 +377,9 @@ fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
     image.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
-/// Returns a floor for a log that votes at once, in case its own floor is lost. Corruption then cannot be distinguished
-/// from a torn tail, so nothing may be truncated. Returns `None` for an empty log.
+/// Returns the fsynced position (floor) to assume for a replica that votes immediately, in case the real position is
+/// lost. Corruption cannot then be distinguished from an incomplete write, so recovery must truncate nothing. Returns
+/// `None` for an empty log.
 fn cautious_floor<D: Disk>(log: &Log<D>) -> Option<Position> {
     let is_used = log.recovery().segments.iter().any(|segment| !segment.blank);
     // An intact log gets a zero floor: its end may be only in the page cache, and opening fsyncs only the data above

@@ -21,18 +21,19 @@ pub(crate) struct Repairs<D: Disk> {
     damaged: BTreeMap<GroupId, DamagedLog<D>>,
 }
 
-/// A log that was closed because it lost data, or because shipped segments are replacing it.
+/// A log that was closed because it lost data, or because segment files copied from the leader are replacing it.
 pub(crate) struct DamagedLog<D: Disk> {
     /// The number of the log's preallocations that are still running.
     allocations: usize,
     /// The file in which a read failed.
     pub(crate) suspect: Option<PathBuf>,
     repair: Option<Repair<D>>,
-    /// The pending work: one order for this replica (key `None`), and one for each peer that requested entries.
+    /// The pending repair work: one request for this replica itself (key `None`), and one for each peer that asked for
+    /// entries.
     orders: BTreeMap<Option<NodeId>, RepairOrder<Payload>>,
 }
 
-/// One repair order, to run on another thread.
+/// One step of a log repair, to run on another thread.
 pub(crate) struct RepairJob<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -52,7 +53,8 @@ pub(crate) struct RepairJobDone<D: Disk> {
 
 enum RepairResult {
     Own(RepairOutcome),
-    /// The new durable floor and commit index. After an error, the log is unchanged.
+    /// The result of installing copied segments: the position up to which the log is now fsynced, and its commit index.
+    /// After an error, the log is unchanged.
     Installed(Result<(Position, Index), InstallError>),
     Salvaged {
         to: NodeId,
@@ -192,8 +194,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Returns the next repair job. Call this between sync rounds. A repair waits for the group's hard state to be
-    /// durable, because reopening the log reports that state as durable.
+    /// Returns the next repair job. Call this only while no batch of fsyncs is running. A repair waits until the
+    /// group's term and vote are durable, because reopening the log tells Raft that they are.
     pub(crate) fn next_repair(&mut self) -> Option<RepairJob<D>> {
         let ready = self.repairs.damaged.iter().filter(|(group, damaged)| {
             let is_quiet = damaged.allocations == 0 && !self.compactions.is_compacting(**group);
@@ -231,7 +233,7 @@ impl<D: Disk> Executor<D> {
                 outside.segments_installed(group, through);
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to install shipped segments")
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to install the segment files that were copied from the leader")
             }
         }
     }

@@ -65,7 +65,7 @@ impl OffsetSearch {
     fn run<D: Disk>(self, log: &Log<D>) -> Result<OutReply, ReadError> {
         let Self { by, from, up_to, .. } = self;
         if log.next_offset() < up_to {
-            let why = FetchError::Storage("the replica was reset during the request".to_owned());
+            let why = FetchError::Storage("the request failed because the replica discarded its log meanwhile, to catch up with the leader: retry".to_owned());
             return Ok(OutReply::Shard(Reply::Offset(Err(why))));
         }
         let at_time = |found| OutReply::FoundOffset { found, high_watermark: up_to };
@@ -154,9 +154,9 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Sends a message without entries. An acknowledgement is sent only after its entries have been written: a follower
-    /// reports entries as received in the turn of their arrival, and the leader may acknowledge a produce on that
-    /// basis.
+    /// Sends a Raft message that carries no entries, after writing the group's buffered entries. The order matters: a
+    /// follower's reply reports entries as received as soon as they arrive, and the leader may acknowledge a produce on
+    /// that basis.
     pub(crate) fn send_message(
         &mut self,
         group: GroupId,
@@ -177,8 +177,8 @@ impl<D: Disk> Executor<D> {
         let _ = send(outside, urgency, to, PeerMessage { group, body });
     }
 
-    /// Checks the position at which a scrub stopped, and closes the log if it is corrupt. Returns true if the log is
-    /// open and intact there.
+    /// Checks a position at which the background checksum scan found no valid entry, and closes the log if it is
+    /// corrupt there. Returns true if the log is open and intact at that position.
     pub fn examine(
         &mut self,
         suspect: Suspect,
@@ -286,7 +286,7 @@ impl<D: Disk> Executor<D> {
         outside.reply(request, reply);
     }
 
-    /// Adds the details that only the executor knows to a reply.
+    /// Completes a shard's reply with the details that only the executor knows, such as the log's size on disk.
     pub(crate) fn complete_reply(&self, reply: Reply) -> OutReply {
         match reply {
             Reply::Described(Some(mut description)) => {
@@ -323,7 +323,8 @@ fn send<D: Disk>(
     }
 }
 
-/// Replaces each record batch in verified `entries` with a gap entry.
+/// Replaces each record batch in the verified `entries` with a placeholder entry without records, for a witness
+/// replica.
 fn without_records(mut entries: &[u8]) -> Bytes {
     let mut kept = Vec::new();
     while let Ok(header) = EntryHeader::decode(entries)
@@ -340,7 +341,8 @@ fn without_records(mut entries: &[u8]) -> Bytes {
     kept.into()
 }
 
-/// Sends a repair or shipping message. A rejection is ignored, because the requester retries.
+/// Sends a message for repairing a log or copying segment files. If the transport drops it, nothing is done, because
+/// the requesting replica retries.
 pub(crate) fn send_side<D: Disk>(
     group: GroupId,
     to: NodeId,

@@ -14,12 +14,14 @@ use raftline_storage::{Disk, GROUPS_UNKNOWN, StateError, StateFile, StateReplace
 use std::io;
 use std::path::Path;
 
-/// A data directory to reshard. `settle` must have run on it, and no engine may be running.
+/// A change of a data directory's number of shards. `settle` must have run on the directory first, and no shard may be
+/// running.
 pub struct Resharding<'a, D> {
     pub disk: &'a D,
     pub data_dir: &'a Path,
     pub owner: Incarnation,
-    /// The state file generations that the identity records. See [`shard_dirs::check_promised`].
+    /// For each shard, the generation of its state file according to the identity file. See
+    /// [`shard_dirs::check_promised`].
     pub promised: &'a [u64],
     pub copies: CopyPolicy,
 }
@@ -33,11 +35,13 @@ struct OldShards {
 }
 
 impl<D: Disk> Resharding<'_, D> {
-    /// Returns the number of shards to start: `wanted`, or the old number if the change must wait for a later start.
-    /// `promise` must durably write the new generations and the record count to the identity.
+    /// Moves the groups' states to `wanted` shards, and returns the number of shards to start. That is the old number
+    /// if the change must wait for a later startup. `promise` must durably write the new state files' generations and
+    /// record count to the identity file.
     ///
     /// # Errors
-    /// Fails on any error that would also prevent a start with the old number. The next start may use any number.
+    /// Fails on any error that would also prevent starting with the old number of shards. The next startup may use any
+    /// number.
     pub fn run<E: From<ShardDirsError>>(
         &self,
         wanted: u32,
@@ -50,7 +54,7 @@ impl<D: Disk> Resharding<'_, D> {
         let old_shards = self.gather()?;
         let obstacle = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
-            "a shard has lost its votes, and is yet to be readmitted"
+            "this broker lost saved Raft votes, and has not yet recovered them from the other brokers"
         } else {
             match self.stage(&old_shards, wanted) {
                 Ok(generations) => {
@@ -70,7 +74,7 @@ impl<D: Disk> Resharding<'_, D> {
         tracing::warn!(
             shards = before,
             wanted,
-            "the number of shards stays until the next start: {obstacle}"
+            "the number of shards stays unchanged until the next start, because {obstacle}"
         );
         Ok(before)
     }
@@ -125,8 +129,8 @@ impl<D: Disk> Resharding<'_, D> {
     }
 }
 
-/// Finishes the resharding that the identity has `promised`, and removes directories staged for any other. Runs first
-/// at every start, and needs no disk space.
+/// Finishes an interrupted change to the shard count that the identity file records in `promised`, and removes
+/// directories that were prepared for any other count. Runs first at every startup, and needs no free disk space.
 ///
 /// # Errors
 /// Returns the disk's I/O error. The call may be repeated.

@@ -64,7 +64,7 @@ pub struct BestLog {
     last: EntryId,
     end: Position,
     files: Vec<PathBuf>,
-    /// The records for these files in the copy's journal.
+    /// The records in the copied broker's write-ahead journal that belong to this log's segment files.
     journaled: Vec<Redo>,
 }
 
@@ -75,8 +75,8 @@ pub enum RestoreError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The directories belong to different clusters, or two belong to the same node.
-    #[error("{} belongs to another cluster than the directories before it, or to the same node as one of them: name one \
-     copy of each broker", .0.display())]
+    #[error("{} belongs to a different cluster than the directories listed before it, or to the same broker as one of \
+     them: list exactly one copy of each broker of one cluster", .0.display())]
     MismatchedDirectory(PathBuf),
     /// No copy has the metadata that maps logs to partitions.
     #[error(
@@ -84,7 +84,7 @@ pub enum RestoreError {
     )]
     NoMetadata,
     /// A copy's journal is unreadable, has a newer format, or belongs to another directory.
-    #[error("the journals in {} hold its last records, and cannot be read: {error}", directory.display())]
+    #[error("failed to read the write-ahead journals in {}, which hold that broker's most recent records: {error}", directory.display())]
     Journal { directory: PathBuf, error: io::Error },
     /// The output already exists. A restore never overwrites anything.
     #[error("{} already exists: remove it, or restore to another place", .0.display())]

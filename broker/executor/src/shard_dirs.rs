@@ -1,7 +1,7 @@
 //! Checks that a data directory's state files match the shards that are about to start.
 //!
-//! A group's vote and durable floor are stored in its shard's state file. If the number of shards changed without
-//! `resharding`, a group would not find them:
+//! A Raft group's vote and its log's fsynced position are stored in its shard's state file. If the number of shards
+//! changed without `resharding`, a group would not find them:
 //! 1. Group 1 votes in term 5, and the vote is stored in `shard-0/state`.
 //! 2. The broker restarts with two shards, and group 1 now reads `shard-1/state`.
 //! 3. The group votes again in term 5 for another candidate, so the term has two leaders.
@@ -17,10 +17,11 @@ use std::path::{Path, PathBuf};
 /// The reason why the shards must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ShardDirsError {
-    /// The directory was written by a number of shards that its identity does not record.
+    /// The directory was written with a different number of shards than its identity file records.
     #[error(
-        "{data_dir} was written by {found} shard(s), not {configured}, and its identity does not say so. If a part of it was \
-         put back or added, undo that. Otherwise start it once with --shards {found}"
+        "{data_dir} was written by {found} shard(s), not {configured}, and its identity file records no change of \
+         that number. If part of the directory was restored or added by hand, undo that. Otherwise start the \
+         broker once with --shards {found}"
     )]
     Count {
         data_dir: PathBuf,
@@ -31,28 +32,29 @@ pub enum ShardDirsError {
     },
     /// A vote is stored in a shard that does not own its group.
     #[error(
-        "{file} has the vote of group {group}, which is another shard's: this file and the identity file \
-         were written with different numbers of shards. Restore the newer version of both"
+        "{file} has the vote of group {group}, which belongs to another shard: this file and the identity file \
+         were written with different --shards values. Restore the newer version of both"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's state file, with its votes, is missing.
     #[error(
-        "{file} is missing, and with it the votes of this directory's groups. The broker must not vote \
-         without them: restore the file. If it is lost, start the broker while the other brokers form a \
-         majority, and it is readmitted"
+        "{file} is missing, and with it the votes of this directory's groups. The broker must not vote without \
+         them: restore the file. If it is lost, start the broker while the other brokers form a majority, and it \
+         rebuilds the file with their help"
     )]
     Missing { file: PathBuf },
-    /// All logs are missing too. This may be the wrong directory, so no readmission is attempted.
+    /// A shard's state file is missing, and so are all logs. This may be the wrong directory, so the broker does not
+    /// try to rebuild its votes from its peers.
     #[error(
         "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
          contents. If they are lost, run `raftline cluster replace NODE`. Only if that succeeds, empty the \
          directory completely and start this broker with --join"
     )]
     Emptied { file: PathBuf },
-    /// A shard's durable floors are lost.
+    /// A shard's floors file, which records how far each log was fsynced, is missing or corrupt.
     #[error(
-        "{file} is {what}. The broker needs this file to detect missing log data. Restore the file, or \
-         start the broker while the other brokers form a majority, and it is readmitted. If there are no \
+        "{file} is {what}. The broker needs this file to detect missing log data. Restore the file, or start the \
+         broker while the other brokers form a majority, and it rebuilds the file with their help. If there are no \
          other brokers, see `raftline cluster restore`"
     )]
     Floors {
@@ -67,7 +69,7 @@ pub enum ShardDirsError {
          made, and was never started since, the copy can be adopted"
     )]
     Copied { file: PathBuf },
-    /// A state file is older than the directory's identity records.
+    /// A state file is an old copy: it has been opened fewer times than the identity file records.
     #[error(
         "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It \
          lacks votes, and the broker must not vote without them: put the right file back. If that is lost, \
@@ -76,7 +78,7 @@ pub enum ShardDirsError {
     Older {
         file: PathBuf,
         found: u64,
-        /// The generation that was opened last.
+        /// The number of times that the state file was opened, according to the identity file.
         promised: u64,
     },
     /// A state file cannot be read.
@@ -87,10 +89,10 @@ pub enum ShardDirsError {
     Io(#[from] io::Error),
 }
 
-/// Checks that every state file that the directory's identity records exists and is not outdated. `promised` holds the
-/// last opened generation of each shard. Without this check, deleting `groups` and `shard-0` but keeping the identity
-/// would yield a broker that votes under its old identity with no memory. The floors files must also exist, because
-/// they reveal missing or outdated logs.
+/// Checks that every state file listed in the identity file exists and is not an old copy. `promised` holds each file's
+/// generation when it was last opened. Without this check, deleting `groups` and `shard-0` but keeping the identity
+/// file would let a broker vote again with no memory of its earlier votes. The floors files, which record how far each
+/// log was fsynced, must also exist, because they reveal missing or outdated logs.
 ///
 /// # Errors
 /// See [`ShardDirsError`].
@@ -157,8 +159,8 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
     Ok(())
 }
 
-/// Returns a shard's directory when the identity records `shards` shards. This is the staged directory if a process
-/// died before renaming it.
+/// Returns a shard's directory, given that the identity file records `shards` shards. If a change of the shard count
+/// was interrupted, the directory may still have its temporary name.
 pub fn current_dir(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> PathBuf {
     match is_staged(disk, data_dir, shard, shards) {
         Ok(true) => staged_dir(data_dir, shard, shards),
@@ -166,7 +168,7 @@ pub fn current_dir(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -
     }
 }
 
-/// Returns true if a resharding to `shards` shards has left a staged directory for this shard.
+/// Returns true if an interrupted change to `shards` shards has left this shard's directory under its temporary name.
 ///
 /// # Errors
 /// Returns the disk's I/O error.
@@ -208,13 +210,13 @@ fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// Returns the logs that may have lost their last entries with the journal's torn tail.
+/// Returns the logs that may have lost their last entries because the shared journal ended in an incomplete write.
 pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the journal held entries of logs whose directories are missing; after a power cut, those directories \
-         lack the entries if they are restored");
+        tracing::warn!(groups = ?homeless, "the journal held entries for these groups, but their log directories are missing; if the broker stopped \
+         in a power cut, those directories will lack the entries even if you put them back");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

@@ -1,5 +1,5 @@
-//! Segment shipping. The sender reads chunks on a reader thread, and the receiver stores them with its other file
-//! operations.
+//! Segment shipping: copies sealed segment files to an empty replica. The sender reads chunks on a reader thread, and
+//! the receiver stores them as part of its background file operations.
 
 use std::collections::BTreeSet;
 
@@ -15,20 +15,20 @@ use super::{Environment, Executor};
 use crate::limits;
 use crate::payload::Payload;
 
-/// The shipped segments that this shard is receiving.
+/// The segment files that this shard's replicas are receiving from their leaders.
 pub(crate) struct Shipments<D: Disk> {
     pub(crate) jobs: Vec<StagingJob<D>>,
-    /// Logs with staged segments that are not installed yet.
+    /// Logs with received segment files that are not installed yet.
     pub(crate) staged: BTreeSet<GroupId>,
-    /// The smallest total size of sealed segments that this shard ships.
+    /// The smallest total size of sealed segments that this shard copies to a replica as files.
     bytes_min: u64,
 }
 
-/// A job that stores or discards staged data, to run on another thread.
+/// A job that stores a received chunk of a segment file, or discards the received files. It runs on another thread.
 pub(crate) struct StagingJob<D: Disk> {
     group: GroupId,
     staging: Staging<D>,
-    /// The sender, description and data of the chunk to store. `None` discards all staged segments.
+    /// The sender, description and data of the chunk to store. `None` discards all segment files received so far.
     chunk: Option<(NodeId, SegmentChunk, Bytes)>,
 }
 
@@ -72,7 +72,8 @@ impl<D: Disk> StagingJob<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Sets the smallest total size of sealed segments that is shipped, for simulations with tiny segments.
+    /// Sets the smallest total size of sealed segments that is copied to a replica as files, for simulations with tiny
+    /// segments.
     #[must_use]
     pub fn with_shipping_from(mut self, bytes: u64) -> Self {
         self.shipments.bytes_min = bytes;
@@ -115,7 +116,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Discards a log's staged segments, which can never be installed once the log accepts entries.
+    /// Discards the segment files that were received for a log but not installed. They can never be installed once the
+    /// log accepts entries through Raft.
     pub(crate) fn discard_staged(&mut self, group: GroupId) {
         if self.shipments.staged.remove(&group) {
             self.queue_staging(group, None);
@@ -136,7 +138,7 @@ impl<D: Disk> Executor<D> {
                 return self.rounds.fail(&source, outside);
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to store a shipped segment");
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to store a segment file that is being copied from the leader");
                 0
             }
         };

@@ -13,8 +13,9 @@ use raftline_common::log_limit::LogLimit;
 pub(crate) struct Shortages<D: Disk> {
     pub(crate) missing: MissingResources,
     warnings: LogLimit,
-    /// A file that is open only to reserve a descriptor for truncations. Other work can wait or be rejected. A
-    /// truncation cannot, because the shard has already dropped the entries and continues from the new end.
+    /// A file that is kept open only to reserve a descriptor for log truncations. Other work can wait or be rejected
+    /// when descriptors run out. A truncation cannot, because Raft has already dropped the entries and continues from
+    /// the new end.
     spare: Option<Arc<D::File>>,
     spare_path: PathBuf,
 }

@@ -18,13 +18,13 @@ use super::{Environment, Executor};
 use crate::limits;
 use crate::payload::Payload;
 
-/// The events that wait for disk space, and the space claimed in this turn.
+/// The events that wait for disk space to be preallocated, and the space claimed in this iteration of the event loop.
 #[derive(Default)]
 pub(crate) struct SpaceWait {
     queues: BTreeMap<GroupId, Queue>,
     /// The total size of the entries in all queues.
     bytes: u64,
-    /// The preallocated space that this turn's admitted events will use, by group.
+    /// For each group, the preallocated space that the events admitted in this iteration of the event loop will use.
     let_in: BTreeMap<GroupId, SpaceDemand>,
 }
 
@@ -43,10 +43,10 @@ struct WaitingEvent {
 /// The state of the preallocation that a queue waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Preallocation {
-    /// No preallocation is running. The next turn checks again.
+    /// No preallocation is running. The next iteration of the event loop checks again.
     NotStarted,
     UnderWay,
-    /// The preallocation failed. The events are admitted, and their write reports the cause.
+    /// The preallocation failed. The waiting events proceed anyway, so that their failing write reports the cause.
     Failed,
 }
 
@@ -66,7 +66,8 @@ impl SpaceWait {
         self.queues.values().map(due).min()
     }
 
-    /// Returns true at the size limit. Waiting events have left the inbox, so its backpressure does not bound them.
+    /// Returns true if the waiting entries have reached their size limit. They need a limit of their own, because they
+    /// have left the shard's bounded inbox.
     fn is_full(&self) -> bool {
         self.bytes >= limits::SPACE_WAIT_BYTES_MAX
     }
@@ -108,8 +109,8 @@ impl SpaceWait {
         }
     }
 
-    /// Admits entries that fit into preallocated space, or for which no space can be allocated now. Otherwise starts a
-    /// preallocation and returns its state.
+    /// Lets the entries proceed if they fit into preallocated space, or if no space can be allocated now. Otherwise
+    /// starts a preallocation and returns its state.
     fn let_in<D: Disk>(
         &mut self,
         group: GroupId,
@@ -150,15 +151,16 @@ impl SpaceWait {
 }
 
 impl WaitingEvent {
-    /// Returns when the event is admitted regardless of space.
+    /// Returns the time at which the event proceeds even if no space has been preallocated.
     fn until(&self) -> Monotonic {
         self.since + limits::SPACE_WAIT_MAX
     }
 }
 
 impl<D: Disk> Executor<D> {
-    /// Returns the events for this turn: first the waiting events that now have space, then the new events that need
-    /// not wait. `appends` must return whether the shard would currently append a producer's batch.
+    /// Returns the events that the shard may process now: first the waiting events that now have disk space, then the
+    /// new events that need not wait. `appends` must return whether the shard would currently append a producer's
+    /// batch.
     pub fn admit(
         &mut self,
         now: Monotonic,

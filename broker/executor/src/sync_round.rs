@@ -1,4 +1,4 @@
-//! Sync rounds, each of which makes all of a shard's writes since the previous round durable.
+//! Sync rounds. A round is a batch of fsyncs that makes all of a shard's writes since the previous round durable.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::{Environment, Executor};
 use crate::limits;
 use crate::payload::Payload;
 
-/// The fsyncs of one round. The round returns through [`super::Executor::sync_done`].
+/// One batch of fsyncs, which covers all of a shard's recent writes. Pass its result to [`super::Executor::sync_done`].
 pub struct SyncRound<D: Disk> {
     pub(crate) disk: D,
     pub(crate) logs: Vec<(GroupId, SyncTicket<D>)>,
@@ -33,20 +33,20 @@ impl<D: Disk> SyncRound<D> {
             + u64::from(self.state.is_some())
     }
 
-    /// Returns true if the round is a single fsync, so that a second thread cannot speed it up.
+    /// Returns true if the batch consists of a single fsync, so that a second thread cannot speed it up.
     #[must_use]
     pub fn is_one_sync(&self) -> bool {
         self.files() == 1 && self.logs.iter().all(|(_, log)| log.files().len() <= 1 && log.dirs().is_empty())
     }
 
-    /// Returns the number of logs that the journal covers.
+    /// Returns the number of logs that one fsync of the shared journal makes durable in this batch.
     #[must_use]
     pub fn journaled(&self) -> u64 {
         self.journal.as_ref().map_or(0, |write| write.logs() as u64)
     }
 
-    /// Splits the round into at most `parts` parts that may run in parallel. The round succeeds only if every part
-    /// does.
+    /// Splits the batch of fsyncs into at most `parts` parts that may run in parallel. The batch succeeds only if every
+    /// part does.
     #[must_use]
     pub fn split(&self, parts: usize) -> Vec<SyncPart<D>> {
         let mut set = SyncSet::new(self.disk.clone());
@@ -62,21 +62,22 @@ impl<D: Disk> SyncRound<D> {
         set.split(parts)
     }
 
-    /// Runs the whole round on the calling thread.
+    /// Runs all fsyncs of the batch on the calling thread.
     ///
     /// # Errors
-    /// Returns the first I/O error. Do not run the round again, because a later success would prove nothing.
+    /// Returns the first I/O error. Do not retry: the kernel may have dropped the unwritten data, so a later success
+    /// would prove nothing.
     pub fn run(&self) -> io::Result<()> {
         self.split(1).iter().try_for_each(SyncPart::run)
     }
 
-    /// Returns the groups whose logs the round covers.
+    /// Returns the groups whose logs this batch of fsyncs makes durable.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.logs.iter().map(|(group, _)| *group)
     }
 }
 
-/// The progress of a shard's sync rounds.
+/// The state of a shard's batches of fsyncs, of which at most one runs at a time.
 pub(crate) struct SyncRounds {
     sync: SyncState,
     lazy: LazyState,
@@ -90,11 +91,12 @@ enum SyncState {
     Failed,
 }
 
-/// Whether durable floors or commit hints have changed since their last flush.
+/// Whether any log's fsynced position or known commit index has changed since these values were last written to the
+/// state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LazyState {
     Clean,
-    /// They first changed in this turn.
+    /// The first unwritten change happened in this iteration of the event loop.
     Changed,
     ChangedSince(Monotonic),
 }
@@ -139,14 +141,15 @@ impl SyncRounds {
         }
     }
 
-    /// Starts the flush interval if floors or commit hints first changed in this turn.
+    /// Starts the timer for writing fsynced positions and commit indexes to the state file, if they have just changed.
     pub(crate) fn end_turn(&mut self, now: Monotonic) {
         if self.lazy == LazyState::Changed {
             self.lazy = LazyState::ChangedSince(now);
         }
     }
 
-    /// Returns when the lazy flush is due. A round in flight needs no deadline, because its completion starts a turn.
+    /// Returns when changed fsynced positions and commit indexes must be written. No deadline is needed while fsyncs
+    /// are running, because their completion wakes the event loop.
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         match self.lazy {
             LazyState::ChangedSince(since) if self.is_idle() => Some(since + limits::LAZY_FLUSH_INTERVAL),
@@ -156,7 +159,7 @@ impl SyncRounds {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Collects all unsynced writes into a round. Returns `None` if there are none.
+    /// Collects the fsyncs for all unsynced writes into one batch. Returns `None` if there are none.
     pub(crate) fn begin_round(
         &mut self,
         now: Monotonic,
@@ -178,7 +181,7 @@ impl<D: Disk> Executor<D> {
         Some(SyncRound { disk: self.disk.clone(), logs, state, journal })
     }
 
-    /// Handles the result of a sync round, and reports the writes that are now durable.
+    /// Handles the result of a batch of fsyncs, and reports to the shard which writes are now durable.
     pub fn sync_done(
         &mut self,
         round: SyncRound<D>,
@@ -230,7 +233,7 @@ impl<D: Disk> Executor<D> {
         self.write_floors();
     }
 
-    /// Writes the pending state file records, and returns the ticket for their fsync.
+    /// Writes the pending state file records, and returns the fsync that will make them durable.
     fn begin_state(&mut self, now: Monotonic, lazy: LazyWrites) -> Option<StateTicket<D>> {
         match self.state.begin_sync(lazy) {
             // All records stay pending, so their votes are withheld until disk space or a descriptor is available.

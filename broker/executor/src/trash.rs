@@ -11,14 +11,16 @@ use raftline_storage::{Disk, Log};
 
 /// A file or directory for [`super::Environment::free`]. No other work waits for it to be freed.
 pub enum Trash<D: Disk> {
-    /// A directory whose trash name is durable, or a file whose trash name may not be durable yet.
+    /// A directory or file that was renamed to mark it for deletion. A directory's rename is already durable; a file's
+    /// may not be.
     Named(PathBuf),
     /// An open file that was replaced by a rename. Closing it frees its space.
     Nameless(Arc<D::File>),
 }
 
 impl<D: Disk> Trash<D> {
-    /// Frees the trash in one step, however long that takes. After a failure, it stays until the next start.
+    /// Deletes the file or directory in one step, however long that takes. After a failure, it stays until the next
+    /// startup.
     pub fn free(self, disk: &D) {
         let Self::Named(path) = self else { return };
         let removed = disk.remove(&path).or_else(|error| match error.kind() {
@@ -27,12 +29,13 @@ impl<D: Disk> Trash<D> {
             _ => Err(error),
         });
         if let Err(error) = removed {
-            tracing::warn!(path = %path.display(), %error, "deleted files could not be removed");
+            tracing::warn!(path = %path.display(), %error, "failed to remove the files of deleted data; they use disk space until the next start");
         }
     }
 }
 
-/// Returns the log directory that the trash came from, or `None` for a file inside a deleted directory.
+/// Returns the log directory that a path marked for deletion came from, or `None` for a file inside a deleted
+/// directory.
 pub fn origin_of(trash: &Path) -> Option<PathBuf> {
     let stem = trash.file_name()?.to_str()?.strip_suffix(SUFFIX)?;
     Some(trash.with_file_name(stem.split_once('.')?.0))
@@ -42,7 +45,7 @@ pub fn origin_of(trash: &Path) -> Option<PathBuf> {
 pub(crate) struct Garbage<D: Disk> {
     /// Segment files that their logs have dropped, and that are not renamed yet.
     pub(crate) old_files: Vec<PathBuf>,
-    /// Paths that already have a trash name.
+    /// Paths that have already been renamed to mark them for deletion.
     pub(crate) renamed: Vec<PathBuf>,
     /// Open files that were replaced by a rename, to be closed on another thread.
     pub(crate) nameless: Vec<Arc<D::File>>,
@@ -50,7 +53,8 @@ pub(crate) struct Garbage<D: Disk> {
 }
 
 impl<D: Disk> Garbage<D> {
-    /// Finds the trash that earlier processes left. Only shard 0 frees it, starting in its first turn.
+    /// Finds the files that earlier processes marked for deletion but did not remove. Only shard 0 removes them, as
+    /// soon as it starts running.
     ///
     /// # Errors
     /// Fails if the directory's fsync fails. No log may then be opened on this disk.
@@ -76,12 +80,12 @@ impl<D: Disk> Garbage<D> {
         self.nameless.extend(log.take_unlinked());
     }
 
-    /// Returns an unused trash name for a log's directory.
+    /// Returns an unused name that marks a log's directory for deletion.
     pub(crate) fn name_for(&mut self, log_dir: &Path) -> PathBuf {
         self.names.next(log_dir)
     }
 
-    /// Takes the old segment files, each with the trash name that it is to be renamed to.
+    /// Takes the obsolete segment files, each with the new name that will mark it for deletion.
     pub(crate) fn take_old_files(&mut self) -> Vec<(PathBuf, PathBuf)> {
         let files = std::mem::take(&mut self.old_files).into_iter().map(|file| {
             let trash = self.names.next(file.parent().expect("it lies in a log's directory"));
@@ -97,15 +101,15 @@ impl<D: Disk> Garbage<D> {
     }
 }
 
-/// A generator of trash names, which counts on from the highest number found at startup. Shards cannot collide, because
-/// their groups differ.
+/// A generator of the unique names that mark files for deletion. It continues from the highest number found at startup.
+/// Shards cannot collide, because each name includes a group id.
 #[derive(Default)]
 struct TrashNames {
     last: u64,
 }
 
 impl TrashNames {
-    /// Returns true if `name` is a trash name, and ensures that it is never generated again.
+    /// Returns true if `name` marks a file for deletion, and ensures that the same name is never generated again.
     fn note(&mut self, name: &str) -> bool {
         let Some(stem) = name.strip_suffix(SUFFIX) else { return false };
         let number = stem.split_once('.').and_then(|(_, number)| number.parse().ok());
@@ -113,12 +117,12 @@ impl TrashNames {
         true
     }
 
-    /// Returns a new trash name for a log's directory or one of its files.
+    /// Returns a new name that marks a log's directory, or one of its files, for deletion.
     fn next(&mut self, log_dir: &Path) -> PathBuf {
         self.last = self.last.wrapping_add(1);
         log_dir.with_extension(format!("{}{SUFFIX}", self.last))
     }
 }
 
-/// The suffix of trash names. It keeps them from parsing as group ids.
+/// The suffix of names that mark files for deletion. It keeps such a name from being parsed as a group id.
 const SUFFIX: &str = ".deleted";

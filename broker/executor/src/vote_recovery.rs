@@ -11,12 +11,15 @@ use super::{Environment, Executor};
 use crate::payload::Payload;
 use crate::readmission::{Readmitted, VOTES_LOST};
 
-/// The replicas of a shard that wait to be readmitted, or for their readmission to be durable.
+/// The replicas of a shard that lost their term and vote. Each stays closed until that state has been rebuilt from its
+/// peers' terms and is durable.
 #[derive(Debug)]
 pub(crate) struct VoteRecovery {
-    /// The waiting groups, each with whether its replica was reported to the shard as closed.
+    /// The groups that wait for their peers' terms. The value is true once the shard has been told that the replica is
+    /// closed.
     pub(crate) groups: BTreeMap<GroupId, bool>,
-    /// The metadata index to report to the shard once the state file durably lists its groups.
+    /// The index of the metadata from which the rebuilt list of groups was taken. It is reported to the shard once that
+    /// list is durable in the state file.
     followed: Option<Index>,
 }
 
@@ -65,8 +68,8 @@ impl<D: Disk> Executor<D> {
         true
     }
 
-    /// Releases the readmitted replicas whose hard states are now durable. They must wait for that, because opening a
-    /// log reports its hard state as durable.
+    /// Lets the replicas open whose rebuilt term and vote are now durable. They could not open earlier, because opening
+    /// a log tells Raft that its term and vote are durable.
     pub(crate) fn release_readmitted(
         &mut self,
         outside: &mut impl Environment<D>,

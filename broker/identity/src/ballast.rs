@@ -12,19 +12,19 @@ use raftline_storage::{Disk, DiskFile, RealDisk};
 use std::io;
 use std::path::Path;
 
-/// The full size of the ballast. State files are rewritten beside the old ones, at 64 bytes per group plus a page or
-/// two.
+/// The full size of the ballast, the file that reserves disk space for startup. Startup needs it to write new state
+/// files beside the old ones, at 64 bytes per group plus a page or two.
 pub const BALLAST_BYTES: u64 = 8 << 20;
 
-/// The smallest ballast that is worth keeping.
+/// The smallest space reserve (ballast file) that is worth keeping.
 const BALLAST_BYTES_MIN: u64 = 64 << 10;
 
-/// The amount released at a time: enough for a few thousand metadata changes.
+/// The amount of reserved disk space that is released at a time: enough for a few thousand metadata changes.
 const RELEASE_STEP_BYTES: u64 = 256 << 10;
 
 const NAME: &str = "ballast";
 
-/// Deletes the ballast if less than `BALLAST_BYTES` is free.
+/// Deletes the ballast, the file that reserves disk space for startup, if less than `BALLAST_BYTES` is free.
 ///
 /// # Errors
 /// Fails on an I/O error.
@@ -37,8 +37,9 @@ pub fn remove_if_disk_full(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Shrinks the ballast on a full disk, so that a running broker can write votes and the metadata records with which an
-/// operator frees space. Half of the ballast stays for the next start. Returns whether any space was released.
+/// Shrinks the ballast file, which reserves disk space, when the disk is full. A running broker can then write votes,
+/// and the metadata records with which an operator frees space. Half of the ballast stays for the next startup. Returns
+/// whether any space was released.
 ///
 /// # Errors
 /// Fails on an I/O error.
@@ -58,7 +59,8 @@ pub fn release_some(directory: &Path) -> io::Result<bool> {
     file.set_len(left).map(|()| true)
 }
 
-/// Creates the ballast with half of the free space, at most [`BALLAST_BYTES`].
+/// Creates the ballast file, which reserves disk space for the next startup. It takes half of the free space, at most
+/// [`BALLAST_BYTES`].
 ///
 /// # Errors
 /// Fails if almost no space is free.
@@ -69,9 +71,9 @@ pub fn reserve(directory: &Path) -> io::Result<()> {
     if kept.is_err() && free.f_bfree > free.f_bavail { reserve_from_root_blocks(directory) } else { kept }
 }
 
-/// Creates the ballast from the blocks that the file system reserves for root, whose usable amount it does not report.
-/// A broker that runs as root has filled those too, so any free space is among them. Allocates twice the size first, to
-/// prove that the other half stays free.
+/// Creates the ballast file from the blocks that the file system reserves for root. A broker that runs as root fills
+/// those blocks too, so any freed space is among them, and the file system does not report it as free. The function
+/// allocates twice the size first, to prove that as much again stays free.
 fn reserve_from_root_blocks(directory: &Path) -> io::Result<()> {
     let mut bytes = BALLAST_BYTES;
     while let Err(error) = reserve_bytes(directory, bytes * 2) {

@@ -1,6 +1,6 @@
-//! The checksum of the one-line files in the data directory, `recorded` and `clock`.
+//! Adds and verifies the checksum of the one-line files in the data directory, `recorded` and `clock`.
 //!
-//! It is the line's last word, which earlier versions ignore.
+//! The checksum is the line's last word, which earlier versions ignore.
 
 /// Returns the file content for `line`.
 pub fn encode(line: &str) -> String {

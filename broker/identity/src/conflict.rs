@@ -1,13 +1,15 @@
-//! The marker file of a directory that started a second cluster in the place of a lost one.
+//! The marker file for a data directory that created a new cluster by mistake, because the broker was started empty
+//! after its original directory was lost.
 //!
-//! The marker keeps a supervisor's restart from serving clients again until the members of the first cluster dial in. The operator can
-//! delete it, because a dialling broker's word is not enough to reject data permanently.
+//! Without the marker, a restarted broker would serve clients from the wrong cluster until a member of the original
+//! cluster connects. The operator can delete the marker, because a claim by a connecting broker is not enough to reject
+//! data permanently.
 
 use super::{Identity, IdentityError, io_error};
 use std::io::Write;
 use std::path::Path;
 
-/// Refuses a directory that has the marker.
+/// Rejects a data directory that is marked as having created a second cluster by mistake.
 pub(crate) fn check(directory: &Path) -> Result<(), IdentityError> {
     let file = directory.join(NAME);
     match std::fs::read(&file) {
@@ -20,13 +22,15 @@ pub(crate) fn check(directory: &Path) -> Result<(), IdentityError> {
 }
 
 impl Identity {
-    /// Writes the marker, and returns the error that this process and later ones stop with. Blocks on the disk.
+    /// Marks the data directory as having created a second cluster by mistake, and returns the error with which this
+    /// process and later ones stop. Blocks on the disk.
     pub fn mark_as_second_cluster(&self, reason: String) -> IdentityError {
         let file = self.directory.join(NAME);
         let written = std::fs::File::create(&file)
             .and_then(|mut marker| marker.write_all(reason.as_bytes()).and_then(|()| marker.sync_all()));
         if let Err(error) = written {
-            tracing::warn!(file = %file.display(), %error, "failed to mark the data directory as a second cluster");
+            tracing::warn!(file = %file.display(), %error, "failed to record that this data directory created a second cluster by mistake; a restart may serve \
+             clients from it again");
         }
         IdentityError::SecondCluster { file, reason }
     }

@@ -1,7 +1,8 @@
-//! The token with which an operator adopts one particular copy of a data directory.
+//! The token with which an operator confirms that the broker may start on one particular copy of a data directory.
 //!
-//! It is derived from the files that every successful start replaces and a refused start leaves alone. So it is stable while the broker is
-//! refused, works once, and does not match a later copy, even of the same backup.
+//! The token is derived from files that every successful startup replaces and a rejected startup leaves alone. It
+//! therefore stays the same across rejected startups, works only once, and does not match a later copy, even of the
+//! same backup.
 
 use super::file::FileId;
 use super::{Identity, rollback_marker};

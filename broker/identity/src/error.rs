@@ -42,8 +42,8 @@ pub enum IdentityError {
     OtherClusterName { directory: PathBuf, found: String, configured: String },
     /// The metadata belongs to a different cluster with the same name.
     #[error(
-        "this node's data is of cluster {known}, but the metadata log says {found}: it contains a \
-         directory or backup of another cluster. Stop the broker and restore the correct data directory"
+        "this node's data is of cluster {known}, but its metadata log is of cluster {found}: the data directory \
+         contains files or a backup of another cluster. Stop the broker and restore the correct data directory"
     )]
     OtherCluster {
         /// The id in the identity file.
@@ -60,7 +60,7 @@ pub enum IdentityError {
     )]
     Missing {
         directory: PathBuf,
-        /// The name of a data entry in the directory.
+        /// The name of a file or subdirectory with broker data.
         entry: String,
     },
     /// The identity file is corrupt.
@@ -113,8 +113,8 @@ pub enum IdentityError {
         directory.display()
     )]
     Copied { directory: PathBuf },
-    /// A peer rejected the directory as an old copy. The mark is permanent, because repeated starts would raise its
-    /// start count until it passed as current.
+    /// A peer rejected the directory as an old copy. The rejection is recorded permanently, because each startup raises
+    /// the directory's start count, so repeated attempts would eventually make it look current.
     #[error(
         "the data directory {} was refused by a peer, and is not started again: {message}",
         directory.display()
@@ -146,12 +146,12 @@ pub enum IdentityError {
     )]
     RolledBack {
         directory: PathBuf,
-        /// The record count that the previous process saved.
+        /// The number of state file records written in this directory, as the previous process saved it.
         known: u64,
-        /// The record count that the state files have now.
+        /// The number of records that the state files now report as written.
         found: u64,
     },
-    /// The directory founded a new cluster in the place of a member of an existing one.
+    /// The directory created a new cluster, although this broker is a member of an existing one.
     #[error(
         "{reason} If this directory is meant to be a separate cluster, stop the old cluster's brokers or use other addresses, then delete {}",
         file.display()

@@ -59,7 +59,8 @@ pub(crate) struct IdentityRecord {
     pub(crate) members: BTreeSet<NodeId>,
     /// The brokers that were removed from the cluster.
     pub(crate) gone: BTreeSet<NodeId>,
-    /// The metadata index of the last disk replacement or removal. Older metadata cannot undo it.
+    /// The metadata index of the last change that replaced or removed a broker's disk. Older metadata must not undo
+    /// that change.
     pub(crate) disks_through: Index,
     /// The last registered addresses of brokers, where they differ from the configured ones.
     pub(crate) addresses: BTreeMap<NodeId, String>,
@@ -68,15 +69,15 @@ pub(crate) struct IdentityRecord {
     pub(crate) starts: u64,
     /// The message of a peer that rejected this directory as an old copy.
     pub(crate) refused: Option<String>,
-    /// For each shard, the generation of its state file.
+    /// For each shard, the generation of its state file, which counts how often the file was opened.
     pub(crate) shards: Vec<u64>,
-    /// The record count at the first start since a peer last accepted this node. `None` once a peer has accepted it
-    /// again.
+    /// The number of state file records at the first startup since a peer last accepted this node's handshake. Peers
+    /// are told this number until one accepts the node again, which resets it to `None`.
     pub(crate) alone_with: Option<u64>,
-    /// Whether the rollback marker, the file `recorded`, must exist.
+    /// Whether the file `recorded`, which detects a rollback of the directory, must exist.
     pub(crate) has_rollback_marker: bool,
     pub(crate) peers: BTreeMap<NodeId, Incarnation>,
-    /// The last start of each peer.
+    /// For each peer, the last startup that it reported, used to detect a rollback of its disk.
     pub(crate) peer_starts: BTreeMap<NodeId, StartStamp>,
 }
 
@@ -162,7 +163,8 @@ pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityE
     }
 }
 
-/// Returns the peers that the directory knows, if it was last used by the first release. That release wrote format 1 and did not count starts.
+/// Returns the peers recorded in the directory, if it was last used by Raftline's first release. That release is
+/// recognised by identity format 1, which has no start count.
 pub fn first_release_peers(directory: &Path) -> Option<BTreeSet<NodeId>> {
     let facts = read(directory).ok()??.facts;
     (facts.starts == 0).then(|| facts.peers.into_keys().collect())
@@ -183,8 +185,8 @@ fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(IdentityRecord, Option<FileId>
 
 /// Durably replaces the directory's identity file.
 ///
-/// Two files alternate, so that the write also succeeds on a full disk. Otherwise such a broker would reject every peer
-/// that restarted.
+/// Writes alternate between two existing files, so that they also succeed on a full disk. Otherwise a broker with a
+/// full disk could not record a peer's restart, and would have to reject that peer.
 pub(crate) fn write(directory: &Path, facts: &IdentityRecord) -> Result<(), IdentityError> {
     let path = directory.join(NAME);
     let other = directory.join(format!("{NAME}.tmp"));
@@ -222,7 +224,7 @@ struct Layout {
     members: Vec<u32>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     gone: Vec<u32>,
-    /// The term and the index.
+    /// The term and index of the metadata log when this node rejoined the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<[u64; 2]>,
     #[serde(default)]
@@ -308,7 +310,8 @@ fn checksum(format: u32, body: &str) -> u32 {
     hasher.finalize()
 }
 
-/// Returns the contents and the id of the file that they were written to. Format 1 has no file id.
+/// Returns the identity file's contents, and the inode number and creation time of the file that they were originally
+/// written to. Format 1 stores neither.
 fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError> {
     let text = std::str::from_utf8(bytes).map_err(|_| damaged("not text"))?;
     let (head, body) = text.split_once('\n').ok_or_else(|| damaged("cut short"))?;
@@ -384,13 +387,15 @@ pub const NAME: &str = "identity";
 
 const MAGIC: &str = "raftline identity, format ";
 
-/// The search for a flipped bit is quadratic, and takes seconds at this size. The file of the largest cluster is smaller.
+/// The largest identity file in which a flipped bit is corrected. The search is quadratic, and takes seconds at this
+/// size. The file of the largest cluster is smaller.
 const CORRECTED_BYTES_MAX: usize = 128 << 10;
 
 /// The newest format. All earlier formats can be read.
 const FORMAT: u32 = 6;
 
-/// The format of an initial broker, as long as no broker has been added, replaced or removed.
+/// The file format written by one of the cluster's initial brokers, as long as no broker has been added, replaced or
+/// removed.
 const FORMAT_OF_FOUNDERS: u32 = 5;
 
 /// The format that is written until the cluster's upgrade is finalized. The previous release can read it.

@@ -41,10 +41,10 @@ pub struct Identity {
     directory: PathBuf,
     /// This lock is never held during disk I/O.
     facts: Mutex<IdentityRecord>,
-    /// The highest count of recorded writes that each peer has reported for its directory.
+    /// The highest number of fsynced state file records that each peer has reported.
     heard: Mutex<BTreeMap<NodeId, u64>>,
     recorded: Recorded,
-    /// The count of recorded writes that the previous process saved.
+    /// The number of fsynced state file records that the previous process saved.
     saved_count: u64,
     /// The configured initial brokers. They become permanent once this node has joined the cluster.
     members: OnceLock<BTreeSet<NodeId>>,
@@ -57,7 +57,7 @@ pub struct Identity {
 /// The result of comparing a peer's disk with the one on record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerDiskStatus {
-    /// The known disk.
+    /// The peer has the disk that is on record for it.
     Known,
     /// The first disk seen under this node id. It is now recorded durably.
     First,
@@ -78,7 +78,7 @@ pub enum CopyPolicy {
 
 impl Identity {
     /// Locks the directory for this process, and formats it if it is empty or missing. `drawn` must be random, and
-    /// becomes the incarnation of a newly formatted directory.
+    /// becomes the id (incarnation) of a newly formatted directory.
     ///
     /// # Errors
     /// See [`IdentityError`]. On failure, only the directory's lock file has changed.
@@ -309,7 +309,7 @@ impl Identity {
         self.facts.lock().cluster_id
     }
 
-    /// Returns the incarnation on record for a peer.
+    /// Returns the id of a peer's data directory, as recorded here.
     #[must_use]
     pub fn peer(&self, node: NodeId) -> Option<Incarnation> {
         self.facts.lock().peers.get(&node).copied()
@@ -491,7 +491,8 @@ impl Identity {
         Ok(if known.is_none() { PeerDiskStatus::First } else { PeerDiskStatus::Known })
     }
 
-    /// Notes the record count that an accepted peer reports. It stays in memory until [`Identity::save_peer_counts`].
+    /// Notes how many state file records a peer has fsynced. The count stays in memory until
+    /// [`Identity::save_peer_counts`].
     pub fn heard(&self, peer: NodeId, incarnation: Incarnation, recorded: u64) {
         if self.peer(peer) != Some(incarnation) {
             // The peer's disk was replaced while this message was in flight.

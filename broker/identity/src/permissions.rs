@@ -16,7 +16,7 @@ pub fn restrict_permissions(directory: &Path) -> Result<(), IdentityError> {
     let mode = std::fs::metadata(directory).map_err(failed)?.permissions().mode();
     if mode & 0o007 != 0 {
         std::fs::set_permissions(directory, PermissionsExt::from_mode(mode & !0o007)).map_err(failed)?;
-        tracing::warn!(directory = %directory.display(), "other users of this machine could read the data directory: they no longer can");
+        tracing::warn!(directory = %directory.display(), "removed other users' access to the data directory, which they were able to read");
     }
     Ok(())
 }

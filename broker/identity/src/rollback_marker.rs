@@ -14,7 +14,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// The marker that the previous process left, with its record count.
+/// The state of the file that detects a rollback of the data directory, as the previous process left it. The file holds
+/// the number of state file records written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RollbackMarker {
     /// The file does not exist.
@@ -26,7 +27,8 @@ pub(crate) enum RollbackMarker {
     Own(u64),
 }
 
-/// Reads the previous process's marker. `is_certain` says that the marker was written in the current format.
+/// Reads the rollback marker that the previous process left. `is_certain` is true if that process is known to have used
+/// the marker's current format.
 pub(crate) fn read(directory: &Path, is_certain: bool) -> Result<RollbackMarker, IdentityError> {
     let path = directory.join(NAME);
     let read = File::open(&path).and_then(|file| Ok((FileId::of(&file)?, io::read_to_string(file)?)));

@@ -1,4 +1,5 @@
-//! The stamp of one start of a data directory, with which peers detect a rolled-back disk.
+//! The counters that a broker reports to its peers at each startup, with which they detect that its disk was rolled
+//! back.
 //!
 //! A start count alone cannot detect a rollback, for example to a block device snapshot. A snapshot taken during start
 //! 5 and restored later reports start 6, just as the current disk would. A directory therefore also reports how many
@@ -8,7 +9,8 @@ use raftline_proto::ids::BootId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One start of a data directory, as it is reported to peers.
+/// The counters that identify one startup of a broker on a data directory. Peers compare them with earlier ones to
+/// detect a disk rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartStamp {
     /// The number of starts on the directory, including this one.
@@ -22,14 +24,14 @@ pub struct StartStamp {
 /// The evidence that a peer's directory is older than it was at the last contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rollback {
-    /// The start count is lower than before, or another process has reported the same start.
+    /// The peer's start count is lower than before, or two different processes have reported the same count.
     Started {
         /// The last start number seen.
         known: u64,
         /// The start number reported now.
         found: u64,
     },
-    /// The record count is lower than before.
+    /// The peer reports fewer fsynced state file records than before.
     Recorded {
         /// The highest count reported so far.
         known: u64,

@@ -36,7 +36,7 @@ fn identity_survives_a_restart() {
     ));
 }
 
-/// A full disk has no space for a new file.
+/// Reusing two files lets the write succeed on a full disk, which has no space for a new file.
 #[test]
 fn writes_alternate_between_two_files() {
     use std::os::unix::fs::MetadataExt;
@@ -312,7 +312,7 @@ fn a_rollback_marker_of_the_previous_version_is_accepted() {
     claim(directory.path()).unwrap();
 }
 
-/// A majority of different brokers could overrule the cluster's decisions.
+/// With different initial brokers, a different majority could overrule the cluster's earlier decisions.
 #[test]
 fn initial_brokers_are_fixed_once_the_directory_has_joined() {
     let directory = tempfile::tempdir().unwrap();

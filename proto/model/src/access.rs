@@ -138,7 +138,8 @@ pub struct QuotaEntity {
 /// One part of a [`QuotaEntity`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityName {
-    /// The default, which applies separately to each entity without its own quota.
+    /// The default entity, whose quota applies separately to each user, client id or IP address that has none of its
+    /// own.
     Default,
     Named(Arc<str>),
 }
@@ -167,8 +168,9 @@ impl QuotaEntity {
                 ("client-id", _) => (&mut entity.client_id, name.map(Arc::from)),
                 ("ip", None) => (&mut entity.ip, None),
                 ("ip", Some(name)) => {
-                    let ip: core::net::IpAddr =
-                        name.parse().or(Err("an ip is one address, such as 10.0.0.7"))?;
+                    let ip: core::net::IpAddr = name
+                        .parse()
+                        .or(Err("the name of an ip entity must be a single IP address, such as 10.0.0.7"))?;
                     (&mut entity.ip, Some(alloc::format!("{}", ip.to_canonical()).into()))
                 }
                 _ => return Err("the entity types of quotas are user, client-id and ip"),

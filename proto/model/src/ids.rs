@@ -123,7 +123,8 @@ macro_rules! name {
 }
 
 name! {
-    /// A broker's configured id, from 1. It survives a disk replacement, unlike the [`Incarnation`].
+    /// A broker's configured id, from 1. It stays the same when the disk is replaced, unlike the data directory's
+    /// random id, the [`Incarnation`].
     NodeId, u32, "{}"
 }
 name! {
@@ -211,7 +212,7 @@ pub struct EntryRange {
     pub last: EntryId,
 }
 
-/// The id that replicas use for a sealed segment whose entries are all committed.
+/// The id by which replicas refer to a segment file that is no longer written and whose entries are all committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedSegment {
     /// The index of the segment's first entry.
@@ -233,10 +234,11 @@ pub struct Membership {
     /// The previous voters during joint consensus, otherwise empty. Every decision also needs a majority of them. Sorted,
     /// with the same limit as `voters`.
     pub outgoing: alloc::vec::Vec<NodeId>,
-    /// The assignment epoch that this membership implements. It never decreases.
+    /// The number of the replica assignment that this membership implements. The controller increments it with every
+    /// reassignment, so it never decreases.
     pub wish: u64,
-    /// The nodes that store no records and never lead, if they are members. Sorted, with the same limit as `voters`.
-    /// Requires feature level 7.
+    /// The witnesses: nodes that, while they are members, store no records and never lead. Sorted, and at most
+    /// `VOTERS_MAX`. Requires feature level 7.
     pub witnesses: alloc::vec::Vec<NodeId>,
 }
 

@@ -43,10 +43,10 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// A reading of both clocks, taken once per turn.
+/// A reading of the monotonic and the wall clock, taken once per iteration of an event loop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// The time on which decisions are based.
+    /// The monotonic time, used for timeouts and deadlines.
     pub monotonic: Monotonic,
     /// The time that is stored and displayed.
     pub wall: Timestamp,

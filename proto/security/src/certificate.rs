@@ -89,8 +89,8 @@ fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
     }
 }
 
-/// Escapes as Java does, which goes beyond RFC 2253. Mapping rules rely on that: with a bare `=`, the value of `OU=CN=admin` would
-/// look like a common name.
+/// Escapes an attribute value as Java does, which escapes more than RFC 2253 requires. Mapping rules rely on that: with
+/// an unescaped `=`, the value in `OU=CN=admin` would look like a common name.
 fn escape(text: &str) -> String {
     const PADDING: [char; 2] = [' ', '\r'];
     let inner = text.len() - text.trim_start_matches(PADDING).len()..text.trim_end_matches(PADDING).len();

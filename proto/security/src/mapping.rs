@@ -145,7 +145,8 @@ fn up_to_slash(text: &str) -> Option<(&str, &str)> {
 
 /// Parses Java's replacement syntax: `$1`, `${name}`, and a backslash before a literal character.
 ///
-/// A reference that Java rejects at each login is rejected here at start-up. As literal text, it would give all certificates one user.
+/// An invalid group reference, which Java rejects at each login, is rejected here at startup. Treating it as literal
+/// text would map all certificates to the same user.
 fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, String> {
     let invalid = || {
         format!(
@@ -184,7 +185,7 @@ fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, Str
     Ok(parts)
 }
 
-/// Bounds the work for one subject to a few milliseconds.
+/// The regex backtracking limit, which bounds the matching of one subject to a few milliseconds.
 const BACKTRACKS_MAX: usize = 100_000;
 
 const GRAMMAR: &str = "rules separated by commas, such as RULE:^CN=([^,]*).*$/$1/L,DEFAULT";

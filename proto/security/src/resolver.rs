@@ -136,9 +136,9 @@ impl Resolver {
 
 /// How long a caller waits for fresh addresses before it uses the last known ones. Well below every connect timeout.
 const REFRESH_WAIT: Duration = Duration::from_millis(100);
-/// Bounds the threads that a hanging DNS server can hold.
+/// The maximum number of concurrent look-ups, which bounds the threads that a hanging DNS server can block.
 const LOOK_UPS_MAX: usize = 256;
-/// Bounds the cache. A full cache is emptied.
+/// The maximum number of cached host names. A full cache is emptied.
 const HOSTS_MAX: usize = 4096;
 
 #[cfg(test)]

@@ -44,11 +44,13 @@ impl Mechanism {
 pub enum SaslError {
     #[error("malformed message: expected {0}")]
     Malformed(&'static str),
-    #[error("the authorization id is not the user's own: leave it out")]
+    #[error("the SASL authorization id differs from the user name, which is not supported: leave it out")]
     OtherIdentity,
     #[error("wrong user name or password")]
     WrongPassword,
-    #[error("the broker could not prove that it knows this user")]
+    #[error(
+        "SCRAM login failed: the broker could not prove that it knows this user's password, so it may be an impostor"
+    )]
     WrongServer,
 }
 
@@ -64,7 +66,7 @@ pub enum Evidence {
         token: Secret,
         user: Option<String>,
     },
-    /// A ticket that a broker issued after an earlier exchange.
+    /// A session token that a broker issued after an earlier login.
     Ticket(Secret),
 }
 

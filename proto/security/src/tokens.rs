@@ -33,13 +33,13 @@ pub enum TokenError {
     Signature,
     #[error("the token has expired: get a new one")]
     Expired,
-    #[error("the token is not valid yet: compare the clocks")]
+    #[error("the token is not valid yet: check the clocks of the broker and the token's issuer")]
     NotYet,
-    #[error("the token is from another issuer")]
+    #[error("the token is from another issuer than the one that the broker is configured to accept")]
     Issuer,
-    #[error("the token is for another audience")]
+    #[error("the token is for another audience than those that the broker is configured to accept")]
     Audience,
-    #[error("the token lacks its user, issuer or expiry")]
+    #[error("the token lacks a required claim: its user, issuer or expiry")]
     Incomplete,
     #[error(
         "the token has no audience claim: set the broker's oauth-audience-claim to the claim that the issuer uses"
@@ -180,7 +180,8 @@ impl PublishedKey {
 
 /// The maximum keys that are tried for a token that does not name its key.
 const KEYS_TRIED_MAX: usize = 4;
-/// The longest reported lifetime: 20 days. Clients time the end of a session with 31-bit millisecond timers.
+/// The longest token lifetime that is reported to clients: 20 days. A longer one could overflow the 31-bit millisecond
+/// timers with which clients track a session's end.
 const LIFETIME_SECONDS_MAX: f64 = 20.0 * 86_400.0;
 
 #[cfg(test)]

@@ -140,7 +140,8 @@ const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_VERSION: u32 = 1;
 /// The default block size of snappy-java.
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
-/// A bound on snappy's expansion ratio. Its best element produces 64 bytes from 3.
+/// An upper bound on the ratio of snappy's output to its input. The densest snappy instruction produces 64 bytes
+/// from 3.
 const SNAPPY_EXPANSION_MAX: usize = 32;
 /// The first output allocation, as a multiple of the input size. It is a typical compression ratio for text.
 const RATIO_GUESS: usize = 4;

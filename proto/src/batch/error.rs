@@ -103,7 +103,8 @@ pub enum RecordError {
     SchemaRefused {
         part: RecordPart,
         id: u32,
-        /// Whether the rejection concerns only the schema's message type that the record names.
+        /// True if the schema itself is accepted, and only the Protobuf message type that the record selects from it is
+        /// not.
         of_message: bool,
     },
     /// The header count is negative, or above [`crate::limits::RECORD_HEADERS_MAX`].
@@ -233,7 +234,9 @@ impl fmt::Display for RecordError {
         match self {
             Self::Malformed(error) => write!(formatter, "{error}"),
             Self::Length { found } => write!(formatter, "length {found}"),
-            Self::Trailing { bytes } => write!(formatter, "{bytes} bytes after its last field"),
+            Self::Trailing { bytes } => {
+                write!(formatter, "the record has {bytes} unexpected bytes after its last field")
+            }
             Self::OffsetDelta { found } => {
                 write!(formatter, "offset delta {found} does not match its position in the batch")
             }
@@ -246,7 +249,9 @@ impl fmt::Display for RecordError {
                 first.get(),
                 last.get()
             ),
-            Self::NoKey => write!(formatter, "it has no key, and the topic is compacted by keys"),
+            Self::NoKey => {
+                write!(formatter, "it has no key, but a compacted topic requires a key on every record")
+            }
             Self::NoSchemaId { part } => write!(
                 formatter,
                 "its {0} does not begin with a zero byte and a schema id, but the topic has \

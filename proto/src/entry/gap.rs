@@ -17,7 +17,7 @@ use crate::limits::BATCH_RECORDS_MAX;
 use crate::payload::PayloadError;
 use alloc::vec::Vec;
 
-/// A run of removed entries from one term.
+/// A placeholder for consecutive entries from one term that compaction removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
     group: GroupId,
@@ -25,14 +25,15 @@ pub struct Gap {
     base_offset: Offset,
     /// The total number of offsets. Invariant: fits the header's 32 bits.
     offsets: u32,
-    /// Invariant: not empty, and the last entry's index fits 64 bits.
+    /// The removed entries, grouped by their number of offsets. Invariant: not empty, and the last entry's index fits
+    /// 64 bits.
     runs: Vec<Run>,
 }
 
 /// Consecutive entries that each occupy the same number of offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Run {
-    /// Invariant: 1 to `i32::MAX`.
+    /// The number of entries. Invariant: 1 to `i32::MAX`.
     entries: u32,
     /// The offsets per entry. Invariant: at most [`BATCH_RECORDS_MAX`].
     offsets: u32,

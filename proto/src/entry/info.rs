@@ -1,4 +1,4 @@
-//! Converts between encoded entries and [`EntryInfo`], the view of an entry that the pure crates use.
+//! Converts between encoded entries and [`EntryInfo`], the view of an entry that Raft and the partition logic use.
 
 use super::{EntryBody, EntryError, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
 use crate::batch::BatchHeader;

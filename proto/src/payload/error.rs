@@ -19,7 +19,7 @@ pub enum PayloadError {
     Command { found: u8 },
     /// A trim command has a reason that this version does not know.
     TrimReason { found: u8 },
-    /// A gap has no entries, or their offsets do not add up to the count in its header.
+    /// A placeholder for compacted entries lists no entries, or their offsets do not add up to the count in its header.
     Gap {
         /// The offset count in the header.
         expected: u64,
@@ -66,7 +66,10 @@ impl fmt::Display for PayloadError {
                 )
             }
             Self::Gap { expected, found } => {
-                write!(formatter, "a gap declares {expected} offsets, but its entries add up to {found}")
+                write!(
+                    formatter,
+                    "a placeholder for compacted entries declares {expected} offsets, but its entries add up to {found}"
+                )
             }
             Self::Invalid { what } => write!(formatter, "invalid {what}"),
             Self::Malformed(error) => write!(formatter, "{error}"),
@@ -76,7 +79,10 @@ impl fmt::Display for PayloadError {
             Self::Order { what } => write!(formatter, "{what} are not in ascending order without repeats"),
             Self::NoVoters => write!(formatter, "a membership needs at least one voter"),
             Self::NoBatches { producer } => {
-                write!(formatter, "producer {producer} is listed without a batch")
+                write!(
+                    formatter,
+                    "the stored state of idempotent producer {producer} is invalid: it lists no batch"
+                )
             }
         }
     }

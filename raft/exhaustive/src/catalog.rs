@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The parts of a replica's state that the search inspects.
 pub struct NodeState {
-    /// A hash of the whole engine and disk, not only of the fields here.
+    /// A hash of the replica's whole engine and disk, including state that this struct does not expose.
     pub fingerprint: u64,
     pub id: NodeId,
     pub role: Role,

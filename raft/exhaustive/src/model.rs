@@ -30,10 +30,10 @@ pub struct Group {
     pub budget: Budget,
     /// The text of an alarm or of a failed assertion.
     pub failure: Option<Arc<str>>,
-    /// Steps since the script ended. Not part of the state's identity.
+    /// The number of steps since the scenario's setup script ended. Ignored when states are compared.
     depth: u8,
-    /// The situations that the last step caused. Not part of the state's identity, so the search may miss a situation
-    /// but never reports a false one.
+    /// The noteworthy events that the last step caused. Ignored when states are compared, so the search may miss such
+    /// an event but never reports a false one.
     situations: u8,
 }
 
@@ -68,7 +68,7 @@ impl Hash for Group {
 pub struct Search {
     pub scenario: Scenario,
     catalog: Mutex<Catalog>,
-    /// The networks seen so far, keyed by the hash of the rest of their state.
+    /// The sets of in-flight messages seen so far, keyed by a hash of the rest of the group's state.
     networks: Mutex<HashMap<u64, Vec<Network>>>,
     is_broken: AtomicBool,
 }

@@ -46,7 +46,8 @@ pub enum Disks {
     Instant,
 }
 
-/// An event that a search must reach, because its properties would otherwise hold vacuously.
+/// An event that a search must reach at least once. Otherwise the safety properties could hold only because nothing
+/// interesting happened.
 #[derive(Clone, Copy)]
 pub enum Situation {
     NextLeader,

@@ -17,10 +17,11 @@ pub struct Placement {
     pub joining: BTreeSet<NodeId>,
     /// The replicas to delete once the group has settled.
     pub leaving: BTreeSet<NodeId>,
-    /// The nodes whose replica was ever deleted. `settled` is the term in which the group last settled.
+    /// The nodes whose replica was ever deleted. `settled` is the term in which the group last completed a
+    /// reassignment.
     pub former: BTreeSet<NodeId>,
     pub settled: Term,
-    /// The target replicas of every assignment epoch so far. A node may know only an older epoch.
+    /// The desired replicas of every reassignment so far. A node may know only an older one.
     pub assignments: Vec<BTreeSet<NodeId>>,
 }
 

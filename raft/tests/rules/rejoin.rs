@@ -5,7 +5,7 @@ use crate::support::id;
 use raftline_proto::ids::{EntryId, HardState, Index, Term};
 use raftline_raft::types::{AppendResult, Message, Output, Recovered, Role, Round};
 
-/// Returns an empty replica whose predecessor left when the group settled in term 4.
+/// Returns an empty replica on a node whose earlier replica left the group in term 4.
 fn returned() -> TestReplica {
     TestReplica::new(config(3), Recovered { left: Some(Term(4)), ..Recovered::default() })
 }

@@ -1,4 +1,4 @@
-//! Writes one compacted segment from unchanged frames, rewritten batches and gaps.
+//! Writes one compacted segment from unchanged entries, rewritten batches, and placeholders (gaps) for removed entries.
 
 use super::{InputSegment, OutputSegment, Replaced, TempFiles};
 use crate::disk::{Disk, DiskFile};
@@ -14,11 +14,12 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// An output file in progress. Frames are buffered and written 1 MiB at a time.
+/// A compacted segment that is being written. Entries are buffered and written 1 MiB at a time.
 pub(super) struct CompactedFile<D: Disk> {
     file: Arc<D::File>,
     path: PathBuf,
-    /// The header of the first input. The covered range is filled in at the end.
+    /// The new file's header, copied from its first input segment. The range that the file covers is filled in at the
+    /// end.
     header: SegmentHeader,
     /// The membership block that follows the header.
     membership: Option<Bytes>,
@@ -75,7 +76,8 @@ impl<D: Disk> CompactedFile<D> {
         &self.path
     }
 
-    /// Records the new compaction point, which lies in the input that is added next.
+    /// Records the entry through which the log will be compacted. That entry lies in the input segment that is added
+    /// next.
     pub(super) fn set_clean(&mut self, through: Index, tombstones_before: Offset) {
         self.range.clean_through = through;
         self.range.tombstones_before = tombstones_before;
@@ -98,7 +100,7 @@ impl<D: Disk> CompactedFile<D> {
         self.index.time_first()
     }
 
-    /// Appends a frame unchanged.
+    /// Appends a stored entry or gap unchanged.
     pub(super) fn keep(&mut self, frame: &Frame<'_>) -> io::Result<()> {
         let time_max = batch_time_max(frame.header.kind, [frame.payload(), &[]]);
         self.push(&frame.header, frame.bytes, &[], time_max)
@@ -112,7 +114,7 @@ impl<D: Disk> CompactedFile<D> {
         self.push(&header, &header.encode(&[batch]), batch, time_max)
     }
 
-    /// Replaces the entries of a frame with a gap.
+    /// Removes a stored entry, and leaves a placeholder (gap) that keeps its index and offsets.
     pub(super) fn drop_entries(&mut self, frame: &Frame<'_>) -> io::Result<()> {
         match &frame.gap {
             Some(gap) => gap.entries(gap.first().index).try_for_each(|header| self.drop_entry(&header)),
@@ -157,7 +159,7 @@ impl<D: Disk> CompactedFile<D> {
         Ok(())
     }
 
-    /// Extends the covered range to the end of the input `piece`.
+    /// Extends the range of entries that this file covers to the end of the input segment `piece`.
     pub(super) fn end_input(&mut self, piece: &InputSegment) {
         self.replaced.extend_from_slice(&piece.replaced);
         self.range.last_sequence = self.range.last_sequence.max(piece.header.last_sequence());

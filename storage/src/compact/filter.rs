@@ -9,7 +9,7 @@ use raftline_proto::batch::compact::{Left, emptied, rewritten};
 use raftline_proto::batch::{BatchView, Record};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 
-/// The inputs to those decisions for one pass.
+/// The facts from which one compaction pass decides to keep, rewrite or drop each entry.
 pub(super) struct Filter<'a> {
     pub(super) survey: &'a Survey,
     pub(super) keys: &'a KeyTable,
@@ -23,15 +23,15 @@ pub(super) enum EntryAction {
     Keep,
     /// The entry is kept with this smaller batch.
     Rewrite(Bytes),
-    /// The entry is replaced by a gap.
+    /// The entry is removed, and a placeholder keeps its index and offsets.
     Remove,
 }
 
 /// A stored batch, decoded if possible.
 pub(super) enum Batch {
     Readable(BatchView),
-    /// A client may send compressed records that cannot be decompressed, and the broker does not check. Every replica
-    /// keeps such a batch unchanged.
+    /// A batch whose records cannot be decoded, for example because its compressed data is invalid. Every replica keeps
+    /// such a batch unchanged.
     Opaque,
 }
 
@@ -41,7 +41,7 @@ pub(super) fn open_batch(payload: &[u8]) -> Batch {
 }
 
 impl Filter<'_> {
-    /// Decides the fate of a frame in this pass.
+    /// Decides whether this compaction pass keeps, rewrites or drops a stored entry.
     pub(super) fn classify(&self, frame: &Frame<'_>) -> EntryAction {
         if frame.header.id.index > self.rule.through {
             return EntryAction::Keep;

@@ -23,7 +23,7 @@ use std::sync::Arc;
 enum Fit {
     /// The output replaces the log's segments from the `nth` onwards.
     Here { nth: usize },
-    /// The segments that it replaces were trimmed.
+    /// The segments that this compacted file would replace were deleted in the meantime.
     Trimmed,
     /// The log has changed, so neither this output nor any later one can be installed.
     No,
@@ -33,11 +33,12 @@ enum Fit {
 pub struct SegmentInstall<D: Disk> {
     files: Arc<TempFiles<D>>,
     made: OutputSegment,
-    /// Opened in advance, so that a lack of descriptors cannot cause a failure after the rename.
+    /// The compacted file, opened in advance so that a lack of descriptors cannot cause a failure after the rename.
     file: Arc<D::File>,
     path: PathBuf,
     name: PathBuf,
-    /// A header to write first, because the log was trimmed to this segment after the job began.
+    /// A header to write before the rename, which marks the segment as the log's first. Set if retention deleted the
+    /// earlier segments after the job began.
     header: Option<SegmentHeader>,
 }
 

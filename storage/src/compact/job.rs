@@ -1,4 +1,5 @@
-//! Runs a compaction job: a survey, then one pass per share of the key hashes. A pass rewrites or skips each segment.
+//! Runs a compaction job. If the keys do not fit in memory, they are split into ranges of their hashes, with one pass
+//! over the log per range. A pass rewrites or skips each segment.
 //!
 //! The job's memory is the key table, the largest batch twice (compressed and decompressed), a 1 MiB write buffer, and
 //! 48 bytes per 16 KiB of output.
@@ -52,7 +53,7 @@ impl<D: Disk> Compaction<D> {
     }
 }
 
-/// Reads input segments frame by frame.
+/// Reads a compaction's input segments entry by entry.
 pub(super) struct InputReader<'a, D: Disk> {
     disk: &'a D,
     cancelled: &'a AtomicBool,
@@ -100,7 +101,7 @@ impl<D: Disk> InputReader<'_, D> {
     }
 }
 
-/// One pass over all inputs, for one share of the keys.
+/// One pass over all input segments, which compacts the keys in one range of hashes.
 struct Pass<'a, D: Disk> {
     reading: &'a InputReader<'a, D>,
     files: &'a TempFiles<D>,
@@ -144,8 +145,8 @@ impl<D: Disk> Pass<'_, D> {
         Ok(done)
     }
 
-    /// Returns whether `piece` may be merged into an output of `bytes`, judged by its size before compaction. The
-    /// segment's time limit also applies, because retention deletes whole segments.
+    /// Returns whether the input segment `piece`, at its size before compaction, may be merged into an output that has
+    /// `bytes` so far. The segment time limit also applies, because retention deletes only whole segments.
     fn can_merge(&self, bytes: u64, time_first: Option<Timestamp>, piece: &InputSegment) -> bool {
         bytes + piece.end <= self.options.segment_bytes
             && !exceeds_segment_ms(time_first, piece.time_max, self.options.segment_ms)

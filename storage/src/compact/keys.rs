@@ -14,7 +14,7 @@ use std::hash::BuildHasher;
 /// Computes the 128-bit hashes of record keys.
 pub(crate) struct KeyHasher(RandomState, RandomState);
 
-/// A key's hash. The first half selects its share.
+/// A key's 128-bit hash. Its first half determines which compaction pass handles the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHash(u64, u64);
 
@@ -29,13 +29,13 @@ impl KeyHasher {
     }
 }
 
-/// The last offset of each key whose hash is in the share.
+/// The last offset of each key whose hash is in the range that the current compaction pass handles.
 pub(crate) struct KeyTable {
     /// An open-addressing table whose length is a power of two. Invariant: at least a quarter is free.
     slots: Vec<KeySlot>,
     used: usize,
     bytes_max: u64,
-    /// The share: the inclusive range of the hashes' first halves.
+    /// The inclusive range of hashes that this table covers, compared by their first halves.
     first: u64,
     last: u64,
 }
@@ -53,17 +53,18 @@ const FREE: KeySlot = KeySlot { hash: KeyHash(0, 0), offset: None };
 const SLOTS_MIN: usize = 8;
 
 impl KeyTable {
-    /// Creates a table for as many hashes from `first` upwards as fit in `bytes_max`.
+    /// Creates a table for the hashes from `first` upwards. The range later shrinks as needed to keep the table within
+    /// `bytes_max`.
     pub(crate) fn from(first: u64, bytes_max: u64) -> Self {
         Self { slots: vec![FREE; SLOTS_MIN], used: 0, bytes_max, first, last: u64::MAX }
     }
 
-    /// Returns the first hash after this share, or `None` if this is the last share.
+    /// Returns the first hash above this table's range, where the next pass starts, or `None` if there is none.
     pub(crate) fn next_share(&self) -> Option<u64> {
         self.last.checked_add(1)
     }
 
-    /// Returns whether the hash is in this table's share.
+    /// Returns whether the hash is in the range that this table covers.
     pub(crate) fn covers(&self, hash: KeyHash) -> bool {
         (self.first..=self.last).contains(&hash.0)
     }
@@ -84,7 +85,7 @@ impl KeyTable {
         self.slots[at] = KeySlot { hash, offset: Some(offset) };
     }
 
-    /// Returns the key's last recorded offset, or `None` if there is none or the key is outside the share.
+    /// Returns the key's last recorded offset, or `None` if there is none or its hash is outside this table's range.
     pub(crate) fn last_of(&self, hash: KeyHash) -> Option<Offset> {
         self.slots[self.find(hash)].offset
     }
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    /// Returns the last offsets that [`KeyTable`] finds over all shares, and the number of shares.
+    /// Returns the last offsets that [`KeyTable`] finds over all hash ranges, and the number of ranges.
     fn all_shares(records: &[(u64, Offset)], bytes_max: u64) -> (BTreeMap<u64, Offset>, u32) {
         let hashes = KeyHasher::new();
         let mut found = BTreeMap::new();

@@ -14,7 +14,7 @@ use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Offset};
 use std::ops::ControlFlow;
 
-/// The facts about the entries up to the compaction point that all passes share.
+/// The facts that all passes of a compaction need about the entries to be compacted.
 pub(super) struct Survey {
     pub(super) hashes: KeyHasher,
     /// The last data entry.
@@ -68,8 +68,8 @@ impl Survey {
         }
         Ok(keys)
     }
-    /// Collects the key hashes of a batch, or none if any record is unreadable. `filter` keeps such a batch whole, so
-    /// its records must not supersede others either.
+    /// Collects the key hashes of a batch, or none if any record is unreadable. Compaction keeps such a batch
+    /// unchanged, so its records must not cause older records to be removed either.
     fn hash_keys(&self, frame: &Frame<'_>, into: &mut Vec<(KeyHash, Offset)>) {
         let Batch::Readable(view) = open_batch(frame.payload()) else { return };
         for record in view.records() {

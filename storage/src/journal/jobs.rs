@@ -1,4 +1,4 @@
-//! The journal's work for other threads: a round's write, a checkpoint, and creating the file.
+//! The journal's work for other threads: writing records, checkpointing, and creating the file.
 
 use super::layout::{LapHeader, Redo};
 use super::path;
@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The journal's part of a sync round.
+/// One write and fsync of the shared journal, which makes the small appends of several logs durable.
 pub struct JournalWrite<D: Disk> {
     file: Arc<D::File>,
     lap: LapHeader,
-    /// The offset of this write within the lap.
+    /// The offset of this write within its half of the journal.
     at: u64,
     records: Vec<Redo>,
     /// The segment file of each record.
@@ -63,8 +63,8 @@ impl<D: Disk> JournalWrite<D> {
         }
     }
 
-    /// Starts write-back of the segments gradually. A checkpoint with a whole lap to write would delay concurrent
-    /// rounds.
+    /// Starts write-back of the segment files gradually. Otherwise a checkpoint would have to write half a journal's
+    /// worth of data at once, and would delay concurrent fsyncs.
     fn write_behind(&self) {
         let is_due = |redo: &Redo| redo.at / WRITE_BEHIND_BYTES != redo.end() / WRITE_BEHIND_BYTES;
         let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
@@ -75,7 +75,8 @@ impl<D: Disk> JournalWrite<D> {
 /// A segment's write-back starts each time it grows by this much.
 const WRITE_BEHIND_BYTES: u64 = 128 << 10;
 
-/// The most write-backs that one round starts, because its acknowledgements wait for these calls.
+/// The maximum number of segment write-backs that one journal write starts. It is small because acknowledgements wait
+/// for these calls.
 const WRITE_BEHIND_FILES_MAX: usize = 4;
 
 /// Journal work that blocks on the disk. Run it on any thread, and pass the result to [`super::SharedJournal::done`].
@@ -112,8 +113,8 @@ impl<D: Disk> JournalJob<D> {
     }
 }
 
-/// Fsyncs a lap's segments and then writes the next lap's header. The order matters, because that header invalidates
-/// the records.
+/// Fsyncs the segment files that one half of the journal covers, and then writes a new header for that half. The order
+/// matters, because the new header invalidates the half's records.
 fn checkpoint<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -163,8 +164,10 @@ pub(super) fn temporary_path(dir: &Path) -> PathBuf {
     dir.join("journal.new")
 }
 
-/// The journal may take at most the free space divided by this, because records need the space more.
+/// The journal may take at most the free disk space divided by this value, because the partitions' data needs the space
+/// more.
 const FREE_SPACE_DIVISOR: u64 = 16;
 
-/// The zero-fill chunk size, which bounds how long the logs' fsyncs are delayed.
+/// The number of zeros written at a time when the journal is created, which bounds how long the logs' fsyncs are
+/// delayed.
 const FILL_BYTES: usize = 1 << 20;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const MAGIC: u32 = 0x4c4e_4a52;
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 64;
-/// Each header has its own page, and the laps follow.
+/// The space for each of the journal's two headers. The two halves with the records follow them.
 const HEADER_PAGE_BYTES: u64 = PAGE_BYTES as u64;
 const PAGE_BYTES: usize = 4096;
 const READ_BYTES: u64 = 256 << 10;
@@ -27,12 +27,13 @@ const GAP_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct LapHeader {
     /// The half of the file: 0 or 1.
     pub(super) half: usize,
-    /// The number that valid records carry. It is random because old laps stay readable: with a counter, a producer
-    /// could embed bytes in a batch that a later lap takes for a record.
+    /// The id of the current pass through this half, which valid records carry. It is random because data from earlier
+    /// passes stays readable: with a counter, a producer could embed bytes in a batch that a later pass takes for a
+    /// record.
     pub(super) lap: u64,
     /// The size of each half.
     pub(super) bytes: u64,
-    /// The incarnation of the data directory that wrote the journal.
+    /// The random id of the data directory that wrote the journal.
     pub(super) owner: Incarnation,
 }
 
@@ -42,7 +43,7 @@ impl LapHeader {
         [0, 1].map(|half| Self { half, lap: 0, bytes, owner }.renewed())
     }
 
-    /// Returns the header of the next lap in the same half.
+    /// Returns the header for the next use of the same half, which invalidates its current records.
     pub(super) fn renewed(self) -> Self {
         Self { lap: RandomState::new().hash_one(self.lap) | 1, ..self }
     }
@@ -80,7 +81,8 @@ impl LapHeader {
         if version != VERSION {
             let path = path.display();
             let text = format!(
-                "{path}: journal version {version} is newer than version {VERSION} known here: run a newer Raftline"
+                "{path}: journal version {version} is newer than version {VERSION}, the newest that this program \
+                 supports: run a newer Raftline"
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
@@ -121,8 +123,8 @@ impl Redo {
         crate::log_dir(data_dir, self.group).join(file_name(self.sequence))
     }
 
-    /// Returns whether `header` is that of the segment that was written to. A compacted segment may have taken its
-    /// name, but already holds the data durably.
+    /// Returns whether `header` belongs to the segment that this record was written for. If not, a compacted segment
+    /// may have taken the file's name; it already holds the data durably.
     fn belongs_to(&self, header: &SegmentHeader) -> bool {
         header.compacted.is_none()
             && (header.group, header.sequence, header.base_position)
@@ -134,7 +136,7 @@ impl Redo {
         (RECORD_HEAD_BYTES + self.bytes.len()).next_multiple_of(ALIGN) as u64
     }
 
-    /// Appends the encoded record. `synced` is the offset below which its lap is already durable.
+    /// Appends the encoded record. `synced` is the offset below which this half of the journal is already durable.
     pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
         let start = into.len();
         into.extend_from_slice(&[0; 4]);
@@ -169,14 +171,14 @@ impl Redo {
 pub(super) struct JournalContent {
     /// `None` if a header, the file's length or an fsynced record is corrupt.
     pub(super) headers: Option<[LapHeader; 2]>,
-    /// All valid records of both laps.
+    /// All valid records of both halves of the journal.
     pub(super) records: Vec<Redo>,
     /// Whether any record is invalid, usually because of an incomplete write.
     pub(super) is_torn: bool,
 }
 
 impl JournalContent {
-    /// Reads both laps. Fails if `owner` is given and the journal belongs to another data directory.
+    /// Reads both halves of the journal. Fails if `owner` is given and the journal belongs to another data directory.
     pub(super) fn read(file: &impl DiskFile, path: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
         let (len, mut content, mut sound) = (file.len()?, Self::default(), Vec::new());
         for half in 0..2 {
@@ -193,8 +195,8 @@ impl JournalContent {
         Ok(Self { headers: sound.try_into().ok(), ..content })
     }
 
-    /// Collects a lap's valid records, including those after an invalid one, which belong to other logs. Returns
-    /// whether any missing records are from the last round only.
+    /// Collects the valid records of one half of the journal. Reading continues after an invalid record, because later
+    /// ones belong to other logs. Returns whether any missing records are from the last write only.
     fn read_lap(&mut self, file: &impl DiskFile, header: LapHeader) -> io::Result<bool> {
         let mut half = HalfReader { file, header, bytes: Vec::new(), is_readable: true };
         let (mut at, mut sound_end, mut first_gap, mut is_whole) = (0, 0, None, true);
@@ -289,7 +291,8 @@ pub(super) fn open_segment<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<
 
 type FoundSegment<D> = (std::sync::Arc<<D as Disk>::File>, Option<SegmentHeader>);
 
-/// Maps errors that mean permanent data loss to `None`. The durable floors later reveal which logs are affected.
+/// Maps errors that mean permanent data loss to `None`. The affected logs are detected when they are opened, because
+/// they end before their recorded fsynced positions.
 pub(super) fn none_if_lost<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
     match result {

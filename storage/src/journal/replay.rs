@@ -17,10 +17,10 @@ use std::thread;
 /// The limit on parallel replay threads.
 const THREADS_MAX: usize = 16;
 
-/// Fewer files than this are not worth another thread.
+/// The minimum number of files per replay thread. Fewer are not worth another thread.
 const FILES_PER_THREAD_MIN: usize = 128;
 
-/// The name of the marker file. See [`mark_torn`].
+/// The name of the file that marks the shard's logs as possibly having lost their last entries. See [`mark_torn`].
 const TORN: &str = "torn";
 
 /// The findings of a replay.
@@ -30,11 +30,11 @@ pub struct Replayed {
     pub records: usize,
     /// Whether fsynced records may be lost. The journal is then removed, and recreated when needed.
     pub was_damaged: bool,
-    /// Whether any log may have lost acknowledged entries that no floor covers. Each log is then treated as having a
-    /// torn tail.
+    /// Whether any log may have lost acknowledged entries beyond its recorded fsynced position, where the loss cannot
+    /// be detected. Each log is then treated as if its last write had been cut off.
     pub is_torn: bool,
-    /// Groups that have records but no directory. They were deleted, or their directory may lack these entries if it is
-    /// restored.
+    /// Groups that have journal records but no log directory. Either they were deleted, or the directory is missing and
+    /// may lack these entries if it is put back.
     pub missing_groups: Vec<GroupId>,
 }
 
@@ -61,8 +61,8 @@ pub fn replay_and_keep<D: Disk>(
     write_journal_back(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
-/// Durably makes the next replay in `dir` report [`Replayed::is_torn`]. Used when a shard takes over logs whose journal
-/// was torn.
+/// Durably makes the next replay in `dir` report [`Replayed::is_torn`]. Used when the shard count changes, and a shard
+/// takes over logs that may have lost their last entries with their old journal.
 ///
 /// # Errors
 /// Any I/O error.
@@ -133,8 +133,9 @@ pub(super) fn replay_and_renew<D: Disk>(
     Ok((replayed, renewed))
 }
 
-/// Writes records into the segments in `data_dir` and fsyncs them. Bytes that are already present are rewritten too,
-/// because after a failed fsync they may be only in the page cache. Returns false if a bad sector rejected a record.
+/// Writes journal records into the segments in `data_dir` and fsyncs them. Bytes that are already present are rewritten
+/// too, because after a failed fsync they may be only in the page cache. Returns false if a record could not be written
+/// because of a bad sector.
 ///
 /// # Errors
 /// As [`replay`].

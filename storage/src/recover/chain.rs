@@ -1,4 +1,4 @@
-//! Determines which segments form the log, and checks that they reach the durable floor.
+//! Determines which segments form the log, and checks that they reach the position known to be fsynced.
 
 use super::scan::{Scan, Scanned};
 use crate::error::{Damage, OpenError};
@@ -34,7 +34,8 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
     live
 }
 
-/// Returns how many live segments remain before `next`, or `None` if they lack the entry that it continues after.
+/// Returns how many of the `live` segments stay in the log if `next` is appended to it, or `None` if they lack the
+/// entry that precedes `next`.
 fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
     let previous = next.header.previous;
     for keep in (1..=live.len()).rev() {
@@ -54,7 +55,7 @@ fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
     None
 }
 
-/// Rejects a log that ends below the floor, and names the most likely cause.
+/// Rejects a log that ends before `floor`, the position known to be fsynced, and names the most likely cause.
 pub(super) fn check_floor(
     scans: &[Scan],
     live: &[usize],

@@ -11,12 +11,12 @@ use std::path::Path;
 
 /// A corrupt part that can be discarded from a log.
 pub(crate) enum RedundantDamage {
-    /// All entries before a snapshot.
+    /// The corruption precedes a complete snapshot, so all entries before that snapshot can be discarded.
     Before {
         /// The segment that starts with the snapshot.
         snapshot: SegmentHeader,
     },
-    /// The snapshot itself.
+    /// The corruption is in a snapshot, which can be discarded because the earlier entries hold the same state.
     Snapshot {
         /// The sequence of the snapshot's segment.
         sequence: u64,
@@ -33,8 +33,8 @@ pub(crate) enum RedundantDamage {
     },
 }
 
-/// Searches the segments after the point where a log breaks off. Entries up to `committed` cannot belong to another
-/// history.
+/// Searches the segments after the point where a log breaks off for a snapshot that makes the corrupt part redundant.
+/// Entries up to `committed` are known not to have been replaced by a later leader.
 pub(crate) fn find_damaged<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -68,7 +68,8 @@ fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
     }
 }
 
-/// Returns the snapshot before a segment, if it is the only part missing between the log and that segment.
+/// Returns the snapshot that precedes segment `nth`, if that snapshot is the only part missing between the valid log
+/// and the segment.
 fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned) -> Option<RedundantDamage> {
     let next = scanned.header;
     let first = next.base_index().0.checked_sub(next.snapshot_before.into()).map(Index)?;

@@ -37,7 +37,7 @@ pub(crate) struct Scanned {
     pub(crate) dirty: Dirty,
     /// Whether the segment holds a snapshot.
     pub(crate) is_snapshot: bool,
-    /// Whether that snapshot is complete.
+    /// Whether the segment holds all parts of its snapshot.
     pub(crate) is_whole_snapshot: bool,
     /// The first entry of each term in this segment, starting with the segment's first entry.
     pub(crate) terms: Vec<EntryId>,
@@ -79,7 +79,8 @@ impl Scanned {
 /// Selects the segments that are loaded from their footers instead of being scanned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Footers {
-    /// Footers are used for segments that end below this durable floor, which cannot be the last.
+    /// Footers are used only for segments that end below this position, up to which the log is known to be fsynced.
+    /// Such a segment cannot be the last one.
     pub(crate) below: Position,
     /// A segment to scan even if it has a footer.
     pub(crate) except: Option<u64>,
@@ -228,7 +229,8 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
 
 /// One stored unit of a segment file: an entry, or a gap that replaces several.
 pub(crate) struct Frame<'r> {
-    /// For a gap, the header of its first entry, with the offset count of the whole gap.
+    /// The entry's header. For a gap of compacted entries, this is the header of the first one, with the offset count
+    /// of the whole gap.
     pub(crate) header: EntryHeader,
     pub(crate) gap: Option<Gap>,
     /// The encoded header and payload.

@@ -1,13 +1,15 @@
-//! The floors file, which holds the latest durable floors. It is written after each fsync, but is itself fsynced only
-//! at startup and when a floor must be erased.
+//! The floors file, which holds each log's latest durable floor: the position up to which it is known to be fsynced.
+//! The file is written after each fsync of a log, but is itself fsynced only at startup and when a floor must be
+//! erased.
 //!
 //! The state file records a floor only about once a second. Corruption of data acknowledged since then would look like
-//! a torn tail and be truncated. Each confirmed fsync therefore writes its floors here, into the page cache, before any
-//! acknowledgement. They survive a process crash. After a power cut, the state file's floor or an older one from here
-//! may apply. Every surviving floor is correct, because it was written after its fsync.
+//! an incomplete write and be truncated. Each confirmed fsync therefore writes its floors here, into the page cache,
+//! before any acknowledgement. They survive a process crash. After a power cut, the state file's floor or an older one
+//! from here may apply. Every surviving floor is correct, because it was written after its fsync.
 //!
-//! Slot 0 does the same for the state file: it holds its generation and its last fsynced record. The floors file is
-//! durable from startup, so a missing one was lost. Slot 0 also holds the file's identity, which differs in a copy.
+//! The file consists of fixed-size slots. Slot 0 protects the state file in the same way: it holds that file's
+//! generation and its last fsynced record. Slot 0 also holds the floors file's identity, which differs in a copy. The
+//! floors file is durable from startup, so a missing one was lost.
 
 use crate::disk::{Disk, DiskFile};
 use crate::segment::{crc32, u32_at, u64_at};
@@ -20,21 +22,21 @@ use std::sync::Arc;
 /// A state file's generation, and its last record known to be fsynced.
 pub(super) type Synced = (u64, u64);
 
-/// The contents of a floors file.
+/// The contents of a floors file, which records how far each log was fsynced.
 #[derive(Default)]
 pub(super) struct FloorsRead {
     pub(super) floors: BTreeMap<GroupId, Position>,
     pub(super) state_synced: Option<Synced>,
 }
 
-/// The condition of a shard's floors file.
+/// The condition of a shard's floors file, which records how far each log was fsynced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FloorsFile {
-    /// The file that the last process left.
+    /// The file is intact, and is the original that the last process wrote.
     Own,
     /// The file does not exist.
     Missing,
-    /// The first slot is invalid.
+    /// The file's first record, which identifies it, is corrupt.
     Damaged,
     /// The file is a copy of the original.
     Copied,
@@ -55,24 +57,26 @@ pub(super) fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
     })
 }
 
-/// The writer of the floors file, with one slot per group that is updated in place.
+/// The writer of the file that records how far each log was fsynced. Each group has one fixed-size slot, which is
+/// updated in place.
 pub(super) struct Floors<D: Disk> {
     disk: D,
     dir: PathBuf,
     /// `None` if the disk was too full to create the file at startup.
     file: Option<Arc<D::File>>,
     birth: u64,
-    /// Slot 0, followed by one slot per group. `None` marks a removed group.
+    /// The file's fixed-size records: one for the state file, followed by one per group. `None` marks a removed group.
     slots: Vec<Option<FloorSlot>>,
     places: BTreeMap<GroupId, usize>,
-    /// The slots of removed groups, for new groups to reuse.
+    /// The positions in `slots` that removed groups have freed, for new groups to reuse.
     free: Vec<usize>,
-    /// The slots that changed since they were written.
+    /// The positions in `slots` that changed since they were written.
     changed: BTreeSet<usize>,
-    /// Set when old floors must be erased durably, for example because a group is recreated. The next write replaces
-    /// the file.
+    /// Set when the fsynced positions of removed logs must be erased durably, for example because a group is recreated.
+    /// The next write replaces the file.
     is_outdated: bool,
-    /// Removed groups whose floors a power cut may restore. The state file keeps their removal records.
+    /// Removed groups whose old fsynced positions could reappear in this file after a power cut. The state file keeps
+    /// their removal records until that is impossible.
     pub(super) stale: BTreeSet<GroupId>,
 }
 
@@ -82,9 +86,10 @@ enum FloorSlot {
     Floor(GroupId, Position),
 }
 
-/// The file is rewritten when it has more stale groups than this.
+/// The floors file is rewritten once more than this many removed groups may still be listed in it on disk.
 const STALE_MAX: usize = 4096;
-/// Encoding more unchanged slots than this takes longer than a separate write call.
+/// The largest run of unchanged slots that is rewritten to join two changed ones into one write. Encoding more takes
+/// longer than a separate write call.
 const SLOTS_WORTH_A_WRITE: usize = 64;
 const SLOT_BYTES: usize = 32;
 const MAGIC: u16 = 0x4c46;
@@ -181,7 +186,7 @@ impl<D: Disk> Floors<D> {
         file.sync_data()
     }
 
-    /// Sets a group's floor, for the next write.
+    /// Sets the position up to which a group's log is fsynced, for the next write of this file.
     pub(super) fn note(&mut self, group: GroupId, floor: Position) {
         let place = *self.places.entry(group).or_insert_with(|| {
             self.free.pop().unwrap_or_else(|| {
@@ -202,7 +207,8 @@ impl<D: Disk> Floors<D> {
         }
     }
 
-    /// Makes the next write erase old floors, because a deleted group is about to be recreated.
+    /// Makes the next write erase the fsynced positions of removed logs, because a deleted group is about to be
+    /// recreated.
     pub(super) fn outdate(&mut self) {
         self.is_outdated = true;
     }
@@ -219,8 +225,8 @@ impl<D: Disk> Floors<D> {
         }
     }
 
-    /// Writes the changed slots, with one call for nearby slots. If a group is being recreated, erases its old floor
-    /// durably.
+    /// Writes the changed slots, with one call for nearby slots. If a group is being recreated, durably erases the
+    /// fsynced position of its old log.
     pub(super) fn write(&mut self, journal: Synced) -> io::Result<()> {
         if self.is_outdated {
             match (self.rewrite(journal), &self.file) {

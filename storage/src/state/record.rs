@@ -30,15 +30,15 @@ pub(super) const VERSION: u16 = 1;
 const HEADER_MAGIC: u32 = 0x4154_5352;
 const RECORD_MAGIC: u16 = 0x4352;
 
-/// The contents of slot 0.
+/// The state file's header, stored in its first 64-byte slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) shard: u32,
-    /// The sequence of the record in slot 1.
+    /// The sequence number of the first record after the header.
     pub(super) first: u64,
     /// Records through this one were fsynced before the file was renamed, so an invalid one among them is corruption.
     pub(super) synced_through: u64,
-    /// The number of processes that have written a file here; 0 in files of earlier versions.
+    /// The number of broker processes that have written a state file in this directory; 0 in files of earlier versions.
     pub(super) generation: u64,
     /// The number of records ever appended in this directory before this file's first new record. Rewritten records do
     /// not count. 0 in files of earlier versions.
@@ -51,7 +51,7 @@ pub(super) const fn low_half(generation: u64) -> u32 {
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
-/// The contents of any slot after the header.
+/// One record of the state file, stored in a 64-byte slot after the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotRecord {
     /// The low half of the generation of the file that the record was written for.
@@ -74,7 +74,7 @@ pub(super) enum StateChange {
     DeletionsThrough(Index),
 }
 
-/// The reason why a slot is invalid.
+/// The reason why a 64-byte slot of the state file is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
     /// The slot contains only zeros.
@@ -95,17 +95,24 @@ pub enum SlotError {
         found: u32,
     },
     /// Written by a newer Raftline.
-    #[error("version {found} is newer than version {VERSION} known here: run a newer Raftline")]
+    #[error(
+        "version {found} is newer than version {VERSION}, the newest that this program supports: run a newer Raftline"
+    )]
     Version { found: u16 },
     /// A record with an unexpected sequence.
-    #[error("expected record {expected}, found record {found}")]
+    #[error(
+        "state file records are missing or out of order: expected record {expected}, found record {found}"
+    )]
     Sequence {
-        /// The sequence that belongs in this slot.
+        /// The sequence number that the record at this position must have.
         expected: u64,
         found: u64,
     },
     /// A record from another file, after a lost or misdirected write.
-    #[error("a record of generation {found} in a file of generation {expected}")]
+    #[error(
+        "a record belongs to another version of the state file: it has generation {found}, but the file has \
+     generation {expected}"
+    )]
     Generation {
         /// The generation of the file.
         expected: u32,
@@ -113,7 +120,7 @@ pub enum SlotError {
         found: u32,
     },
     /// A kind that this version does not know.
-    #[error("record kind {found} is not known here: run a newer Raftline")]
+    #[error("record kind {found} is unknown to this version: run a newer Raftline")]
     Kind { found: u8 },
 }
 

@@ -16,12 +16,13 @@ pub(super) struct SlotFile<D: Disk> {
     disk: D,
     dir: PathBuf,
     shard: u32,
-    /// The number of processes that have written here. Every record carries it.
+    /// The number of broker processes that have written a state file in this directory. Every record carries it.
     generation: u64,
     file: Option<Arc<D::File>>,
-    /// The number of slots in use, including the header.
+    /// The number of 64-byte slots in use in the file, including the header.
     slots: u64,
-    /// Slots below this may hold leftovers of a failed write. The next write must overwrite them all.
+    /// The end of the region, in slots, that may hold leftovers of a failed write. The next write must overwrite all of
+    /// it.
     dirty_slots: u64,
     allocated: u64,
     next_sequence: u64,
@@ -31,20 +32,20 @@ pub(super) struct SlotFile<D: Disk> {
     marked_through: u64,
     /// The number of records ever appended in this directory. Rewritten records do not count.
     recorded: u64,
-    /// How many of those records are known to be fsynced.
+    /// How many of the records ever appended are known to be fsynced.
     recorded_synced: u64,
     /// See [`REWRITE_SLOTS_MIN`].
     pub(super) slots_min: u64,
-    /// The rewrite in progress. Records appended to the old file meanwhile would be lost.
+    /// The rewrite in progress. Nothing may be appended meanwhile, because records added to the old file would be lost.
     rewrite: Option<Arc<Rewrite<D>>>,
 }
 
-/// The extent of the file after a write.
+/// The state file's record counters after a write, to be confirmed once that write is fsynced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Written {
     /// The last record's sequence.
     through: u64,
-    /// The number of records ever appended by then.
+    /// The number of records ever appended in this directory, including this write.
     recorded: u64,
 }
 
@@ -59,7 +60,7 @@ pub(super) fn path(dir: &Path) -> PathBuf {
 }
 
 impl<D: Disk> SlotFile<D> {
-    /// Creates the writer that succeeds `content`. The file must be rewritten before any append.
+    /// Creates the writer for a state file that was read as `content`. The file must be rewritten before any append.
     pub(super) fn after(content: &Content, disk: D, dir: PathBuf, shard: u32) -> Self {
         Self {
             disk,
@@ -290,8 +291,9 @@ struct Records {
     recovery: StateRecovery,
 }
 
-/// Reads the records up to the first bad slot. Returns that slot's number as an error if it was corrupted after it was written, or if it is
-/// known to have been synced: by a later record, or by `marked_through`.
+/// Reads the state file's records up to the first invalid one. Returns that record's slot number as an error if it is
+/// corruption and not an incomplete write: it was once complete, or a later record or `marked_through` shows that it
+/// was fsynced.
 fn read_records(
     slots: &[[u8; SLOT_BYTES]],
     header: &Header,

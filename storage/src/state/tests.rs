@@ -306,7 +306,8 @@ fn a_removed_group_is_forgotten() {
     assert_eq!(open(&disk.durable()).deletions_through(), Index(8));
 }
 
-/// Regression test for simulator seed 712316: a recreated replica was checked against its predecessor's floor.
+/// Regression test for simulator seed 712316: a recreated replica's log was expected to reach the fsynced position of
+/// the deleted one.
 #[test]
 fn recreated_group_does_not_inherit_the_old_floor() {
     for is_told in [true, false] {

@@ -29,7 +29,7 @@ struct World {
     states: Vec<State>,
     /// The first state's entries below this index are confirmed and have not been truncated since.
     kept_up_to: Index,
-    /// The durable floor, as the state file would record it.
+    /// The position known to be fsynced, as the state file would record it.
     floor: Position,
     /// The states that the log would have if its last writes had not failed.
     refused: Vec<State>,

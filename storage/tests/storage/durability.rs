@@ -1,4 +1,4 @@
-//! Tests which entries sync tickets make durable, and trimming and retention, which depend on them.
+//! Tests which entries an fsync makes durable, and the deletion of old segments, which depends on that.
 
 use crate::common::{
     Entry, GROUP, Writer, contents, dir, disk, fill, fresh, id, open, options, retain, segment_files, sync,

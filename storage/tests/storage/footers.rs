@@ -73,8 +73,8 @@ fn torn_or_corrupt_footer_is_ignored() {
     }
 }
 
-/// Returns the file contents of a random log with footers. Without `keeps_drafts`, the drafts are dropped first, so the
-/// footers come from scans.
+/// Returns the file contents of a random log with footers. Without `keeps_drafts`, the summaries collected during
+/// writes are dropped first, so the footers come from scans.
 fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
     let ((disk, mut log), mut random, mut term) = (fresh(60_000), random(seed), 1);
     let producers = if seed.is_multiple_of(3) { 5000 } else { 40 };

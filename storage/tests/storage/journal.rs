@@ -152,7 +152,7 @@ fn a_group_is_released_only_by_the_checkpoint_of_its_records() {
     assert_eq!((replayed.records, damaged), (0, vec![]));
 }
 
-/// Returns a rig after two rounds, and the size of each of their records.
+/// Returns a test rig after two journal writes, and the size of each of their records.
 fn two_rounds() -> (Rig, u64) {
     let mut rig = Rig::new(SEGMENT_BYTES);
     for _ in 0..2 {

@@ -1,4 +1,5 @@
-//! Tests recovery: invalid data above the durable floor is truncated, and corruption below it is reported.
+//! Tests recovery: invalid data after the position known to be fsynced is truncated, and corruption before it is
+//! reported.
 
 use crate::common::{
     Entry, GROUP, Writer, contents, dir, disk, fill, fresh, id, open, options, segment_files, sync,

@@ -25,7 +25,8 @@ fn order_all(machine: &mut Machine) -> usize {
     answers
 }
 
-/// Returns a machine and its number of pending reads. Some ranges of the simulated disk are never cached.
+/// Returns a simulated broker and its number of pending reads. Reads are pending because some ranges of the simulated
+/// disk are never cached.
 fn behind() -> (Machine, usize) {
     let mut machine = filled();
     machine.finish_sync();

@@ -5,7 +5,7 @@ use crate::payload::OutReply;
 use raftline_raft::types::Role;
 use raftline_shard::types::{FetchError, FetchRequest, LogRead};
 
-/// The number of batches of 100 records, which is too much to read during a turn.
+/// The number of batches of 100 records. Together they are too large to read without a reader thread.
 const BATCHES: u64 = 30;
 const END: u64 = BATCHES * 100;
 

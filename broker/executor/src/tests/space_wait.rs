@@ -46,7 +46,7 @@ impl Machine {
     }
 }
 
-/// Allocating space may also wait for the file system's journal.
+/// Writes must not allocate space, because that can block on the file system's journal.
 #[test]
 fn writes_never_allocate_space_under_any_load() {
     for seed in 0..30 {
@@ -103,7 +103,8 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
     assert_eq!(admitted.iter().map(is_peers).collect::<Vec<_>>(), [false, true, false, true]);
 }
 
-/// The space would be wasted if the disk is full or the producer has asked the wrong broker.
+/// Preallocating would waste space if the batch is then rejected, because the disk is full or this broker is not the
+/// leader.
 #[test]
 fn no_space_is_preallocated_for_a_batch_that_will_be_rejected() {
     let mut machine = Machine::new();
@@ -131,7 +132,7 @@ fn unused_file_preallocated_for_a_large_batch_is_not_a_torn_tail() {
     assert!(!machine.after_kill().open(GROUP).1.torn);
 }
 
-/// The write then reports the cause, so the producer gets a response.
+/// The entries proceed to the write, which reports the cause, so that the producer gets a response.
 #[test]
 fn entries_are_admitted_when_preallocation_fails_or_times_out() {
     let mut machine = Machine::new();

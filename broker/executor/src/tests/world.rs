@@ -241,7 +241,7 @@ impl Machine {
         answers
     }
 
-    /// Runs the round in flight and returns the answers.
+    /// Runs the pending batch of fsyncs, and returns the resulting events.
     pub fn finish_sync(&mut self) -> Vec<Event<Payload>> {
         let mut answers = Vec::new();
         let round = self.world.rounds.pop().expect("a round is in flight");

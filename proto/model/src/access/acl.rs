@@ -218,7 +218,7 @@ pub struct AclFilter {
 /// The way in which the name of an [`AclFilter`] is matched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PatternFilter {
-    /// Patterns of either type that have exactly this name.
+    /// Matches literal and prefixed patterns that have exactly this name.
     #[default]
     Any,
     /// All patterns that cover a resource of this name.

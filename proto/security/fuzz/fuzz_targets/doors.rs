@@ -1,5 +1,5 @@
 //! Fuzzes every listener of an in-process broker with unauthenticated input: Kafka frames, peer frames, and HTTP and
-//! gRPC paths and headers. Only requests that need no login may reach the gate.
+//! gRPC paths and headers. Only requests that need no login may pass authentication.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

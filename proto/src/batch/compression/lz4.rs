@@ -20,7 +20,8 @@ const CONTENT_CHECKSUM: u8 = 0b0000_0100;
 /// The bit of a block's size field that marks it as uncompressed.
 const STORED: u32 = 1 << 31;
 
-/// A block does not state its decompressed size. The buffer starts at this multiple of the input and grows by the same factor.
+/// The factor by which the output buffer is sized, since an LZ4 block does not state its decompressed size. The buffer
+/// starts at this multiple of the input, and grows by the same factor.
 const GROWTH: usize = 8;
 
 const MALFORMED: BatchError = BatchError::Unpack { codec: Codec::Lz4 };

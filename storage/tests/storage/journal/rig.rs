@@ -50,7 +50,7 @@ pub struct Rig {
     segment_bytes: u64,
 }
 
-/// A sync round that has not run yet.
+/// A batch of fsyncs that has not run yet.
 pub struct Round {
     pub set: SyncSet<SimDisk>,
     pub tickets: Vec<(usize, SyncTicket<SimDisk>)>,
@@ -140,7 +140,7 @@ impl Rig {
         Round { set, tickets, journaled }
     }
 
-    /// Runs and confirms a round. Returns the number of logs that the journal covered.
+    /// Runs and confirms a batch of fsyncs. Returns the number of logs that the journal covered.
     pub fn end_round(&mut self, Round { set, tickets, journaled }: Round) -> io::Result<usize> {
         set.run()?;
         for (nth, ticket) in tickets {
