@@ -25,7 +25,7 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
     let directory = three.data_dir(3);
     let floors = directory.join("shard-0/floors");
     let mut written = Vec::new();
-    // Broker 3 must be a follower whose acknowledgement has reached the leader, which can take a few attempts.
+    // The bit must be inside the entry, and the leader must have received the acknowledgement. That can take a few attempts.
     let has_warned = (0..20).any(|number| {
         let synced_floors = std::fs::read(&floors).expect("readable");
         written.push(number);
@@ -35,7 +35,7 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
         std::fs::write(&floors, synced_floors).expect("written");
         let segments = common::files_below(&directory.join("groups/1"));
         let last = segments.iter().filter(|path| path.extension() == Some("segment".as_ref())).max();
-        flip(last.expect("a segment"), true, 0);
+        flip(last.expect("a segment"), true, u64::from(number) + 1);
         three.start_one(3, &["--shards", "1"]);
         until_said("\"healthy\":true", || three.run(&["cluster", "health"]).1.to_string())
             .contains("damaged log tail")
