@@ -75,7 +75,7 @@ pub struct Produced {
 pub struct TraceProduceReply {
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<Error>,
-    /// 32 hex digits, as in the broker's log, in exemplars and in OTLP.
+    /// The trace's id in 32 hex digits, as it appears in the broker's log, in metric exemplars and in OTLP.
     #[prost(string, tag = "2")]
     pub trace_id: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
@@ -88,10 +88,11 @@ pub struct TraceProduceReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TraceStage {
-    /// "door", "queue", "turn", "append", "sync here", "sync there", "commit" or "reply".
+    /// The stage's name: "door" (the API's own processing), "queue", "turn" (the event loop), "append", "sync here" (the
+    /// leader's fsync), "sync there" (a follower's fsync), "commit" or "reply".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The follower of "sync there".
+    /// For the stage "sync there", the follower that performed the fsync.
     #[prost(uint32, optional, tag = "2")]
     pub node: ::core::option::Option<u32>,
     /// Microseconds since the request was admitted, by the leader's clock.
@@ -176,7 +177,8 @@ pub struct FetchReply {
     /// If set, only `raft_group` is valid among the other fields.
     #[prost(message, optional, tag = "5")]
     pub error: ::core::option::Option<Error>,
-    /// The consistency that the reply satisfies. For a subscription, it applies to the start.
+    /// The consistency level that the reply satisfies. For a subscription, the level applies only to the moment at which
+    /// it starts.
     #[prost(enumeration = "Consistency", tag = "6")]
     pub freshness: i32,
     /// The Raft group that was read. A recreated topic has higher group ids. 0 if not reported.
@@ -280,13 +282,14 @@ pub struct BrokerInfo {
     /// The advertised gRPC address, as host:port.
     #[prost(string, tag = "2")]
     pub grpc_address: ::prost::alloc::string::String,
-    /// The id of the data directory that the broker registered with, in hex.
+    /// The random id of the broker's data directory, in hex.
     #[prost(string, tag = "3")]
     pub incarnation: ::prost::alloc::string::String,
-    /// Whether the responding broker receives its heartbeats.
+    /// Whether the responding broker receives this broker's heartbeats.
     #[prost(bool, tag = "4")]
     pub alive: bool,
-    /// The host:port of its Kafka listener, if any. With several listeners: PLAINTEXT, or else the first by name.
+    /// The host:port of the broker's Kafka listener, if any. With several listeners, this is the one named PLAINTEXT, or
+    /// else the first by name.
     #[prost(string, optional, tag = "5")]
     pub kafka_address: ::core::option::Option<::prost::alloc::string::String>,
     /// The addresses of all its Kafka listeners, by listener name.
@@ -304,7 +307,8 @@ pub struct BrokerInfo {
     /// The priority set with PrioritizeBroker.
     #[prost(uint32, optional, tag = "9")]
     pub leader_priority: ::core::option::Option<u32>,
-    /// Whether the broker is designated as a voter of the metadata group. NodeStatus reports the actual voters.
+    /// Whether the controller has chosen the broker as a voter of the metadata group. NodeStatus reports the actual
+    /// voters, which may lag behind.
     #[prost(bool, tag = "10")]
     pub voter: bool,
 }
@@ -352,7 +356,7 @@ pub struct PartitionInfo {
     pub adding: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, repeated, tag = "8")]
     pub removing: ::prost::alloc::vec::Vec<u32>,
-    /// The assignment epoch, which counts replica changes. 0 if there was none.
+    /// The number of times that the partition's desired replicas have changed (its assignment epoch).
     #[prost(uint64, tag = "9")]
     pub change: u64,
     /// The brokers that are witnesses: they vote but store no records.
@@ -361,7 +365,8 @@ pub struct PartitionInfo {
     /// True if an operator chose the preferred leader, so the controller does not change it.
     #[prost(bool, tag = "11")]
     pub pinned: bool,
-    /// The target replicas, including any that are being rebuilt. Empty from older brokers.
+    /// The replicas that the partition should end up with, including any that are being rebuilt. Older brokers leave it
+    /// empty.
     #[prost(uint32, repeated, tag = "12")]
     pub destination: ::prost::alloc::vec::Vec<u32>,
     /// The brokers that lost their replica and get a new one when they return. Empty from older brokers.
@@ -385,10 +390,10 @@ pub struct InitProducerReply {
 pub struct CreateTopicRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// 0 means the broker's default.
+    /// The number of partitions. 0 means the broker's default.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// 0 means the broker's default: 3, or the number of brokers if there are fewer.
+    /// The replication factor. 0 means the broker's default: 3, or the number of brokers if there are fewer.
     #[prost(uint32, tag = "3")]
     pub replication: u32,
     /// Topic configs with Kafka's names. Omitted configs get their defaults.
@@ -397,8 +402,8 @@ pub struct CreateTopicRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The replicas of each partition, with the preferred leader first. Both counts must then be 0. If empty, the
-    /// controller places the replicas.
+    /// The replicas of each partition, with the preferred leader first. If set, `partitions` and `replication` must be 0.
+    /// If empty, the controller places the replicas.
     #[prost(message, repeated, tag = "5")]
     pub assignment: ::prost::alloc::vec::Vec<Replicas>,
 }
@@ -456,7 +461,7 @@ pub struct MovePartitionRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The target replicas, with the preferred leader first. An empty list cancels the reassignment in progress.
+    /// The desired replicas, with the preferred leader first. An empty list cancels the reassignment in progress.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
     /// A replica, other than the first, that votes without storing records.
@@ -502,11 +507,12 @@ pub struct ConfigEntry {
 pub struct RemoveBrokerRequest {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// The broker's disk is lost. Its replicas are rebuilt when it returns with an empty disk. If false, it must have no
-    /// replicas.
+    /// True if the broker's disk is lost. Its replicas are then rebuilt when it returns with an empty disk. If false, the
+    /// broker must have no replicas.
     #[prost(bool, tag = "2")]
     pub is_lost: bool,
-    /// The incarnation from BrokerInfo. It keeps a delayed or repeated request from affecting a replacement disk.
+    /// The id of the broker's data directory, from BrokerInfo. It keeps a delayed or repeated request from affecting a
+    /// replacement disk.
     #[prost(string, tag = "3")]
     pub incarnation: ::prost::alloc::string::String,
     /// With is_lost, accepts that partitions whose only replica was on this disk lose all their records. RecoverPartition
@@ -518,7 +524,8 @@ pub struct RemoveBrokerRequest {
 pub struct PrioritizeBrokerRequest {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// From 0 to 1000; the default is 100. With 0, the broker leads only partitions that no other broker can lead.
+    /// The broker's priority for leading partitions, from 0 to 1000; the default is 100. With 0, it leads only partitions
+    /// that no other broker can lead.
     #[prost(uint32, tag = "2")]
     pub leader_priority: u32,
 }
@@ -528,13 +535,14 @@ pub struct RecoverPartitionRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The broker to recover from. The next field is its term from NodeStatus. With term 0 the broker needs no replica, and the
-    /// partition restarts there empty.
+    /// The broker whose replica the partition is recovered from. The next field is that replica's term, from NodeStatus.
+    /// With term 0 the broker needs no replica, and the partition restarts there empty.
     #[prost(uint32, tag = "3")]
     pub node: u32,
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// The assignment epoch from PartitionInfo. The request is rejected if it has changed since.
+    /// The value of PartitionInfo.change, which counts replica changes. The request is rejected if the count has changed
+    /// since.
     #[prost(uint64, tag = "5")]
     pub change: u64,
 }
@@ -555,13 +563,13 @@ pub struct CordonBrokerRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountVotersRequest {
-    /// An odd number, at most the number of brokers.
+    /// The desired number of voters in the metadata group. It must be odd, and at most the number of brokers.
     #[prost(uint32, tag = "1")]
     pub wanted: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeRequest {
-    /// 0 selects the highest level that all brokers support.
+    /// The feature level to raise the cluster to. 0 selects the highest level that all brokers support.
     #[prost(uint32, tag = "1")]
     pub feature_level: u32,
 }
@@ -616,13 +624,13 @@ pub struct NodeStatusReply {
     /// The broker's own report of its condition.
     #[prost(message, optional, tag = "9")]
     pub condition: ::core::option::Option<Condition>,
-    /// The number of invariant violations since startup, followed by the most recent ones. They indicate a bug, or a faulty
-    /// peer or disk.
+    /// The number of invariant violations since startup. The next field lists the most recent ones. They indicate a bug,
+    /// or a faulty peer or disk.
     #[prost(uint64, tag = "10")]
     pub alarm_count: u64,
     #[prost(message, repeated, tag = "11")]
     pub alarms: ::prost::alloc::vec::Vec<AlarmStatus>,
-    /// The number of open file descriptors, followed by the limit.
+    /// The number of open file descriptors. The next field is their limit.
     #[prost(uint64, tag = "12")]
     pub descriptors_open: u64,
     #[prost(uint64, tag = "13")]
@@ -641,7 +649,8 @@ pub struct NodeStatusReply {
     /// True if logs had to wait for a file descriptor within the last minute.
     #[prost(bool, tag = "16")]
     pub descriptors_short: bool,
-    /// The cluster's feature level as known to this broker, followed by the highest level that it supports. Since level 2.
+    /// The cluster's feature level as known to this broker. The next field is the highest level that the broker supports.
+    /// Since level 2.
     #[prost(uint32, tag = "19")]
     pub feature_level: u32,
     #[prost(uint32, tag = "20")]
@@ -707,7 +716,8 @@ pub struct Dropped {
 /// The health state that a broker reports to its peers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
-    /// The shards that make no progress because their thread or disk hangs.
+    /// The shards (event loops that each serve a set of partitions) that make no progress because their thread or disk
+    /// hangs.
     #[prost(uint32, repeated, tag = "1")]
     pub stuck_shards: ::prost::alloc::vec::Vec<u32>,
     /// The disk is full, so produce requests are rejected.
@@ -724,7 +734,7 @@ pub struct Condition {
 pub struct AlarmStatus {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Empty for the metadata group and for deleted topics.
+    /// The topic's name. Empty for the metadata group and for deleted topics.
     #[prost(string, tag = "2")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
@@ -736,14 +746,15 @@ pub struct AlarmStatus {
 pub struct ReplicaStatus {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Empty for the metadata group.
+    /// The topic's name. Empty for the metadata group.
     #[prost(string, tag = "2")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// One of "leader", "follower", "candidate" and "pre-candidate", or a special state. With "stuck" (the shard hangs),
-    /// "opening" and "busy", the fields below are zero. A "voteless" replica is closed until its peers report their terms, and
-    /// reports only its log bounds. A "joining" follower lost its vote state and does not count toward a majority yet.
+    /// The replica's role: "leader", "follower", "candidate" or "pre-candidate", or a special state. With "stuck" (its
+    /// thread hangs), "opening" and "busy", the fields below are zero. A "voteless" replica lost its saved term and vote:
+    /// it is offline until its peers report their terms, and reports only its log bounds. A "joining" follower lost its
+    /// vote state and does not count toward a majority yet.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]
@@ -779,8 +790,8 @@ pub struct ReplicaStatus {
     /// The term of the last entry.
     #[prost(uint64, tag = "17")]
     pub last_term: u64,
-    /// The previous voters, until this replica knows that a membership change is committed. Their majority may still be
-    /// required.
+    /// The voters before a membership change, listed until this replica knows that the change is committed. A majority of
+    /// them may still be required.
     #[prost(uint32, repeated, tag = "18")]
     pub voters_before: ::prost::alloc::vec::Vec<u32>,
     /// How long this replica has known no leader, in milliseconds. The next field is the previous leader, if the replica
@@ -833,7 +844,7 @@ pub struct TransferRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// If absent, the leader chooses the most suitable replica.
+    /// The replica that should become the leader. If absent, the current leader chooses the most suitable one.
     #[prost(uint32, optional, tag = "3")]
     pub to_node: ::core::option::Option<u32>,
 }
@@ -850,8 +861,8 @@ pub struct ListConsumerGroupsRequest {
 pub struct ListConsumerGroupsReply {
     #[prost(message, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<ConsumerGroupInfo>,
-    /// The partitions of the internal topic whose groups are listed. These are all of them, unless a broker forwarded the
-    /// request.
+    /// The partitions of the consumer offsets topic whose groups this reply lists. That is all partitions, unless a broker
+    /// forwarded the request.
     #[prost(uint32, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<u32>,
     #[prost(message, optional, tag = "3")]
@@ -898,7 +909,7 @@ pub struct DescribeConsumerGroupReply {
 pub struct ConsumerGroupMember {
     #[prost(string, tag = "1")]
     pub member_id: ::prost::alloc::string::String,
-    /// Set for a static member.
+    /// The instance id, which is set only for a static member.
     #[prost(string, optional, tag = "2")]
     pub instance_id: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "3")]
@@ -906,10 +917,10 @@ pub struct ConsumerGroupMember {
     /// The host that the member connects from.
     #[prost(string, tag = "4")]
     pub client_host: ::prost::alloc::string::String,
-    /// Always 0 in a classic group.
+    /// The member's epoch. Always 0 in a classic group.
     #[prost(int32, tag = "5")]
     pub member_epoch: i32,
-    /// Sorted by name. Not available for a classic group.
+    /// The topics that the member subscribes to, sorted by name. Not available for a classic group.
     #[prost(string, repeated, tag = "6")]
     pub subscribed_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The member's current assignment.
@@ -967,13 +978,13 @@ pub struct HoldHeartbeatRequest {
     pub group: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
-    /// The last epoch received.
+    /// The last member epoch that the member received.
     #[prost(int32, tag = "3")]
     pub member_epoch: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldHeartbeatReply {
-    /// False if the wait timed out.
+    /// True if the next heartbeat would return a change; false if the wait timed out.
     #[prost(bool, tag = "1")]
     pub has_news: bool,
     #[prost(message, optional, tag = "2")]
@@ -1008,7 +1019,8 @@ pub struct CommittedOffset {
     /// Application-defined metadata of at most 4096 bytes.
     #[prost(string, tag = "4")]
     pub metadata: ::prost::alloc::string::String,
-    /// In a commit, the value from FetchReply. The offset is rejected if the topic was recreated since. 0 skips the check.
+    /// In a commit, the value of FetchReply.raft_group. The offset is rejected if the topic was recreated since that
+    /// fetch. 0 skips the check.
     #[prost(uint64, tag = "5")]
     pub raft_group: u64,
 }
@@ -1016,7 +1028,7 @@ pub struct CommittedOffset {
 pub struct CommitOffsetsRequest {
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
-    /// Empty for a commit by a non-member.
+    /// The member's id. Empty for a commit by a non-member.
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
     /// The member's epoch. Ignored without a member id.
@@ -1047,7 +1059,7 @@ pub struct PartitionFailure {
 pub struct FetchOffsetsRequest {
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
-    /// If empty, all committed offsets are returned.
+    /// The partitions to return offsets for. If empty, all committed offsets are returned.
     #[prost(message, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartitions>,
 }
@@ -1094,7 +1106,7 @@ pub struct SchemaText {
 /// A reference from a schema to a version of another subject.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SchemaReference {
-    /// The name by which the schema refers to it, such as an imported file or a URI.
+    /// The name by which the schema's text refers to the other schema, such as an imported file or a URI.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -1104,7 +1116,7 @@ pub struct SchemaReference {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisteredSchema {
-    /// Empty if the schema was requested by id.
+    /// The schema's subject. Empty if the schema was requested by id.
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
     /// The version, from 1. It is 0 if the schema was requested by id.
@@ -1118,7 +1130,7 @@ pub struct RegisteredSchema {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterSchemaRequest {
-    /// Up to 249 bytes. The form `:.context:subject` selects a context with its own schema ids.
+    /// The subject's name, of up to 249 bytes. The form `:.context:subject` selects a context with its own schema ids.
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -1159,7 +1171,7 @@ pub struct GetSchemaRequest {
     pub id: u32,
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
-    /// 0 means the latest version.
+    /// The version of the subject. 0 means the latest version.
     #[prost(uint32, tag = "3")]
     pub version: u32,
     /// Also finds a soft-deleted version.
@@ -1200,7 +1212,7 @@ pub struct SubjectInfo {
 pub struct DeleteSchemaRequest {
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
-    /// 0 means all versions.
+    /// The version to delete. 0 means all versions.
     #[prost(uint32, tag = "2")]
     pub version: u32,
     /// Permanently deletes versions that are already soft-deleted.
@@ -1265,7 +1277,8 @@ pub struct SnapshotMetadataRequest {}
 pub struct Acl {
     #[prost(enumeration = "ResourceType", tag = "1")]
     pub resource_type: i32,
-    /// 1 to 1,024 bytes. The literal `*` matches every name. The cluster's name is `kafka-cluster`.
+    /// The resource's name, of 1 to 1,024 bytes. The literal `*` matches every name. The cluster's name is
+    /// `kafka-cluster`.
     #[prost(string, tag = "2")]
     pub resource_name: ::prost::alloc::string::String,
     #[prost(enumeration = "PatternType", tag = "3")]
@@ -1287,7 +1300,7 @@ pub struct QuotaEntityPart {
     /// `user`, `client-id` or `ip`.
     #[prost(string, tag = "1")]
     pub entity_type: ::prost::alloc::string::String,
-    /// If unset, the default for entities without their own quota.
+    /// The user name, client id or IP address. If unset, the quota is the default for entities without their own.
     #[prost(string, optional, tag = "2")]
     pub name: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -1303,7 +1316,8 @@ pub struct AuthenticateRequest {
 pub struct AuthenticateReply {
     #[prost(bytes = "bytes", tag = "1")]
     pub message: ::prost::bytes::Bytes,
-    /// Sent with the last message. Valid at this broker until it expires, the broker restarts or the password changes.
+    /// A session token for later calls, sent with the last message of the login. It is valid at this broker until it
+    /// expires, the broker restarts or the password changes.
     #[prost(string, tag = "2")]
     pub ticket: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
@@ -1344,10 +1358,10 @@ pub struct SetUserRequest {
 /// The PBKDF2 hash of a password (RFC 5802). It is sufficient to log in, so send it only over TLS.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SaltedPassword {
-    /// 4,096 to 16,384.
+    /// The PBKDF2 iteration count, from 4,096 to 16,384.
     #[prost(uint32, tag = "1")]
     pub iterations: u32,
-    /// 1 to 255 bytes.
+    /// The salt, of 1 to 255 bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub salt: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "3")]
@@ -1409,7 +1423,7 @@ pub struct Quota {
     /// producer_byte_rate, consumer_byte_rate or request_percentage. For an ip, connection_creation_rate.
     #[prost(string, tag = "2")]
     pub key: ::prost::alloc::string::String,
-    /// Above 0. If unset, the quota is removed.
+    /// The quota's limit, above 0. If unset, the quota is removed.
     #[prost(double, optional, tag = "3")]
     pub rate: ::core::option::Option<f64>,
 }
@@ -1442,7 +1456,7 @@ pub enum ErrorCode {
     /// Codes 4 to 6 are retriable after a pause; nothing was done.
     /// The broker is overloaded.
     Busy = 4,
-    /// Free disk space has reached the reserve. Reads still work.
+    /// Free disk space has fallen to the configured reserve, so writes are rejected. Reads still work.
     DiskFull = 5,
     /// The broker is shutting down, and another broker will take over.
     Stopping = 6,
@@ -1622,8 +1636,8 @@ impl Durability {
         }
     }
 }
-/// How recent a read must be. Reads return only committed data. Followers and learners can serve every level but the
-/// default.
+/// How recent the data of a read must be. Reads return only committed data. Followers and learners can serve every level
+/// except CONSISTENCY_DEFAULT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Consistency {
@@ -2358,8 +2372,8 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "Transfer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes this broker trust its wall clock again after a clock jump. If three brokers' clocks are known and this one differs
-        /// from their median, it is distrusted again immediately.
+        /// Makes this broker trust its wall clock again after a clock jump. If it knows the clocks of at least three brokers
+        /// and its own differs from their median, it distrusts its clock again immediately.
         pub async fn trust_clock(
             &mut self,
             request: impl tonic::IntoRequest<super::TrustClockRequest>,
@@ -2542,7 +2556,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "RecoverMetadata"));
             self.inner.unary(req, path, codec).await
         }
-        /// Sets a broker's leader priority.
+        /// Sets how strongly a broker is preferred as a partition leader.
         pub async fn prioritize_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::PrioritizeBrokerRequest>,
@@ -2645,7 +2659,8 @@ pub mod broker_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Waits up to 5 s until the member's next heartbeat would return a change. Has no side effects and may be cancelled.
+        /// Waits up to 5 s until a consumer group member's next heartbeat would return a change, such as a new assignment. Has
+        /// no side effects and may be cancelled.
         pub async fn hold_heartbeat(
             &mut self,
             request: impl tonic::IntoRequest<super::HoldHeartbeatRequest>,
@@ -3238,8 +3253,8 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::TransferRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Makes this broker trust its wall clock again after a clock jump. If three brokers' clocks are known and this one differs
-        /// from their median, it is distrusted again immediately.
+        /// Makes this broker trust its wall clock again after a clock jump. If it knows the clocks of at least three brokers
+        /// and its own differs from their median, it distrusts its clock again immediately.
         async fn trust_clock(
             &self,
             request: tonic::Request<super::TrustClockRequest>,
@@ -3283,7 +3298,7 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::RecoverMetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Sets a broker's leader priority.
+        /// Sets how strongly a broker is preferred as a partition leader.
         async fn prioritize_broker(
             &self,
             request: tonic::Request<super::PrioritizeBrokerRequest>,
@@ -3314,7 +3329,8 @@ pub mod broker_server {
             tonic::Response<super::ConsumerGroupHeartbeatReply>,
             tonic::Status,
         >;
-        /// Waits up to 5 s until the member's next heartbeat would return a change. Has no side effects and may be cancelled.
+        /// Waits up to 5 s until a consumer group member's next heartbeat would return a change, such as a new assignment. Has
+        /// no side effects and may be cancelled.
         async fn hold_heartbeat(
             &self,
             request: tonic::Request<super::HoldHeartbeatRequest>,

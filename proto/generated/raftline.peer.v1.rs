@@ -102,13 +102,13 @@ pub struct RegisterBroker {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Ignored below feature level 6.
+    /// The broker's rack. Ignored below feature level 6.
     #[prost(string, optional, tag = "5")]
     pub rack: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateTopic {
-    /// 16 bytes.
+    /// The topic's id, in 16 bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
     #[prost(string, tag = "2")]
@@ -122,7 +122,8 @@ pub struct CreateTopic {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Explicit replica lists, which replace both counts. If empty, the controller places the replicas.
+    /// The replicas of each partition, given in place of a partition count and a replication factor. If empty, the
+    /// controller places the replicas.
     #[prost(message, repeated, tag = "6")]
     pub assignment: ::prost::alloc::vec::Vec<Replicas>,
 }
@@ -183,7 +184,7 @@ pub struct PlacePartition {
     pub name: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The target replicas, with the preferred leader first. An empty list cancels the reassignment in progress.
+    /// The desired replicas, with the preferred leader first. An empty list cancels the reassignment in progress.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, optional, tag = "4")]
@@ -195,7 +196,7 @@ pub struct PlacePartition {
 /// A partition leader's report that a reassignment is complete.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettlePartition {
-    /// 16 bytes.
+    /// The topic's id, in 16 bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]
@@ -205,27 +206,29 @@ pub struct SettlePartition {
     pub voters: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// The assignment epoch that was completed, counted from 1.
+    /// The number of the completed reassignment (its assignment epoch), counted from 1 for each partition.
     #[prost(uint64, tag = "5")]
     pub wish: u64,
 }
 /// A broker's report that its replica of a partition is lost or unusable.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportReplica {
-    /// 16 bytes.
+    /// The topic's id, in 16 bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
     #[prost(uint32, tag = "3")]
     pub node: u32,
-    /// The latest assignment epoch known to the broker, or 0 if there is none.
+    /// The number of the partition's latest reassignment that the broker knows (its assignment epoch), or 0 if there was
+    /// none.
     #[prost(uint64, tag = "4")]
     pub wish: u64,
-    /// True if the group dropped the replica and the broker needs a new one. If false, the replica is closed after data loss.
+    /// True if the Raft group removed the replica and the broker needs a new one. If false, the replica is offline after
+    /// losing data.
     #[prost(bool, tag = "5")]
     pub is_gone: bool,
-    /// True if instead the replica's log is too old for the leader to update. Since feature level 8.
+    /// True if the replica is unusable because its log is too old for the leader to update. Since feature level 8.
     #[prost(bool, tag = "6")]
     pub is_outdated: bool,
 }
@@ -240,10 +243,10 @@ pub struct AdmitBroker {
 pub struct RemoveBroker {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// The broker's disk is lost, and its replicas are abandoned. If false, it must have no replicas.
+    /// True if the broker's disk is lost, so that its replicas are abandoned. If false, the broker must have no replicas.
     #[prost(bool, tag = "2")]
     pub is_lost: bool,
-    /// The request applies only to this incarnation.
+    /// The id of the broker's data directory. The request does not apply if the broker now has another directory.
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
     /// With is_lost, accepts the loss of records whose only copy was on that disk.
@@ -262,7 +265,7 @@ pub struct AllocateProducerIds {}
 /// Raises the feature level, if all brokers support it. Since feature level 2.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseFeatureLevel {
-    /// 0 selects the highest level that all brokers support.
+    /// The feature level to raise the cluster to. 0 selects the highest level that all brokers support.
     #[prost(uint32, tag = "1")]
     pub level: u32,
 }
@@ -293,8 +296,8 @@ pub mod change_schemas {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Subject {
-    /// The subject's name, including its context. A context is named by the prefix of its subjects, and the global level
-    /// by an empty name.
+    /// The subject's name, including its context. To address a whole context, give only the prefix of its subjects. An
+    /// empty name addresses the global settings.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
@@ -327,7 +330,7 @@ pub struct RegisterSchema {
     pub subject: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub version: u32,
-    /// If absent, an existing schema keeps its id, and a new one gets the next id.
+    /// The schema id to use. If absent, an existing schema keeps its id, and a new one gets the next id.
     #[prost(uint32, optional, tag = "3")]
     pub id: ::core::option::Option<u32>,
     /// AVRO, JSON or PROTOBUF.
@@ -408,7 +411,7 @@ pub struct Joined {
 pub struct Done {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopicCreated {
-    /// 16 bytes.
+    /// The topic's id, in 16 bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]
@@ -451,7 +454,7 @@ pub struct Hello {
     /// The configured cluster name. It must match even before the nodes know the cluster id.
     #[prost(string, tag = "2")]
     pub cluster_name: ::prost::alloc::string::String,
-    /// 16 bytes, or empty until the sender has applied the cluster's first record.
+    /// The cluster's id, in 16 bytes. Empty until the sender has applied the cluster's first metadata record.
     #[prost(bytes = "bytes", tag = "3")]
     pub cluster_id: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "4")]
@@ -464,16 +467,17 @@ pub struct Hello {
     pub from_boot: u64,
     #[prost(uint32, tag = "7")]
     pub to_node: u32,
-    /// The incarnation that the sender has on record for the receiver, or 0 if it has none.
+    /// The id of the receiver's data directory as the sender has it on record, or 0 if it has none.
     #[prost(fixed64, tag = "8")]
     pub to_incarnation: u64,
-    /// The number of starts of the sender's data directory. A decrease reveals a restored copy.
+    /// How many times the sender has started on its data directory. A decrease reveals a restored copy.
     #[prost(uint64, tag = "9")]
     pub from_starts: u64,
-    /// The number of state records that the sender's shards have fsynced since formatting. A decrease reveals a disk rollback.
+    /// The number of state file records (terms, votes and log positions) that the sender has fsynced since its directory
+    /// was formatted. A decrease reveals a disk rollback.
     #[prost(uint64, tag = "10")]
     pub from_recorded: u64,
-    /// The newest protocol version that the sender supports. 0 means only the oldest.
+    /// The newest protocol version that the sender supports. 0 means that it supports only `protocol_version`.
     #[prost(uint32, tag = "11")]
     pub protocol_version_max: u32,
     /// The highest feature level that the sender supports. 0 means 1, because this field exists since level 2. A sender
@@ -507,19 +511,19 @@ pub struct Welcome {
     /// The id of the receiver's current process.
     #[prost(fixed64, tag = "3")]
     pub boot: u64,
-    /// 16 bytes, or empty until the receiver has applied the cluster's first record.
+    /// The cluster's id, in 16 bytes. Empty until the receiver has applied the cluster's first metadata record.
     #[prost(bytes = "bytes", tag = "4")]
     pub cluster_id: ::prost::bytes::Bytes,
-    /// As Hello.from_starts.
+    /// How many times the receiver has started on its data directory, as in Hello.from_starts.
     #[prost(uint64, tag = "5")]
     pub starts: u64,
-    /// As Hello.from_recorded.
+    /// The number of state file records that the receiver has fsynced, as in Hello.from_recorded.
     #[prost(uint64, tag = "6")]
     pub recorded: u64,
     /// The negotiated protocol version. 0 means Hello.protocol_version.
     #[prost(uint32, tag = "7")]
     pub protocol_version: u32,
-    /// As Hello.feature_level_max.
+    /// The highest feature level that the receiver supports, as in Hello.feature_level_max.
     #[prost(uint32, tag = "8")]
     pub feature_level_max: u32,
 }
@@ -527,14 +531,15 @@ pub struct Welcome {
 pub struct Refusal {
     #[prost(enumeration = "RefusalReason", tag = "1")]
     pub reason: i32,
-    /// A message that names both sides and the remedy.
+    /// A human-readable explanation that names both brokers and the remedy.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
 }
 /// Messages for many groups, combined into one frame.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
-    /// The two incarnations between which this batch's votes and acknowledgements are valid.
+    /// The ids of the sender's and the receiver's data directories. The batch's votes and acknowledgements are valid only
+    /// between these two directories.
     #[prost(fixed64, tag = "1")]
     pub from_incarnation: u64,
     #[prost(fixed64, tag = "2")]
@@ -557,7 +562,7 @@ pub struct GroupMessage {
 pub mod group_message {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Message {
-        /// Addressed to the node; the group is 0.
+        /// A broker heartbeat. It concerns the whole broker, so the group id is 0.
         #[prost(message, tag = "2")]
         Alive(super::Alive),
         #[prost(message, tag = "3")]
@@ -578,18 +583,18 @@ pub mod group_message {
         SteppedDown(super::SteppedDown),
         #[prost(message, tag = "11")]
         Reset(super::Reset),
-        /// Handled by the node, not by a replica.
+        /// A notice of the group's leader. The receiving broker handles it even if it has no replica of the group.
         #[prost(message, tag = "12")]
         Leads(super::Leads),
         #[prost(message, tag = "13")]
         Vouched(super::Vouched),
-        /// Sent only to a broker that supports feature level 7.
+        /// A message between replicas that is not part of Raft. Sent only to a broker that supports feature level 7.
         #[prost(message, tag = "14")]
         Side(super::Side),
-        /// Addressed to the node; the group is 0.
+        /// The sender's offline replicas. The list concerns the whole broker, so the group id is 0.
         #[prost(message, tag = "20")]
         Closed(super::Closed),
-        /// Addressed to the node; the group is 0.
+        /// The sender's applied metadata index. It concerns the whole broker, so the group id is 0.
         #[prost(message, tag = "21")]
         Applied(super::Applied),
     }
@@ -611,7 +616,7 @@ pub struct Alive {
     /// is distrusted.
     #[prost(int64, tag = "2")]
     pub wall_ms: i64,
-    /// The sender's shard count. The next field gives the shards that are stuck.
+    /// The number of the sender's shards (event loops). The next field gives those that make no progress.
     #[prost(uint32, tag = "3")]
     pub shards: u32,
     #[prost(uint32, repeated, tag = "4")]
@@ -625,24 +630,25 @@ pub struct Alive {
     /// The number of replicas that the sender can hold, or 0 if unknown.
     #[prost(uint32, tag = "7")]
     pub replicas_max: u32,
-    /// As Hello.from_recorded.
+    /// The number of state file records that the sender has fsynced, as in Hello.from_recorded.
     #[prost(uint64, tag = "8")]
     pub recorded: u64,
     /// Whether the sender's replica of the metadata group is closed, so that it opens no new partitions.
     #[prost(bool, tag = "9")]
     pub metadata_closed: bool,
-    /// Whether the sender's heartbeat timeout for the receiver has expired, so that it votes for other candidates.
+    /// True if the sender has stopped receiving the receiver's heartbeats, and so would vote for other candidates in the
+    /// groups that the receiver leads.
     #[prost(bool, tag = "10")]
     pub deaf: bool,
-    /// As Hello.feature_level_max.
+    /// The highest feature level that the sender supports, as in Hello.feature_level_max.
     #[prost(uint32, tag = "11")]
     pub feature_level_max: u32,
     /// The send time, in microseconds by the sender's clock. This field and the next two need no feature level, because
     /// older brokers ignore them.
     #[prost(uint64, tag = "12")]
     pub sent_us: u64,
-    /// The `sent_us` of the last heartbeat from the receiver, followed by how many microseconds ago it arrived. 0 if none
-    /// arrived since the previous heartbeat was sent.
+    /// The `sent_us` of the last heartbeat that the sender got from the receiver, or 0 if none arrived since the sender's
+    /// previous heartbeat. The next field is how many microseconds ago it arrived.
     #[prost(uint64, tag = "13")]
     pub echoed_us: u64,
     #[prost(uint64, tag = "14")]
@@ -667,7 +673,8 @@ pub struct Leads {
     #[prost(uint32, repeated, tag = "3")]
     pub in_sync: ::prost::alloc::vec::Vec<u32>,
 }
-/// All of the sender's closed replicas. Sent whenever one is added, and on each new connection.
+/// All of the sender's replicas that are offline after a storage error. Sent whenever one is added, and on each new
+/// connection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Closed {
     #[prost(uint64, repeated, tag = "1")]
@@ -740,7 +747,8 @@ pub struct Append {
     /// Whole entries back to back, in the log's format (storage/FORMAT.md).
     #[prost(bytes = "bytes", tag = "5")]
     pub entries: ::prost::bytes::Bytes,
-    /// The number of leadership confirmations that the leader has started in this term; 0 if none.
+    /// How many times in this term the leader has asked its followers to confirm its leadership, as it does for
+    /// linearizable reads.
     #[prost(uint64, tag = "6")]
     pub round: u64,
 }
@@ -749,7 +757,7 @@ pub struct AppendReply {
     /// The replier's term, which is durable before this reply is sent.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// The latest confirmation round that the replier has received in this term.
+    /// The highest Append.round that the replier has received in this term, which confirms the leader's leadership.
     #[prost(uint64, tag = "4")]
     pub round: u64,
     #[prost(oneof = "append_reply::Result", tags = "2, 3, 5")]
@@ -786,14 +794,15 @@ pub struct Matched {
 /// The follower's log does not hold the append's `previous`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rejected {
-    /// The index of that `previous`, which distinguishes a late reply from a current one.
+    /// The index of the rejected append's `previous` entry, which distinguishes a late reply from a current one.
     #[prost(uint64, tag = "1")]
     pub previous: u64,
     /// The logs match at no entry after this one. The leader should retry from here.
     #[prost(message, optional, tag = "2")]
     pub hint: ::core::option::Option<EntryId>,
 }
-/// The follower lost acknowledged entries with the torn tail of its log. The leader must resend them.
+/// Reports that the follower lost acknowledged entries when recovery truncated the invalid end of its log. The leader
+/// must resend them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Torn {
     /// The follower's last entry.
@@ -812,7 +821,8 @@ pub struct SteppedDown {
     #[prost(uint64, tag = "1")]
     pub term: u64,
 }
-/// Tells a follower that it earlier acknowledged, in this term, an entry that its latest response shows it lacks.
+/// Tells a follower that it has lost data: it acknowledged an entry earlier in this term, but its latest response shows
+/// that it lacks the entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Vouched {
     /// The leader's term.
@@ -863,7 +873,7 @@ pub mod consumer_group_request {
         OffsetFetch(super::OffsetFetch),
         #[prost(message, tag = "5")]
         OffsetDelete(super::OffsetDelete),
-        /// The value of these three is the group's name.
+        /// This request and the next two carry only the consumer group's name.
         #[prost(string, tag = "6")]
         DeleteGroup(::prost::alloc::string::String),
         #[prost(string, tag = "7")]
@@ -886,7 +896,8 @@ pub struct HeldHeartbeat {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumerGroupReply {
-    /// The group's coordinator as far as this broker knows, if the request was rejected for that reason.
+    /// The group's coordinator as far as this broker knows, if the request was rejected because this broker is not the
+    /// coordinator.
     #[prost(uint32, optional, tag = "8")]
     pub coordinator: ::core::option::Option<u32>,
     #[prost(oneof = "consumer_group_reply::Reply", tags = "1, 2, 3, 4, 5, 6, 7")]
@@ -938,7 +949,7 @@ pub struct ConsumerHeartbeat {
     pub instance_id: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "5")]
     pub rack_id: ::core::option::Option<::prost::alloc::string::String>,
-    /// -1 means unchanged.
+    /// The rebalance timeout, or -1 if it is unchanged.
     #[prost(int32, tag = "6")]
     pub rebalance_timeout_ms: i32,
     #[prost(message, optional, tag = "7")]
@@ -954,7 +965,7 @@ pub struct ConsumerHeartbeat {
     /// The original client's host, in Kafka's format.
     #[prost(string, tag = "12")]
     pub client_host: ::prost::alloc::string::String,
-    /// A unique value of 16 bytes.
+    /// A unique value of 16 bytes, from which the coordinator can generate a member id.
     #[prost(bytes = "bytes", tag = "13")]
     pub fresh_id: ::prost::bytes::Bytes,
     /// The client's principal if ACLs are enforced: its regular expression matches only topics that it may describe.
@@ -991,7 +1002,7 @@ pub struct ConsumerHeartbeatAnswer {
     pub heartbeat_interval_ms: i32,
     #[prost(int32, tag = "4")]
     pub session_timeout_ms: i32,
-    /// Absent if unchanged.
+    /// The member's new assignment. Absent if it is unchanged.
     #[prost(message, optional, tag = "5")]
     pub assignment: ::core::option::Option<Assignment>,
 }
@@ -1011,12 +1022,12 @@ pub struct TopicPartitions {
 pub struct OffsetCommit {
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
-    /// Empty for a commit by a non-member.
+    /// The member's id. Empty for a commit by a non-member.
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "3")]
     pub instance_id: ::core::option::Option<::prost::alloc::string::String>,
-    /// -1 for a commit by a non-member.
+    /// The member's generation or epoch, or -1 for a commit by a non-member.
     #[prost(int32, tag = "4")]
     pub generation: i32,
     #[prost(message, repeated, tag = "5")]
@@ -1026,10 +1037,10 @@ pub struct OffsetCommit {
 pub struct CommittedOffset {
     #[prost(message, optional, tag = "1")]
     pub partition: ::core::option::Option<TopicPartition>,
-    /// -1 if no offset is committed.
+    /// The committed offset, or -1 if there is none.
     #[prost(int64, tag = "2")]
     pub offset: i64,
-    /// -1 if unknown.
+    /// The leader epoch of the committed offset, or -1 if it is unknown.
     #[prost(int32, tag = "3")]
     pub leader_epoch: i32,
     #[prost(string, tag = "4")]
@@ -1046,10 +1057,10 @@ pub struct OffsetFetch {
     pub group: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
     pub member_id: ::core::option::Option<::prost::alloc::string::String>,
-    /// -1 skips the check.
+    /// The epoch that the member must have. -1 skips the check.
     #[prost(int32, tag = "3")]
     pub member_epoch: i32,
-    /// Absent means all partitions.
+    /// The partitions to return offsets for. Absent means all partitions.
     #[prost(message, optional, tag = "4")]
     pub partitions: ::core::option::Option<TopicPartitions>,
 }
@@ -1069,7 +1080,7 @@ pub struct PartitionOutcomes {
 pub struct PartitionOutcome {
     #[prost(message, optional, tag = "1")]
     pub partition: ::core::option::Option<TopicPartition>,
-    /// Absent on success.
+    /// The error for this partition. Absent on success.
     #[prost(message, optional, tag = "2")]
     pub refused: ::core::option::Option<ConsumerGroupRefusal>,
 }
@@ -1209,7 +1220,7 @@ pub struct TransferLeadershipRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub group: u64,
-    /// If absent, the most up-to-date replica is chosen.
+    /// The replica that should become the leader. If absent, the most up-to-date replica is chosen.
     #[prost(uint32, optional, tag = "3")]
     pub to: ::core::option::Option<u32>,
 }
@@ -1288,7 +1299,7 @@ pub struct Side {
 pub mod side {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Message {
-        /// Asks the leader for its commit index. The value is a ticket that the reply returns.
+        /// Asks the leader for its commit index. The value is a request id that the reply echoes.
         #[prost(fixed64, tag = "1")]
         ReadIndex(u64),
         #[prost(message, tag = "2")]
@@ -1302,12 +1313,13 @@ pub mod side {
         /// The sender's replica is open again after a repair.
         #[prost(message, tag = "5")]
         Reopened(super::Done),
-        /// A chunk of a shipped segment, whose bytes are in `entries`.
+        /// A chunk of a segment file that the leader is copying to a follower. The chunk's bytes are in `entries`.
         #[prost(message, tag = "6")]
         Chunk(super::SegmentChunk),
         #[prost(message, tag = "7")]
         Stored(super::ChunkStored),
-        /// `entries` lists the segments, each as first, bytes and tag in little-endian 64-bit numbers.
+        /// Tells a follower to install the copied segment files. `entries` lists them, each as three little-endian 64-bit
+        /// numbers: first index, size and header hash.
         #[prost(message, tag = "8")]
         Install(super::InstallSegments),
     }
@@ -1344,7 +1356,8 @@ pub struct ChunkStored {
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
 }
-/// An order from the term's leader to replace the log with the shipped segments, which hold this range.
+/// The leader's instruction to replace the follower's log with the copied segment files, which hold this range of
+/// entries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InstallSegments {
     #[prost(uint64, tag = "1")]
@@ -1354,7 +1367,7 @@ pub struct InstallSegments {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EntryRange {
-    /// The entry before the first.
+    /// The entry that precedes the first entry of the range.
     #[prost(message, optional, tag = "1")]
     pub previous: ::core::option::Option<EntryId>,
     #[prost(message, optional, tag = "2")]
@@ -1376,7 +1389,7 @@ pub struct RecoverPartition {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecoverCoordinator {
-    /// The incarnation of each lost broker, by node id.
+    /// For each permanently lost broker, by node id, the id of its data directory.
     #[prost(btree_map = "uint32, fixed64", tag = "1")]
     pub lost: ::prost::alloc::collections::BTreeMap<u32, u64>,
 }
@@ -1396,13 +1409,15 @@ pub struct ReadTermsReply {
     /// The other voter of each group in which this broker is one of only two voters.
     #[prost(btree_map = "uint64, uint32", tag = "2")]
     pub partners: ::prost::alloc::collections::BTreeMap<u64, u32>,
-    /// The groups in which this broker has also lost its votes, and reports no term.
+    /// The groups for which this broker reports no term, because it has lost its saved term and vote too.
     #[prost(uint64, repeated, tag = "3")]
     pub voteless: ::prost::alloc::vec::Vec<u64>,
-    /// The last entry of each open replica, by group. Older brokers send none, so their response never proves a log complete.
+    /// The last entry of each open replica, by group. Older brokers send none, so their response cannot prove that the
+    /// requester's log is up to date.
     #[prost(btree_map = "uint64, message", tag = "4")]
     pub ends: ::prost::alloc::collections::BTreeMap<u64, EntryId>,
-    /// The voters of each group that this broker leads. Older brokers send none, so more peers must respond.
+    /// The voters of each group that this broker leads. Older brokers send none, in which case the requester must hear
+    /// from more peers before it may vote.
     #[prost(btree_map = "uint64, message", tag = "5")]
     pub led: ::prost::alloc::collections::BTreeMap<u64, Electorate>,
     /// The groups in which this broker reports a term but cannot vote, because its replica is closed or has lost its
@@ -2047,8 +2062,8 @@ pub mod forwarding_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadEnds"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the terms of all replicas on this broker, for a broker that has lost its own. UNAVAILABLE while any term is
-        /// unknown. Since feature level 7.
+        /// Returns the Raft terms of all replicas on this broker, for a peer that has lost its saved terms and votes.
+        /// UNAVAILABLE while any term is unknown. Since feature level 7.
         pub async fn read_terms(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadTermsRequest>,
@@ -2203,8 +2218,8 @@ pub mod forwarding_server {
             &self,
             request: tonic::Request<super::ReadEndsRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadEndsReply>, tonic::Status>;
-        /// Returns the terms of all replicas on this broker, for a broker that has lost its own. UNAVAILABLE while any term is
-        /// unknown. Since feature level 7.
+        /// Returns the Raft terms of all replicas on this broker, for a peer that has lost its saved terms and votes.
+        /// UNAVAILABLE while any term is unknown. Since feature level 7.
         async fn read_terms(
             &self,
             request: tonic::Request<super::ReadTermsRequest>,

@@ -7,13 +7,13 @@ pub const ENTRY_PAYLOAD_BYTES_MAX: u32 = 16 << 20;
 /// The largest allowed value of a topic's `max.message.bytes`. The default is 1 MiB.
 pub const BATCH_BYTES_MAX: u32 = ENTRY_PAYLOAD_BYTES_MAX;
 
-/// The maximum records in one batch.
+/// Validation rejects a batch with more records than this.
 pub const BATCH_RECORDS_MAX: u32 = 1 << 20;
 
 /// The maximum decompressed size of a batch: 64 MiB.
 pub const BATCH_DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum headers of one record.
+/// Validation rejects a record with more headers than this.
 pub const RECORD_HEADERS_MAX: u32 = 1 << 12;
 
 /// The highest term, which still fits Kafka's signed 32-bit leader epoch.
@@ -31,7 +31,7 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// The maximum partitions of one topic.
 pub const PARTITIONS_MAX: u32 = 10_000;
 
-/// The maximum configs of one topic.
+/// The most config entries that can be set on one topic.
 pub const TOPIC_CONFIGS_MAX: usize = 64;
 
 pub use raftline_model::TEXT_BYTES_MAX;
@@ -62,7 +62,7 @@ pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 /// The maximum size of the metadata and rules stored with a schema: 64 KiB.
 pub const SCHEMA_DETAILS_BYTES_MAX: usize = 1 << 16;
 
-/// The maximum references of one schema.
+/// The most other schemas that one schema may refer to.
 pub const SCHEMA_REFERENCES_MAX: usize = 256;
 
 /// The maximum total size of one message between peers, or between a client and a broker: 32 MiB.

@@ -1,7 +1,7 @@
 //! Log compaction, which keeps only the last record of each key up to a compaction point (docs/decisions/0007).
 //!
 //! [`Log::compaction`] creates a job for the sealed segments up to that point. [`Compaction::run`] rewrites them into
-//! temporary files on any thread. [`Log::install`] installs those files in place of the old segments.
+//! temporary files on any thread. [`Log::install_all`] installs those files in place of the old segments.
 //!
 //! Reading order: this file, `install`, `job` (the passes), `survey` (the scan before a pass), `keys`, `filter` (the
 //! decision for each entry), `compacted_file` (the output files).
@@ -57,7 +57,7 @@ pub struct CompactionExtent {
     pub dirty_since: Option<Timestamp>,
 }
 
-/// A job that rewrites segments. Run it on any thread, then pass the result to [`Log::install`]. Dropping the job or its
+/// A job that rewrites segments. Run it on any thread, then pass the result to [`Log::install_all`]. Dropping the job or its
 /// result removes its temporary files.
 pub struct Compaction<D: Disk> {
     files: Arc<TempFiles<D>>,

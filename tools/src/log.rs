@@ -1,6 +1,6 @@
 //! `raftline log`: reads the segment files of a stopped or running broker, without changing them.
 //!
-//! This file has the subcommands and `dump`. [`place`] finds the logs, [`verify`] checks them, [`diff`] compares
+//! This file has the subcommands and `dump`. [`location`] finds the logs, [`verify`] checks them, [`diff`] compares
 //! replicas, and [`disk`] makes all access read-only.
 
 pub mod diff;

@@ -285,7 +285,7 @@ pub(crate) async fn describe(
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
             Ok(other) => described.with_error_code(unexpected(&other)),
-            // Before version 6, a group that does not exist is reported as `Dropped`, without an error.
+            // Before version 6, a group that does not exist is reported as `Dead`, without an error.
             Err(GroupError::GroupIdNotFound) if version < 6 => described.with_group_state(text("Dead")),
             Err(error) => {
                 let described = described.with_error_code(error.code()).with_group_state(text("Dead"));

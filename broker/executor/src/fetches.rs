@@ -15,9 +15,9 @@ use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
 
 /// A read that may block on the disk. Its result goes to [`Executor::read_done`].
-pub struct ReadJob<D: Disk>(pub JobKind<D>);
+pub struct ReadJob<D: Disk>(pub(crate) JobKind<D>);
 
-pub enum JobKind<D: Disk> {
+pub(crate) enum JobKind<D: Disk> {
     Fetch(RequestId, Box<ReadView<D>>),
     Deferred(ReadKey, DeferredRead<ReadResult>),
 }

@@ -4,11 +4,11 @@
 //! input, and never allocates from an unchecked size. A listener uses it in four steps:
 //!
 //! 1. [`frame::Splitter`] splits the received bytes into frames.
-//! 2. [`request::open`] parses the header and accepts only the APIs in [`api::Served`].
+//! 2. [`request::open`] parses the header and accepts only the APIs in [`api::ServedApis`].
 //! 3. [`messages::Body::decode`] prechecks and decodes the body, which shares the frame's memory.
 //! 4. The listener handles the request. [`api_versions`], [`produce::ProduceResponse::encode`],
 //!    [`fetch::FetchResponse::encode`] or [`messages::encode`] turns the response into a size-prefixed frame. If the
-//!    client is not authorised, [`unauthorized::refuse`] builds the response.
+//!    client is not authorised, [`unauthorized::deny`] builds the response.
 //!
 //! An error in steps 1 to 3 closes the connection, except for [`request::HeaderError::ApiVersions`]. A decoded request
 //! keeps its whole frame allocated, so copy any value that outlives the request, such as a group id.

@@ -23,7 +23,7 @@ pub const REQUEST_TAGS_MAX: usize = 256;
 /// The most memory that the arrays of one request may use once decoded: 16 MiB.
 pub const DECODED_BYTES_MAX: usize = 16 << 20;
 
-/// The most memory that decoding may use per byte of the body, excluding tagged fields. See [`crate::screen`].
+/// The most memory that decoding may use per byte of the body, excluding tagged fields. See [`crate::precheck`].
 pub const DECODED_FACTOR_MAX: usize = 64;
 
 /// The memory that one unknown tagged field is assumed to use once decoded: the field, plus the first node of the map

@@ -6,31 +6,31 @@
 //!
 //! # Visibility
 //!
-//! No response reveals a write that could still be lost. Responses wait for the commit in `log`, with a deadline.
+//! No response reveals a write that could still be lost. Responses wait for the commit in `pending_log`, with a deadline.
 //!
-//! * An offset commit is acknowledged, and visible to OffsetFetch, once its record is applied.
-//! * A classic group's members and sessions exist only in the leader's memory. A generation becomes stable, and
-//! SyncGroup is answered, once the record with its assignment is applied. As in Kafka, a generation without an
-//! assignment is lost on failover: its members get `ILLEGAL_GENERATION` or `UNKNOWN_MEMBER_ID` and rejoin.
-//! * A KIP-848 group's state already includes its uncommitted records. New records are planned from that state, and
-//! every response waits until all earlier records are committed.
+//! - An offset commit is acknowledged, and visible to OffsetFetch, once its record is applied.
+//! - A classic group's members and sessions exist only in the leader's memory. A generation becomes stable, and
+//!   SyncGroup is answered, once the record with its assignment is applied. As in Kafka, a generation without an
+//!   assignment is lost on failover: its members get `ILLEGAL_GENERATION` or `UNKNOWN_MEMBER_ID` and rejoin.
+//! - A KIP-848 group's state already includes its uncommitted records. New records are planned from that state, and
+//!   every response waits until all earlier records are committed.
 //!
 //! A deposed leader can commit nothing. It cannot return stale offsets either, because the runtime confirms the
 //! leadership before it passes on an OffsetFetch.
 //!
 //! # Differences from Kafka
 //!
-//! * A request superseded by a later one from the same member gets `REBALANCE_IN_PROGRESS`. Kafka drops it.
-//! * Offsets expire only in empty groups. Kafka also expires the offsets of topics that a live group no longer
-//! subscribes to. A KIP-848 group keeps its offsets for the full retention period after it becomes empty.
-//! * A regular expression is matched during the heartbeat that sets it; Kafka matches in the background and reports the
-//! result later. Topics named together with a new expression are assigned first, as in Kafka. A burst of new topics is
-//! picked up immediately and again after two heartbeat intervals; Kafka waits ten seconds. The syntax is that of Rust's
-//! `regex` crate for ASCII, while Kafka uses RE2/J. Internal topics can match, as in Kafka.
-//! * The uniform assignor gives each unowned partition to the least loaded member; Kafka's fills one member after
-//! another. In both, members with equal subscriptions differ by at most one partition and keep their first partitions.
-//! * Racks are stored and reported, but do not affect assignments.
-//! * State that is unbounded in Kafka is bounded here ([`limits`]).
+//! - A request superseded by a later one from the same member gets `REBALANCE_IN_PROGRESS`. Kafka drops it.
+//! - Offsets expire only in empty groups. Kafka also expires the offsets of topics that a live group no longer
+//!   subscribes to. A KIP-848 group keeps its offsets for the full retention period after it becomes empty.
+//! - A regular expression is matched during the heartbeat that sets it; Kafka matches in the background and reports the
+//!   result later. Topics named together with a new expression are assigned first, as in Kafka. A burst of new topics is
+//!   picked up immediately and again after two heartbeat intervals; Kafka waits ten seconds. The syntax is that of Rust's
+//!   `regex` crate for ASCII, while Kafka uses RE2/J. Internal topics can match, as in Kafka.
+//! - The uniform assignor gives each unowned partition to the least loaded member; Kafka's fills one member after
+//!   another. In both, members with equal subscriptions differ by at most one partition and keep their first partitions.
+//! - Racks are stored and reported, but do not affect assignments.
+//! - State that is unbounded in Kafka is bounded here ([`limits`]).
 //!
 //! As in Kafka 4.0 and later, a group can change protocol while it has members. It becomes a KIP-848 group when a
 //! KIP-848 consumer joins, and its classic members remain. It becomes classic again when the last KIP-848 member leaves
@@ -44,8 +44,8 @@
 //! its partitions and receives its assignment again.
 //!
 //! Suggested reading order: [`types`] (requests and responses), [`record`] and [`codec`] (the log format), `store` and
-//! `decode_offset_commit` (committed state), `log` (uncommitted records), `classic`, `consumer` and `assignor`, `expressions` and
-//! `expression`, `offsets`, `admin`, `expiry`, `roll_back`, `validation`, [`limits`].
+//! `committed_offsets` (committed state), `pending_log` (uncommitted records), `classic`, `consumer` and `assignor`, `expression_cache` and
+//! `expression`, `offsets`, `admin`, `expiry`, `rollback`, `validation`, [`limits`].
 
 pub mod codec;
 pub mod limits;

@@ -31,7 +31,7 @@ pub(crate) trait Rules {
     /// One type from each schema.
     type Pair: Copy + Ord;
 
-    /// Compares two types, and calls [`Comparison::judge`] for their nested types.
+    /// Compares two types, and calls [`Comparison::check`] for their nested types.
     fn compare(&self, pair: Self::Pair, comparison: &mut Comparison<'_, Self>) -> ComparisonResult
     where
         Self: Sized;

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The defaults for new topics.
+/// The settings that a topic gets when its creator specifies none.
 #[derive(Clone, Copy, Debug)]
 pub struct NewTopicDefaults {
     /// Whether a metadata request may create a missing topic.

@@ -224,7 +224,7 @@ impl GroupKind {
         }
     }
 
-    /// Returns when [`GroupKind::look`] next has work to do, or `None` if it has none.
+    /// Returns when [`GroupKind::check_cleanup`] next has work to do, or `None` if it has none.
     pub fn cleanup_due(&self, group: &Group) -> Option<Monotonic> {
         match self {
             Self::Partition(partition) => partition.cleanup_due(group),

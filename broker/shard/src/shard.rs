@@ -282,7 +282,7 @@ impl Shard {
             for (id, replica) in &self.groups {
                 match replica.kind.cleanup_due(&replica.group) {
                     Some(at) if at <= now.monotonic || look == CleanupScope::All => {
-                        drop(self.retaining.insert(*id))
+                        self.retaining.insert(*id);
                     }
                     Some(at) => self.timers.schedule_retention(at),
                     None => {}

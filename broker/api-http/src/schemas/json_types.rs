@@ -8,7 +8,7 @@ use raftline_services::schemas::{Deleted, Details, Guid, RegisteredSchema, Schem
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A schema in a request.
+/// The JSON body with which a client registers, looks up or tests a schema.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct SchemaRequest {
@@ -66,7 +66,7 @@ impl SchemaRequest {
     }
 }
 
-/// A schema in a response.
+/// The JSON that describes a registered schema to a client.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SchemaResponse {

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::signal::unix::Signal;
 
+/// The broker's TLS certificates and trusted authorities, reloaded when their files change.
 #[derive(Debug)]
 pub struct Certificates {
     files: TlsFiles,

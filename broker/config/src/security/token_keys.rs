@@ -16,6 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+/// The public keys that verify OAuth tokens, read from a JWKS file or URL and refreshed periodically.
 pub struct TokenKeys {
     pub config: OAuthConfig,
     /// The current keys; `None` until the first successful read.

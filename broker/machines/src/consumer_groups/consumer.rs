@@ -9,7 +9,7 @@
 //! records are planned from it, and no response is sent until all earlier records are committed.
 //!
 //! Suggested reading order: this file (the state), `heartbeat` (handling a heartbeat), `reconcile` (a member's next
-//! step), `classic` (classic members), `convert` (migration), `following` (topic changes and regex subscriptions),
+//! step), `classic` (classic members), `convert` (migration), `topic_tracker` (topic changes and regex subscriptions),
 //! `leave` (removing members), `view` (descriptions and checks).
 
 mod classic;

@@ -1,4 +1,4 @@
-//! Passes the liveness changes that the broker's [`Pulse`](crate::pulse::Pulse) detects to the affected groups.
+//! Passes the liveness changes that the broker's [`HeartbeatMonitor`](crate::heartbeat::HeartbeatMonitor) detects to the affected groups.
 
 use crate::replica::Replica;
 use crate::shard::Shard;

@@ -158,7 +158,7 @@ pub enum Reply {
     Offset(Result<Offset, FetchError>),
     /// The reply to [`Event::Barrier`].
     Assured(Result<Assurance, FetchError>),
-    /// The reply to [`Event::Coordinate`].
+    /// The reply to [`Event::ControllerCommand`].
     Controller(Result<ControllerReply, ControllerError>),
     /// The reply to [`Event::DeleteRecords`], with the new start offset.
     RecordsDeleted(Result<Offset, DeleteError>),

@@ -84,7 +84,7 @@ pub enum ControllerCommand {
         voters: Vec<NodeId>,
         /// The reporting leader's term.
         term: Term,
-        /// The completed assignment epoch: see [`raftline_proto::metadata::ReplicaChanges::assignment_epoch`].
+        /// The completed assignment epoch: see [`raftline_proto::metadata::ReplicaChanges::wish`].
         assignment_epoch: u64,
     },
     /// A broker's report that a replica must be rebuilt, or is ready to be added again.

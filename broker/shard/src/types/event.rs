@@ -104,7 +104,7 @@ pub enum Event<P> {
     },
     /// A non-Raft message from another replica.
     Side { from: NodeId, group: GroupId, message: SideMessage, payload: Option<P> },
-    /// A liveness change that this broker's [`crate::pulse::Pulse`] detected. Every shard receives it.
+    /// A liveness change that this broker's [`crate::heartbeat::HeartbeatMonitor`] detected. Every shard receives it.
     Liveness { peer: NodeId, change: LivenessChange },
     /// Answer to [`Effect::Open`], after all its [`Event::Replay`]s.
     Opened {
