@@ -27,7 +27,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     for (name, mut service) in [("billing", billing), ("archive", archive)] {
         for _ in 0..3 {
             let order = service.next().await?;
-            println!("{name} has {} at {}", order.topic_partition(), order.offset);
+            println!("{name} received a record from {} at offset {}", order.topic_partition(), order.offset);
         }
         service.close().await?;
     }

@@ -39,7 +39,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         // In a compacted topic the last offsets may have no records: then the position moves, and nothing comes.
         let Ok(event) = tokio::time::timeout(Duration::from_secs(1), consumer.next()).await else { continue };
         let event = event?;
-        println!("again: offset {}, of {}", event.offset, event.timestamp);
+        println!("read again: offset {}, with timestamp {}", event.offset, event.timestamp);
     }
     // ANCHOR_END: pattern
 

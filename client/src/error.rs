@@ -72,7 +72,7 @@ pub enum ConnectError {
     #[error("{tried}")]
     NotAuthenticated { tried: Attempts },
     /// The brokers are running, but the addresses are not their gRPC listeners.
-    #[error("{tried}: give the gRPC address")]
+    #[error("the brokers' addresses are not those of their gRPC listeners ({tried}): give the gRPC address")]
     WrongPort {
         /// The brokers that were tried. Each reason names the correct port.
         tried: Attempts,
@@ -153,8 +153,8 @@ pub enum Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::NotStored => "it was not stored",
-            Self::Unknown => "whether it was stored is unknown",
+            Self::NotStored => "the record was not stored",
+            Self::Unknown => "whether the record was stored is unknown",
         })
     }
 }
@@ -349,7 +349,7 @@ pub enum AdminError {
     Refused(#[from] Refusal),
     /// The request did not complete before the timeout.
     #[error(
-        "{question}: no answer within {} ({last_failure}); ask again{}",
+        "{question}: no answer within {} ({last_failure}); try again{}",
         format_duration(*waited),
         if *may_be_done { ": the change may have been made anyway" } else { "" }
     )]

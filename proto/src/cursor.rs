@@ -311,14 +311,16 @@ impl fmt::Display for CursorError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "truncated: {needed} bytes needed, {available} available")
+                write!(formatter, "the data is truncated: {needed} bytes needed, {available} available")
             }
             Self::Count { found, max } => {
                 write!(formatter, "a count or size of {found} exceeds the limit of {max}")
             }
             Self::Varint => write!(formatter, "a variable-length integer is too long"),
-            Self::Text => write!(formatter, "a text is not UTF-8"),
-            Self::Trailing { bytes } => write!(formatter, "{bytes} unexpected bytes follow the end"),
+            Self::Text => write!(formatter, "a string is not valid UTF-8"),
+            Self::Trailing { bytes } => {
+                write!(formatter, "{bytes} unexpected bytes follow the end of the encoded data")
+            }
         }
     }
 }

@@ -327,11 +327,14 @@ pub enum EntryError {
 impl core::fmt::Display for EntryError {
     fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
-            Self::Empty => write!(formatter, "no entry: zero-filled space"),
+            Self::Empty => write!(formatter, "expected a log entry, but found only zero bytes"),
             Self::Truncated { needed, available } => {
                 write!(formatter, "truncated entry: {needed} bytes needed, {available} available")
             }
-            Self::Magic { found } => write!(formatter, "no entry: magic {found:#06x}, expected {MAGIC:#06x}"),
+            Self::Magic { found } => write!(
+                formatter,
+                "expected a log entry, but found the magic number {found:#06x} instead of {MAGIC:#06x}"
+            ),
             Self::Version { found } => write!(
                 formatter,
                 "entry version {found} is newer than the supported version {VERSION}: run a newer Raftline"

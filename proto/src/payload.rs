@@ -403,7 +403,7 @@ fn get_flag(reader: &mut Reader<'_>) -> Result<bool, PayloadError> {
 }
 
 fn put_ranges(writer: &mut Writer, ranges: &[(GroupId, GroupId)]) -> Result<(), PayloadError> {
-    at_most("ranges of groups", ranges.len(), limits::GROUP_RANGES_MAX)?;
+    at_most("ranges of Raft group ids", ranges.len(), limits::GROUP_RANGES_MAX)?;
     put_count(writer, ranges.len());
     for (first, up_to) in ranges {
         writer.u64(first.0);
@@ -425,7 +425,7 @@ fn get_ranges(reader: &mut Reader<'_>) -> Result<Vec<(GroupId, GroupId)>, Payloa
 fn check_ranges(ranges: &[(GroupId, GroupId)]) -> Result<(), PayloadError> {
     let in_order = ranges.iter().all(|(first, up_to)| first < up_to)
         && ranges.windows(2).all(|pair| pair[0].1 < pair[1].0);
-    if in_order { Ok(()) } else { Err(PayloadError::Order { what: "ranges of groups" }) }
+    if in_order { Ok(()) } else { Err(PayloadError::Order { what: "ranges of Raft group ids" }) }
 }
 
 /// Returns the address of a broker's only listener, if that listener has the default name.

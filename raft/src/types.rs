@@ -438,8 +438,9 @@ impl fmt::Display for Alarm {
             ),
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
-                "refused a leader's request to replace the entries from {from}, because the log is committed \
-                 through {commit}: other replicas have lost acknowledged entries; look at their disks for errors"
+                "refused a leader's request to overwrite the log entries from index {from}, because the log is \
+                 committed through {commit}: other replicas have lost acknowledged entries; look at their disks \
+                 for errors"
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,
@@ -459,8 +460,8 @@ impl fmt::Display for Alarm {
             ),
             Self::NoTermLeft { term } => write!(
                 formatter,
-                "this replica can no longer be elected, because term {term} is the maximum: a faulty peer has \
-                 inflated the term"
+                "this replica can no longer be elected, because its Raft term {term} is the highest possible: a \
+                 faulty peer has inflated the term"
             ),
             Self::MalformedAppend { from, entry } => write!(
                 formatter,

@@ -6,9 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const CORRUPTION_ADVICE: &str = "Check the disk. A replica is repaired automatically if the other replicas form a majority and its \
- partition is not being reassigned. If this one stays closed: stop the broker, put the file back as it \
- was, and start it. If most replicas stay closed, see `raftline partition recover`";
+pub const CORRUPTION_ADVICE: &str = "Check the disk. The replica is offline, and is repaired automatically \
+     if the other replicas form a majority and the partition is not being reassigned. If the replica stays \
+     offline: stop the broker, put the file back as it was, and start the broker. If most replicas stay \
+     offline, see `raftline partition recover`";
 
 /// The reason why a log could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -23,8 +24,8 @@ pub enum OpenError {
     /// Bytes that were known to be durable are corrupt or missing. They are not truncated, because they may have been
     /// acknowledged.
     #[error(
-        "{}: damaged at byte {at} (log position {position}, fsynced up to floor {floor}): {reason}. Nothing \
-         was cut from the log. {CORRUPTION_ADVICE}",
+        "{}: damaged at byte {at} (log position {position}; the log was fsynced up to position {floor}): \
+         {reason}. Nothing was cut from the log. {CORRUPTION_ADVICE}",
         file.display()
     )]
     Corrupt {
@@ -50,9 +51,9 @@ pub enum OpenError {
         known: u16,
     },
     /// The directory belongs to another group: it was moved or copied.
-    #[error("{}: this segment belongs to group {found}, not to group {expected}: the directory was moved \
-             or mixed up. Stop the broker and put the right one back; or move this one away, and the \
-             replica is rebuilt from the others", file.display())]
+    #[error("{}: this segment belongs to Raft group {found}, not to Raft group {expected}: the directory \
+         was moved or mixed up. Stop the broker and put the right directory back; or move this directory \
+         away, and the replica is rebuilt from the other replicas", file.display())]
     WrongGroup {
         file: PathBuf,
         /// The group whose log was being opened.
@@ -72,7 +73,7 @@ pub enum Damage {
     #[error("entry version {found} is newer than this program supports: run a newer Raftline")]
     NewerEntry { found: u8 },
     /// A valid entry of another group.
-    #[error("found an entry of Raft group {found} in the log of group {expected}")]
+    #[error("found an entry of Raft group {found} in the log of Raft group {expected}")]
     Group {
         /// The group that owns the log.
         expected: GroupId,
@@ -189,7 +190,7 @@ pub enum CompactionError {
     #[error("the compaction was cancelled")]
     Cancelled,
     /// The log was trimmed or reset while the job ran.
-    #[error("{}: the log was trimmed or reset during its compaction", file.display())]
+    #[error("{}: the compaction was abandoned, because the start of the log or the whole log was deleted while it ran", file.display())]
     Changed {
         /// The segment file that was removed or replaced.
         file: PathBuf,

@@ -213,7 +213,11 @@ fn handle_signal() -> io::Result<()> {
         let set = unsafe { libc::sigaction(libc::SIGBUS, &raw const action, &raw mut before) };
         (set == 0).then(|| (before, rustix::param::page_size()))
     });
-    if before.is_some() { Ok(()) } else { Err(io::Error::other("the process cannot handle SIGBUS")) }
+    if before.is_some() {
+        Ok(())
+    } else {
+        Err(io::Error::other("failed to install the SIGBUS handler that memory-mapped log files need"))
+    }
 }
 
 /// Handles SIGBUS on the faulting thread. The faulting instruction is retried after it returns.

@@ -112,19 +112,19 @@ pub enum StateError {
     Io { file: PathBuf, source: io::Error },
     /// An fsynced record is corrupt. It may hold a vote, so this broker must not vote without it.
     #[error(
-        "{}: damaged at byte {at}, in a record that was fsynced: {reason}. The record may hold a vote, so this \
-         broker must not vote without it. Start the broker while the other brokers form a majority, and it \
-         rebuilds the file with their help; or restore the file. If neither is possible, run `raftline cluster \
-         replace NODE`, and empty the data directory only if that succeeds",
+        "{}: damaged at byte {at}, in a record that was fsynced: {reason}. The record may hold this broker's vote \
+         in a Raft election, and without it the broker could vote twice. Start the broker while the other brokers \
+         form a majority, and it rebuilds the file with their help; or restore the file. If neither is possible, \
+         run `raftline cluster replace NODE`, and empty the data directory only if that succeeds",
         file.display()
     )]
     Damaged { file: PathBuf, at: u64, reason: SlotError },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
-        "{}: the file was shortened, to {bytes} bytes. The votes at its end are lost, and this broker must not \
-         vote without them. Start the broker while the other brokers form a majority, and it rebuilds the file \
-         with their help; or restore the file. If neither is possible, run `raftline cluster replace NODE`, and \
-         empty the data directory only if that succeeds",
+        "{}: the file was shortened, to {bytes} bytes. Its end recorded how this broker voted in Raft elections, \
+         and without that the broker could vote twice. Start the broker while the other brokers form a majority, \
+         and it rebuilds the file with their help; or restore the file. If neither is possible, run `raftline \
+         cluster replace NODE`, and empty the data directory only if that succeeds",
         file.display()
     )]
     Shortened {
@@ -142,7 +142,8 @@ pub enum StateError {
         known: u16,
     },
     /// The file belongs to another shard, so directories were mixed up.
-    #[error("{}: this is the state of shard {found}, not of shard {expected}: the directories were mixed up", file.display())]
+    #[error("{}: this file holds the Raft terms and votes of shard {found}, not of shard {expected}: the `shard-N` \
+     directories were mixed up", file.display())]
     WrongShard {
         file: PathBuf,
         /// The shard that was being opened.

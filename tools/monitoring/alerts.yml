@@ -29,7 +29,7 @@ groups:
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "The cluster has no reachable controller, so topics, users and ACLs cannot be changed."
-          description: "Restart a majority of the metadata voters. Only if they are permanently lost, run `raftline cluster recover --dry-run`."
+          description: "Restart a majority of the brokers that vote on metadata changes. Only if they are permanently lost, run `raftline cluster recover --dry-run`."
       - alert: RaftlinePartitionsLeaderless
         expr: "min by (job) (raftline_partitions_leaderless{job=\"raftline\"}) > 0"
         for: 1m
@@ -43,14 +43,14 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $value }} partitions have a replica that is not in sync."
-          description: "`raftline cluster health` shows the broker and its lag. Do not stop other brokers until it has caught up."
+          description: "`raftline cluster health` shows which broker is behind, and by how much. Do not stop other brokers until that broker has caught up."
       - alert: RaftlineReplicasClosed
         expr: "raftline_replicas_closed{job=\"raftline\"} > 0"
         for: 5m
         labels: { severity: critical, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} has closed {{ $value }} replicas, because their storage failed."
-          description: "Check the disk. Corruption is repaired automatically if another replica exists. `raftline cluster health` shows the cause and the next step for each closed replica."
+          summary: "{{ $labels.instance }} has taken {{ $value }} replicas offline, because their storage failed."
+          description: "Check the disk. Corruption is repaired automatically if another replica exists. `raftline cluster health` shows the cause and the next step for each offline replica."
       - alert: RaftlineDiskFilling
         expr: "raftline_disk_free_bytes{job=\"raftline\"} < raftline_disk_reserve_bytes{job=\"raftline\"} + 0.1 * raftline_disk_size_bytes{job=\"raftline\"}"
         for: 10m
@@ -91,8 +91,8 @@ groups:
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} distrusts its clock, so time-based retention is paused."
-          description: "Correct the clock. With fewer than three brokers, then run `raftline cluster trust-clock NODE`."
+          summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so time-based retention is paused."
+          description: "Correct the clock. If the cluster has fewer than three brokers, also run `raftline cluster trust-clock NODE`."
       - alert: RaftlineGroupAbandoned
         expr: "raftline_group_members{job=\"raftline\"} == 0 and delta(raftline_group_lag_records{job=\"raftline\"}[10m]) > 0"
         for: 15m
@@ -106,11 +106,11 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} cannot write to the audit log."
-          description: "Restore a leader for `__audit`: see `raftline cluster health`. Keep this broker's log, which has the only copy of the pending events if the broker stops."
+          description: "Bring back a leader for the topic `__audit`: see `raftline cluster health`. Keep this broker's log output: if the broker stops, that output is the only copy of the pending audit events."
       - alert: RaftlineAlarm
         expr: "increase(raftline_alarms_total{job=\"raftline\"}[1h]) > 0"
         for: 0m
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} detected an invariant violation, caused by a bug or a faulty peer or disk."
-          description: "Keep its log and a copy of its data directory, run `raftline log verify DIR` and `raftline log diff DIR DIR`, and report it."
+          description: "Keep the broker's log output and a copy of its data directory. Run `raftline log verify DIR` and `raftline log diff DIR DIR`, and include the results in a bug report."

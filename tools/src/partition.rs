@@ -329,9 +329,8 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
             && begun.elapsed() >= TRANSFER_WAIT
         {
             bail!(
-                "leadership of {topic}/{partition} moved to node {now} instead of node {to}: \
-                    check with `raftline partition describe {topic}/{partition}` whether that replica is \
-                    closed"
+                "leadership of {topic}/{partition} moved to node {now} instead of node {to}: check with `raftline \
+                 partition describe {topic}/{partition}` whether the replica on node {to} is offline"
             );
         }
         if Instant::now() >= common.deadline() {

@@ -194,10 +194,10 @@ impl SchemaArgs {
             };
             let reason = match assumed {
                 SchemaType::Avro => "the default is Avro",
-                SchemaType::Json => ".json means JSON Schema",
-                SchemaType::Protobuf => ".proto means Protobuf",
+                SchemaType::Json => "the extension .json selects JSON Schema",
+                SchemaType::Protobuf => "the extension .proto selects Protobuf",
             };
-            anyhow::anyhow!("{name}: this looks like {language}, and {reason}: add --type {flag}")
+            anyhow::anyhow!("{name}: this looks like {language}, but {reason}: add --type {flag}")
         })
     }
 

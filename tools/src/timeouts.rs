@@ -23,7 +23,7 @@ pub async fn bounded<T>(
     match within(common, command).await {
         Some(result) => result,
         None => bail!(
-            "not done within --timeout {} s: check `raftline cluster health`, or increase --timeout",
+            "the command was not done within --timeout {} s: check `raftline cluster health`, or increase --timeout",
             common.timeout
         ),
     }
@@ -110,7 +110,7 @@ pub async fn wait_until_unreachable(
             Err(_) => "no answer".to_owned(),
         };
         return anyhow!(
-            "could not read for --timeout {} s ({failure}): check `raftline cluster health`",
+            "could not read any record within --timeout {} s ({failure}): check `raftline cluster health`",
             common.timeout
         );
     }

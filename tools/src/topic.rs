@@ -291,7 +291,7 @@ fn list_config_keys(common: &GlobalOptions) -> anyhow::Result<()> {
             (key.default_for(&BTreeMap::new(), 3), key.values.text(), key.documentation);
         let document =
             json!({ "name": key.name, "default": default, "values": values, "documentation": meaning });
-        (vec![key.name.to_owned(), default, format!("{meaning} Takes {values}.")], document)
+        (vec![key.name.to_owned(), default, format!("{meaning} Valid values: {values}.")], document)
     });
     let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
     common.print(&table(&["CONFIG", "DEFAULT", "MEANING"], &rows), &documents.into())

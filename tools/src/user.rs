@@ -73,8 +73,8 @@ impl PasswordArgs {
             (None, Some(file), None) if is_flag => file,
             (None, Some(_), Some(operator)) if is_flag => {
                 note(&format!(
-                    "note: --password-file logs in as {operator}, so it does not set the new password. A password \
-                     for {} is generated, unless you add --new-password-file",
+                    "note: --password-file is the password for logging in as {operator}, so it does not set the \
+                     new password. A password for {} is generated, unless you add --new-password-file",
                     self.name
                 ));
                 return Ok(None);

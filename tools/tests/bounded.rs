@@ -124,7 +124,7 @@ fn group_consumer_times_out_on_a_leaderless_partition() {
     three.kill(3);
     three.until_named(&["node 3 does not answer", "u/", "not in sync"], &[]);
     let text = fail_in_time(&three.addresses[0], [&["consume", "u", "-g", "g"][..]].iter(), 1);
-    assert!(text.contains("could not read for"), "{text}");
+    assert!(text.contains("could not read any record within"), "{text}");
 }
 
 #[test]

@@ -99,7 +99,10 @@ fn log_without_its_state_file_is_not_reported_as_intact() {
     let apart = apart.path().join("copy");
     copy(&dir, &apart);
     let (code, text) = verify(&apart);
-    assert!(code == Some(0) && text.contains("whether its end is missing is unknown"), "{code:?} {text}");
+    assert!(
+        code == Some(0) && text.contains("whether entries are missing at the end is unknown"),
+        "{code:?} {text}"
+    );
     damage(&apart);
     let (code, text) = verify(&apart);
     assert!(code == Some(1) && text.contains("UNKNOWN") && text.contains("shard-N"), "{code:?} {text}");

@@ -100,7 +100,7 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     assert_eq!(cluster.numbers(), (0..written).collect::<Vec<_>>());
     for node in 1..=3 {
         let log = cluster.log(node);
-        assert!(!log.contains("replica closed") && !log.contains("votes are damaged"), "{log}");
+        assert!(!log.contains("replica closed") && !log.contains("Rebuilding the file"), "{log}");
         assert!(!cluster.data_dir(node).join("shard-2").exists());
     }
 

@@ -38,7 +38,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     let back = String::from_utf8(waiting.wait_with_output().expect("ours").stdout).expect("text");
     assert!(back.contains("node 3 has all its replicas again"), "{back}");
     three.until_healthy();
-    assert!(three.log(3).contains("shipped segments installed"), "{}", three.log(3));
+    assert!(three.log(3).contains("as whole segment files, and installed them"), "{}", three.log(3));
     three.kill(1);
     assert!(three.numbers().into_iter().eq(0..500), "all is there, once");
 }
@@ -254,7 +254,7 @@ fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     [4, 1].into_iter().for_each(|node| three.kill(node));
     std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
     three.start_one(1, &[]);
-    until_said("readmitted: each", || three.log(1));
+    until_said("Each replica votes in elections again", || three.log(1));
     three.join(4, 2);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
@@ -287,7 +287,7 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
         std::fs::remove_dir_all(three.data_dir(node).join("shard-1")).expect("removed");
         three.start_one(node, &shards);
     }
-    (1..=3).for_each(|node| drop(until_said("readmitted: each", || three.log(node))));
+    (1..=3).for_each(|node| drop(until_said("Each replica votes in elections again", || three.log(node))));
     three.until_named(&["t/0 has no leader"], &["t/0"]);
     until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
     three.until_healthy();
@@ -371,7 +371,7 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
         (|floor| WaitingLog::read(&disk, &dir, GroupId(1), floor), floors_of(&disk, &dir, 0));
     assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
     three.start_one(1, &[]);
-    until_said("CLOSED COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
+    until_said("OFFLINE COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
 }
 
 /// Leaves partition w/0 running on one full replica and a witness, by killing the other full replica. Returns the

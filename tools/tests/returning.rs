@@ -299,7 +299,7 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
     std::fs::remove_file(cluster.data_dir(founder).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(founder).join("groups/2")).expect("removed");
     cluster.start_one(founder, &[]);
-    until_said("readmitted: each", || cluster.log(founder));
+    until_said("Each replica votes in elections again", || cluster.log(founder));
     cluster.until_named(&["one/0 has no leader"], &["one/0"]);
     until_said("recovered: 1 of 1", || {
         cluster.typing(&["partition", "recover", "one/0"], "accept data loss")
@@ -320,7 +320,7 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     std::fs::remove_file(cluster.data_dir(1).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(1).join("groups/1")).expect("removed");
     [2, 1].into_iter().for_each(|node| cluster.start_one(node, &[]));
-    until_said("readmitted: each", || cluster.log(1));
+    until_said("Each replica votes in elections again", || cluster.log(1));
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");
     until_said("node 2 has the offsets from 0 up to", || {
@@ -339,7 +339,7 @@ fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
     std::fs::remove_file(shard.join("state")).expect("removed");
     cluster.start_one(3, &[]);
     until_said("shard-0/state", || cluster.log(3));
-    assert!(!cluster.log(3).contains("votes are damaged"), "{}", cluster.log(3));
+    assert!(!cluster.log(3).contains("Rebuilding the file"), "{}", cluster.log(3));
     assert!(!cluster.brokers[2].take().expect("started").wait().expect("ended").success());
 }
 
@@ -364,7 +364,7 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
 #[test]
 fn broker_with_an_emptied_directory_exits_with_advice() {
     let mut three = ThreeBrokers::start(1);
-    until_said("has lost its identity file", || {
+    until_said("disappeared while the broker was running", || {
         // Repeat the deletion, since a broker that has just started may write the file again.
         drop(std::fs::remove_file(three.data_dir(3).join("identity")));
         three.log(3)

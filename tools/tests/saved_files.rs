@@ -155,8 +155,10 @@ fn schemas_are_read_whatever_their_encoding_and_errors_name_the_file() {
             .says(1, &["broken.proto", "line 4", "column", "';'"]);
     }
     let register = |name: &str, bytes: &[u8]| run_on(&broker, "schema register s", name, bytes);
-    register("order.json", AVRO.as_bytes())
-        .says(1, &["order.json: this looks like Avro, and .json means JSON Schema: add --type avro"]);
+    register("order.json", AVRO.as_bytes()).says(
+        1,
+        &["order.json: this looks like Avro, but the extension .json selects JSON Schema: add --type avro"],
+    );
     register("order.txt", PROTOBUF.as_bytes()).says(1, &["add --type protobuf"]);
     register("latin1.proto", b"\n// K\xf6ln\n").says(1, &["latin1.proto", "line 2", "save it as UTF-8"]);
 }

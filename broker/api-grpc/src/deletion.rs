@@ -32,12 +32,16 @@ fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
         DeleteError::OffsetOutOfRange { asked, high_watermark } => errors::error(
             ErrorCode::OffsetOutOfRange,
             format!(
-                "{place} ends at offset {high_watermark}, before {asked}: choose an offset up to its end"
+                "{place} ends at offset {high_watermark}, so records cannot be deleted up to offset {asked}: \
+                 choose an offset up to its end"
             ),
         ),
         DeleteError::CompactedOnly => errors::error(
             ErrorCode::InvalidRequest,
-            format!("{place} is only compacted: add `delete` to its cleanup.policy first"),
+            format!(
+                "records cannot be deleted, because {place} is only compacted: add `delete` to its \
+                 cleanup.policy first"
+            ),
         ),
         DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => errors::error(
             ErrorCode::TimedOut,

@@ -233,8 +233,8 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
             ..error(
                 ErrorCode::OffsetOutOfRange,
                 format!(
-                    "offset out of range: {place} has offsets {start_offset} up to {high_watermark}, there \
-                     is no {asked} to read from"
+                    "offset out of range: {place} has offsets {start_offset} up to {high_watermark}, so offset \
+                     {asked} cannot be read"
                 ),
             )
         },
@@ -244,7 +244,9 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
         ),
         FetchError::UnknownTerm { asked, term } => error(
             ErrorCode::InvalidRequest,
-            format!("{place} is in term {term} (its leader epoch): there is no term {asked} yet"),
+            format!(
+                "the request names leader epoch {asked}, but {place} has only reached leader epoch (Raft term) {term}"
+            ),
         ),
         FetchError::Busy => busy(),
         FetchError::Storage(reason) => {
@@ -301,7 +303,7 @@ mod tests {
         };
         let found = fetch(PLACE, &range);
         assert_eq!((found.start_offset, found.high_watermark), (Some(1), Some(5)));
-        assert!(found.message.contains("no 9 to read from"), "{}", found.message);
+        assert!(found.message.contains("offset 9 cannot be read"), "{}", found.message);
     }
 
     #[test]

@@ -131,7 +131,9 @@ impl Forwarding for ForwardingService {
         let ReadTermsRequest { cluster_name, applied } = request.into_inner();
         self.check(&cluster_name)?;
         let told = self.0.replicas.terms_here(Index(applied)).await.ok_or_else(|| {
-            Status::unavailable("this broker's metadata has not caught up to the requested index yet")
+            Status::unavailable(
+                "this broker has not yet applied the metadata changes that the request depends on",
+            )
         })?;
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         Ok(Response::new(ReadTermsReply {

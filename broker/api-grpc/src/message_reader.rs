@@ -127,8 +127,8 @@ impl MessageReader {
             self.broker.admission.reserve_memory(&self.broker.budgets.grpc_messages, &self.principal, size);
         timeout(GRPC_MEMORY_WAIT, reserving).await.map(Some).map_err(|_| {
             Status::resource_exhausted(format!(
-                "a message of {size} bytes was not read: other requests are using the memory for incoming messages; \
-                 retry, and send fewer large messages at a time"
+                "a message of {size} bytes was not read, because other requests have used up the memory for \
+                 incoming messages: retry, and send fewer large messages at a time"
             ))
         })
     }

@@ -207,7 +207,12 @@ async fn admit(
 /// Returns the context that `GatedService` attached to an admitted request.
 pub(crate) fn context<T>(request: &Request<T>) -> Result<Arc<RequestContext>, Status> {
     let context = request.extensions().get::<Arc<RequestContext>>();
-    context.cloned().ok_or_else(|| Status::internal("internal error: the request bypassed admission"))
+    context.cloned().ok_or_else(|| {
+        Status::internal(
+            "internal error: the request reached its handler \
+         without passing the authentication and quota checks",
+        )
+    })
 }
 
 /// Parses a `grpc-timeout` header: up to 8 digits and a unit.

@@ -35,7 +35,10 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         .filter_map(|(group, report)| Some(replica(broker, *group, names.get(group)?, report)))
         .collect();
     let not_safe_to_stop = match request.without_safe_to_stop {
-        true => vec!["the request skipped the safe-to-stop check".to_owned()],
+        true => vec![
+            "whether the broker is safe to stop is unknown, because the request asked to skip that check"
+                .to_owned(),
+        ],
         false => broker.health.not_safe_to_stop().await,
     };
     let alive = broker.view.alive();
@@ -211,15 +214,18 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
         TransferFailure::Closed(why) => {
             let why = why.map_or_else(String::new, |why| format!(" ({why})"));
             invalid(format!(
-                "the replica of {place} on node {wanted} is closed, so it cannot lead{why}: see `raftline cluster \
-                 health`"
+                "the replica of {place} on node {wanted} is closed, so it cannot lead{why}. A closed replica is \
+                 offline after a storage error: see `raftline cluster health`"
             ))
         }
         TransferFailure::AlreadyLeader(node) => invalid(format!("node {node} leads {place} already")),
-TransferFailure::NoCandidate if to.is_some() => invalid(format!("{place} was not handed over: node {wanted} is down, is still catching up, or is a witness")),
-TransferFailure::NoCandidate => {
-            invalid(format!("{place} was not handed over: no other replica that could lead is up"))
-        }
+        TransferFailure::NoCandidate if to.is_some() => invalid(format!(
+            "the leadership of {place} was not transferred: node {wanted} is down, is still catching up, \
+             or is a witness (a replica that stores no records)"
+        )),
+        TransferFailure::NoCandidate => invalid(format!(
+            "the leadership of {place} was not transferred: no other replica that could lead is up"
+        )),
         TransferFailure::NotLeader(leader) => errors::not_leader(place, leader),
         TransferFailure::Busy => errors::busy(),
     })

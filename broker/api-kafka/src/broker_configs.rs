@@ -78,7 +78,8 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "group.initial.rebalance.delay.ms",
             ms(groups.initial_rebalance_delay),
             INT,
-            "How long an empty group waits for more members before it assigns (--group-initial-rebalance-delay-ms).",
+            "How long an empty group waits for more members before it assigns partitions \
+             (--group-initial-rebalance-delay-ms).",
         ),
         (
             "group.max.session.timeout.ms",

@@ -96,7 +96,9 @@ fn described(
             told.sort_by(|one, other| one.name.cmp(&other.name));
             Ok(told)
         }
-        other => Err((ErrorCode::InvalidRequest, format!("resources of type {other} have no configs here"))),
+        other => {
+            Err((ErrorCode::InvalidRequest, format!("resources of type {other} have no configs in Raftline")))
+        }
     }
 }
 

@@ -96,7 +96,8 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         Err(CloseReason::Unacknowledged(why)) => {
             if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
-                let failed = "Kafka connection closed: a produce with acks=0 failed";
+                let failed = "Kafka connection closed, because that is the only way to tell the client \
+                     that a produce with acks=0 failed";
                 tracing::info!(peer = address.map(tracing::field::display), %why, left_out, "{failed}");
             }
         }

@@ -109,8 +109,8 @@ async fn elect_one(
             Some(_) => refused(ErrorCode::ElectionNotNeeded, "the partition has a leader"),
             None => refused(
                 ErrorCode::EligibleLeadersNotAvailable,
-                "no leader can be elected until a majority of the replicas is up: acknowledged records \
-                 would be lost",
+                "no leader can be elected until a majority of the replicas is up: an unclean election could lose \
+                 acknowledged records",
             ),
         };
     }
@@ -135,8 +135,8 @@ async fn elect_one(
 
 fn unavailable(preferred: NodeId, why: &TransferFailure) -> String {
     let why = match why {
-        TransferFailure::NoReplica(_) => "has no replica yet",
-        TransferFailure::Closed(_) => "has closed its replica",
+        TransferFailure::NoReplica(_) => "has not been created yet",
+        TransferFailure::Closed(_) => "is offline after a storage error",
         TransferFailure::NoCandidate => "is down or far behind",
         TransferFailure::NotLeader(_) => "cannot take over because the partition has no leader",
         TransferFailure::Busy => "is overloaded",

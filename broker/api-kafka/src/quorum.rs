@@ -40,7 +40,10 @@ pub(crate) async fn describe(
         && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
     let described = match is_for_metadata {
         true => metadata_partition(listener, call.version()).await,
-        false => Err((ErrorCode::UnknownTopicOrPartition, format!("only {METADATA_TOPIC}-0 has a quorum"))),
+        false => Err((
+            ErrorCode::UnknownTopicOrPartition,
+            format!("DescribeQuorum is supported only for the metadata partition, {METADATA_TOPIC}-0"),
+        )),
     };
     let partition = described.unwrap_or_else(|(error, why)| {
         PartitionData::default().with_error_code(error.code()).with_error_message(Some(text(why)))

@@ -39,7 +39,9 @@ async fn entries(
         .iter()
         .all(|part| matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, _)))
     {
-        return Err(invalid("a filter component must match an exact name, the default, or any name"));
+        return Err(invalid(
+            "each component of a quota filter must match an exact name, the default entity, or any name",
+        ));
     }
     let named = parts
         .iter()

@@ -75,8 +75,8 @@ async fn reassign(
         let count = known.map_or(replicas.len(), |known| known.wanted().count());
         if count != replicas.len() {
             let why = format!(
-                "the replication factor may not change in this request: the partition has {count} replicas, and would \
-             have {}",
+                "this request does not allow the replication factor to change, but the partition has {count} \
+                 replicas, and would have {}",
                 replicas.len()
             );
             return wrong(ErrorCode::InvalidReplicationFactor, &why);

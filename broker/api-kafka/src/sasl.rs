@@ -73,7 +73,7 @@ impl SaslSession {
     pub(crate) fn is_bare(&mut self) -> Result<bool, CloseReason> {
         self.frames = if self.serves() { 0 } else { self.frames + 1 };
         if self.frames > LOGIN_REQUESTS_MAX {
-            return Err(self.reject("too many requests without a login"));
+            return Err(self.reject("the client sent too many requests without a login"));
         }
         Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
     }
@@ -159,7 +159,11 @@ impl SaslSession {
             "the client's mechanism is not among sasl-mechanisms",
         ))?;
         if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
-            return Err((ErrorCode::IllegalSaslState, "reauthentication used a different mechanism"));
+            return Err((
+                ErrorCode::IllegalSaslState,
+                "reauthentication was rejected: it must use the same SASL mechanism as the first login, and \
+             SaslHandshake version 1",
+            ));
         }
         self.state = SaslState::Exchanging {
             mechanism,

@@ -101,7 +101,7 @@ async fn create_one(
         count => {
             return Err(refused(
                 ErrorCode::InvalidPartitions,
-                format!("{count} partitions: the number must be at least 1"),
+                format!("a topic cannot have {count} partitions: the number must be at least 1"),
             ));
         }
     };
@@ -111,7 +111,7 @@ async fn create_one(
         count => {
             return Err(refused(
                 ErrorCode::InvalidReplicationFactor,
-                format!("{count} replicas: the number must be at least 1"),
+                format!("a partition cannot have {count} replicas: the number must be at least 1"),
             ));
         }
     };

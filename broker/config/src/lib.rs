@@ -508,8 +508,8 @@ impl Reader<'_> {
     fn advertise_grpc(&self, bound: &str) -> Result<Option<String>, ConfigError> {
         let advertised = self.advertised("advertise-grpc", "broker1.example:9192")?;
         if advertised.is_none() && is_wildcard(bound) {
-            let expected = "a specific address, or --advertise-grpc HOST:PORT: clients cannot connect to a wildcard \
-                 address";
+            let expected = "a specific address, because clients cannot connect to a wildcard address. To \
+                 listen on all interfaces, also set --advertise-grpc HOST:PORT";
             return Err(self.invalid("grpc", expected));
         }
         Ok(advertised)

@@ -46,8 +46,8 @@ impl Reader<'_> {
         self.advertise_kafka(&mut listeners)?;
         if let Some(wild) = listeners.iter().find(|one| one.advertise.is_none() && is_wildcard(&one.bind)) {
             let expected = format!(
-                "a specific address, or --advertise-kafka {}=HOST:PORT: clients cannot connect to a \
-                 wildcard address",
+                "a specific address, because clients cannot connect to a wildcard address. To listen on all \
+                 interfaces, also set --advertise-kafka {}=HOST:PORT",
                 wild.name
             );
             return Err(self.invalid("kafka", &expected));

@@ -126,7 +126,7 @@ fn errors_name_key_value_origin_and_expected_values() {
             "`workers` = `0` (from command line) is not valid: expected a whole number from 1",
         ),
         (&["--grpc", "nonsense"], "`grpc` = `nonsense` (from command line)"),
-        (&["--grpc", "0.0.0.0:9192"], "or --advertise-grpc"),
+        (&["--grpc", "0.0.0.0:9192"], "also set --advertise-grpc"),
         (
             &["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"],
             "127.0.0.1:8, this broker's address in --peer",
@@ -230,7 +230,7 @@ fn kafka_listener_errors_describe_the_expected_values() {
         (&["--kafka", "A=a:1,a=b:1"], "a different name and a different address for each listener"),
         (&["--kafka", "A=a:1,B=a:1"], "a different name and a different address for each listener"),
         (&["--kafka", "a:1,b:1"], "a different name and a different address for each listener"),
-        (&["--kafka", "A=0.0.0.0:1"], "or --advertise-kafka A=HOST:PORT"),
+        (&["--kafka", "A=0.0.0.0:1"], "also set --advertise-kafka A=HOST:PORT"),
         (
             &["--kafka", "A=a:1,B=b:1", "--advertise-kafka", "c:1"],
             "NAME=HOST:PORT, because there are several",

@@ -132,7 +132,8 @@ impl Engine {
             None => default_reserve(&data_dir)?,
         };
         let capacity = capacity::of_this_process(&data_dir)?;
-        tracing::info!(replicas = capacity.replicas, bound = %capacity.bound, "replica capacity of this broker");
+        tracing::info!(replicas = capacity.replicas, bound = %capacity.bound, "computed the maximum number \
+             of replicas that this broker can hold");
         let (senders, receivers): (Vec<_>, Vec<_>) =
             configs.iter().map(|_| inbox::inbox(InboxBounds::default())).unzip();
         let shards = Shards::new(senders);
@@ -401,8 +402,8 @@ fn log_space(space: DiskSpace) {
         DiskSpace::Low { free_bytes, reserve_bytes } => tracing::warn!(
             free_bytes,
             reserve_bytes,
-            "free disk space is below the reserve: this broker rejects records and gives up its \
-             leaderships. Free disk space, or lower the topics' retention.bytes"
+            "free disk space is below the reserve: this broker rejects records and hands the partitions that it \
+             leads to other brokers. Free disk space, or lower the topics' retention.bytes"
         ),
     }
 }

@@ -196,7 +196,11 @@ impl NodeView {
         let known = async { while self.alive().iter().any(lacks) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, known).await.is_err() {
             let late: Vec<NodeId> = self.alive().into_iter().filter(lacks).collect();
-            tracing::info!(?late, "a metadata change was acknowledged before these brokers applied it");
+            tracing::info!(
+                ?late,
+                "a metadata change was acknowledged before the listed brokers applied it, so they may briefly return \
+             outdated metadata"
+            );
         }
     }
 

@@ -280,7 +280,8 @@ impl<D: Disk> Executor<D> {
                 self.rounds.fail(source, outside);
             }
             InstallError::Io { .. } => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to install a compacted log; retrying later");
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to replace a log's \
+                     segments with their compacted versions; retrying later");
                 answers.push(Event::CompactionFailed { group });
             }
         }

@@ -145,7 +145,8 @@ impl<D: Disk> Executor<D> {
                     );
                 } else if recovery.bytes_settled > 0 {
                     let bytes_settled = recovery.bytes_settled;
-                    tracing::info!(partition, %last, bytes_settled, "log recovered: data that the previous process may not have fsynced was fsynced again");
+                    tracing::info!(partition, %last, bytes_settled, "log recovered: its most recent data \
+                         was fsynced at startup, because the broker may have stopped before fsyncing it");
                 }
                 tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
                 // All recovered entries are durable now, and may be acknowledged.
@@ -261,8 +262,10 @@ impl<D: Disk> Executor<D> {
                     let start_membership = match membership.transpose() {
                         Ok(membership) => membership,
                         Err(error) => {
-                            let reason =
-                                format!("failed to decode the membership at the start of the log: {error}");
+                            let reason = format!(
+                                "failed to decode the Raft group's member list, which is stored at the start of \
+                                 the log: {error}"
+                            );
                             self.fail(group, FailureCause::Other, reason, outside, answers);
                             continue;
                         }

@@ -267,8 +267,11 @@ impl<D: Disk> OpenLogs<D> {
     }
 
     pub(crate) fn touch_for_read(&mut self, group: GroupId) -> Result<&mut OpenLog<D>, FetchError> {
-        self.touch(group)
-            .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
+        self.touch(group).ok_or_else(|| {
+            FetchError::Storage(format!(
+                "this broker's replica of Raft group {group} is offline or still loading"
+            ))
+        })
     }
 }
 

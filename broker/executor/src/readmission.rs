@@ -16,9 +16,10 @@ use std::ops::Range;
 use std::path::Path;
 
 /// The reason shown for a replica that stays offline because its saved term and vote were lost.
-pub const VOTES_LOST: &str = "its votes were lost with a state file. The replica opens automatically once \
-                              the brokers with the other replicas have reported their Raft terms: start those \
-                              brokers, or see `raftline partition recover`";
+pub const VOTES_LOST: &str = "its votes were lost: the file that stores this broker's Raft terms and \
+     election votes was missing or damaged. The replica comes online automatically once the brokers with \
+     the other replicas have reported their Raft terms: start those brokers, or see `raftline partition \
+     recover`";
 
 /// The factor from which a rebuilt state file gets a record count above any that peers have seen. A real count is
 /// always below this factor times the higher of the file's generation and the directory's next start number.

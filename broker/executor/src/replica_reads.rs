@@ -65,7 +65,11 @@ impl OffsetSearch {
     fn run<D: Disk>(self, log: &Log<D>) -> Result<OutReply, ReadError> {
         let Self { by, from, up_to, .. } = self;
         if log.next_offset() < up_to {
-            let why = FetchError::Storage("the request failed because the replica discarded its log meanwhile, to catch up with the leader: retry".to_owned());
+            let why = FetchError::Storage(
+                "the read failed because the replica discarded its log during \
+                 the request, in order to copy the leader's log: retry"
+                    .to_owned(),
+            );
             return Ok(OutReply::Shard(Reply::Offset(Err(why))));
         }
         let at_time = |found| OutReply::FoundOffset { found, high_watermark: up_to };

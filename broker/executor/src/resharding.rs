@@ -54,7 +54,8 @@ impl<D: Disk> Resharding<'_, D> {
         let old_shards = self.gather()?;
         let obstacle = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
-            "this broker lost saved Raft votes, and has not yet recovered them from the other brokers"
+            "this broker lost the file with its Raft terms and votes, and has not yet rebuilt it with the other \
+             brokers' help"
         } else {
             match self.stage(&old_shards, wanted) {
                 Ok(generations) => {
@@ -66,7 +67,7 @@ impl<D: Disk> Resharding<'_, D> {
                 // Only a running broker can free disk space.
                 Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
                     settle(self.disk, self.data_dir, self.promised)?;
-                    "the disk has no space for the new state files"
+                    "the disk has no space for the new shards' files of Raft terms and votes"
                 }
                 Err(error) => return Err(ShardDirsError::State(error).into()),
             }

@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 pub enum ShardDirsError {
     /// The directory was written with a different number of shards than its identity file records.
     #[error(
-        "{data_dir} was written by {found} shard(s), not {configured}, and its identity file records no change of \
-         that number. If part of the directory was restored or added by hand, undo that. Otherwise start the \
-         broker once with --shards {found}"
+        "{data_dir} was written by {found} shard(s), not {configured}, and its identity file does not show that \
+         --shards was changed. If part of the directory was restored or added by hand, undo that. Otherwise start \
+         the broker once with --shards {found}"
     )]
     Count {
         data_dir: PathBuf,
@@ -32,15 +32,16 @@ pub enum ShardDirsError {
     },
     /// A vote is stored in a shard that does not own its group.
     #[error(
-        "{file} has the vote of group {group}, which belongs to another shard: this file and the identity file \
-         were written with different --shards values. Restore the newer version of both"
+        "{file} holds an election vote of Raft group {group}, which belongs to another shard (partition thread): \
+         this file and the identity file were written with different --shards values. Restore the newer version of \
+         both"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's state file, with its votes, is missing.
     #[error(
-        "{file} is missing, and with it the votes of this directory's groups. The broker must not vote without \
-         them: restore the file. If it is lost, start the broker while the other brokers form a majority, and it \
-         rebuilds the file with their help"
+        "{file} is missing. It stores how this broker voted in Raft elections, and without it the broker could \
+         vote twice in one election: restore the file. If it is lost, start the broker while the other brokers \
+         form a majority, and it rebuilds the file with their help"
     )]
     Missing { file: PathBuf },
     /// A shard's state file is missing, and so are all logs. This may be the wrong directory, so the broker does not
@@ -71,9 +72,10 @@ pub enum ShardDirsError {
     Copied { file: PathBuf },
     /// A state file is an old copy: it has been opened fewer times than the identity file records.
     #[error(
-        "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It \
-         lacks votes, and the broker must not vote without them: put the right file back. If that is lost, \
-         run `raftline cluster replace NODE`, and empty the data directory only if that succeeds"
+        "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It lacks \
+         this broker's recent Raft election votes, so the broker could vote twice in one election: put the right \
+         file back. If that is lost, run `raftline cluster replace NODE`, and empty the data directory only if \
+         that succeeds"
     )]
     Older {
         file: PathBuf,
@@ -215,8 +217,9 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the journal held entries for these groups, but their log directories are missing; if the broker stopped \
-         in a power cut, those directories will lack the entries even if you put them back");
+        tracing::warn!(groups = ?homeless, "the write-ahead journal held entries for the listed Raft \
+             groups, but their log directories are missing. If the broker stopped in a power cut, those \
+             directories will lack the entries even if you put them back");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

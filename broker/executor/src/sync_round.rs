@@ -241,7 +241,8 @@ impl<D: Disk> Executor<D> {
                 self.shortages.missing.descriptors |= is_out_of_descriptors(&error);
                 self.shortages.missing.disk_space |= error.kind() == io::ErrorKind::StorageFull;
                 if self.shortages.may_warn(now) {
-                    tracing::warn!(%error, "failed to write the state file: votes and term changes are delayed");
+                    tracing::warn!(%error, "failed to write the state file, which stores Raft terms and \
+                         votes: leader elections on this broker are delayed");
                 }
                 self.rounds.lazy = LazyState::ChangedSince(now);
                 if error.kind() == io::ErrorKind::StorageFull {

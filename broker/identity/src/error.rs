@@ -21,8 +21,9 @@ pub enum IdentityError {
     },
     /// The directory was emptied or moved while the broker was running.
     #[error(
-        "the data directory {} has lost its identity file while the broker ran. If the directory was moved, put it back. If it is lost, run \
-         `raftline cluster replace NODE`, and start this broker with an empty one and --join",
+        "the identity file of the data directory {} disappeared while the broker was running. If the directory \
+         was moved, put it back. If it is lost, run `raftline cluster replace NODE`, and start this broker with an \
+         empty directory and --join",
         directory.display()
     )]
     Gone { directory: PathBuf },
@@ -42,8 +43,9 @@ pub enum IdentityError {
     OtherClusterName { directory: PathBuf, found: String, configured: String },
     /// The metadata belongs to a different cluster with the same name.
     #[error(
-        "this node's data is of cluster {known}, but its metadata log is of cluster {found}: the data directory \
-         contains files or a backup of another cluster. Stop the broker and restore the correct data directory"
+        "this node's data belongs to cluster {known}, but its metadata log belongs to cluster {found}: the data \
+         directory contains files or a backup of another cluster. Stop the broker and restore the correct data \
+         directory"
     )]
     OtherCluster {
         /// The id in the identity file.
@@ -53,8 +55,9 @@ pub enum IdentityError {
     },
     /// The directory has data but no identity file.
     #[error(
-        "the data directory {} has data (`{entry}`) but no identity file: put a copy of `{file}` back that was \
-         made since the broker's last start, and adopt it with --adopt-copy-token; for a new broker choose an empty directory",
+        "the data directory {} has data (`{entry}`) but no identity file. Restore `{file}` from a copy that was \
+         made since the broker's last start, and accept that copy with --adopt-copy-token. For a new broker, \
+         choose an empty directory",
         directory.display(),
         file = file::NAME
     )]
@@ -65,14 +68,15 @@ pub enum IdentityError {
     },
     /// The identity file is corrupt.
     #[error(
-        "the identity file {} is damaged ({reason}): restore a copy made since the broker's last start, \
-         and adopt it with --adopt-copy-token. Without one, empty the data directory, and run `raftline \
-         cluster replace NODE`",
+        "the identity file {} is damaged ({reason}): restore a copy made since the broker's last start, and \
+         accept that copy with --adopt-copy-token. If you have no such copy, empty the data directory, and run \
+         `raftline cluster replace NODE`",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
     /// The identity file has a newer format than this version supports.
-    #[error("the identity file {} has format {found}, this version knows up to {known}: run a newer Raftline", path.display())]
+    #[error("the identity file {} has format {found}, but this version supports formats only up to \
+         {known}: run a newer Raftline", path.display())]
     Newer {
         path: PathBuf,
         found: u32,
@@ -94,8 +98,8 @@ pub enum IdentityError {
     },
     /// `--peer` omits one of the cluster's initial brokers.
     #[error(
-        "the cluster of the data directory {} began with the brokers {}, and --peer names {}: list at \
-         least all of the initial brokers; none of them can be removed yet",
+        "the cluster of the data directory {} began with the brokers {}, but --peer names {}: list all of the \
+         initial brokers in --peer, because none of them can be removed yet",
         directory.display(), listed(known), listed(configured)
     )]
     OtherMembers {
@@ -116,7 +120,7 @@ pub enum IdentityError {
     /// A peer rejected the directory as an old copy. The rejection is recorded permanently, because each startup raises
     /// the directory's start count, so repeated attempts would eventually make it look current.
     #[error(
-        "the data directory {} was refused by a peer, and is not started again: {message}",
+        "the data directory {} was refused by a peer earlier, so no broker may start on it: {message}",
         directory.display()
     )]
     OldCopy {
@@ -126,9 +130,9 @@ pub enum IdentityError {
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
-        "the data directory {} is not as its broker left it: `{note}` is {what}. It was overwritten by a \
-         copy or is incomplete, so acknowledged data may be missing: put the right one back. If the broker \
-         was stopped when the copy was made, and was never started since, the copy can be adopted",
+        "the data directory {} is not as its broker left it: `{note}` is {what}. The directory was overwritten by \
+         a copy or is incomplete, so acknowledged data may be missing: put the right one back. If the broker was \
+         stopped when the copy was made, and was never started since, the copy can be adopted",
         directory.display(),
         note = rollback_marker::NAME
     )]
@@ -139,9 +143,9 @@ pub enum IdentityError {
     },
     /// Some of the directory's files were replaced in place by older versions.
     #[error(
-        "a part of the data directory {} is an old copy: its shards had recorded {known} state changes, \
-         but now have {found}. It lacks any data that the broker acknowledged after the copy was made: put \
-         the right one back",
+        "a part of the data directory {} is an old copy: the broker had saved {known} Raft state changes, but the \
+         directory now holds only {found}. It lacks any data that the broker acknowledged after the copy was made: \
+         put the right one back",
         directory.display()
     )]
     RolledBack {

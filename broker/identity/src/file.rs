@@ -340,9 +340,11 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         let number = parts.next().and_then(|part| part.parse().ok());
         let number = number.ok_or_else(|| damaged("a peer's start count is not a number"))?;
         let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
-        let boot = boot.map(BootId).ok_or_else(|| damaged("a peer's start has no boot id"))?;
+        let boot =
+            boot.map(BootId).ok_or_else(|| damaged("the record of a peer's last start has no boot id"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
-        let recorded = recorded.map_err(|_| damaged("a peer's record count is not a number"))?;
+        let recorded =
+            recorded.map_err(|_| damaged("a peer's count of saved Raft state changes is not a number"))?;
         Ok((NodeId(node), StartStamp { number, boot, recorded }))
     });
     let cluster_id = match layout.cluster_id {
@@ -375,7 +377,9 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
 }
 
 fn hexadecimal(text: &str) -> Result<Incarnation, DecodeError> {
-    u64::from_str_radix(text, 16).map(Incarnation).map_err(|_| damaged("an incarnation is not hexadecimal"))
+    u64::from_str_radix(text, 16)
+        .map(Incarnation)
+        .map_err(|_| damaged("a data directory's id is not hexadecimal"))
 }
 
 fn damaged(reason: &str) -> DecodeError {

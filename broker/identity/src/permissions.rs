@@ -16,7 +16,8 @@ pub fn restrict_permissions(directory: &Path) -> Result<(), IdentityError> {
     let mode = std::fs::metadata(directory).map_err(failed)?.permissions().mode();
     if mode & 0o007 != 0 {
         std::fs::set_permissions(directory, PermissionsExt::from_mode(mode & !0o007)).map_err(failed)?;
-        tracing::warn!(directory = %directory.display(), "removed other users' access to the data directory, which they were able to read");
+        tracing::warn!(directory = %directory.display(), "removed other users' access to the data \
+             directory, because any user of this machine could read it");
     }
     Ok(())
 }

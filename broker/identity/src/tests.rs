@@ -255,7 +255,10 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
     drop(identity);
     let next = claim(directory.path()).unwrap();
     let text = next.save_shard_generations(vec![2], 811).unwrap_err().to_string();
-    assert!(text.contains("had recorded 812 state changes, but now have 811"), "{text}");
+    assert!(
+        text.contains("had saved 812 Raft state changes, but the directory now holds only 811"),
+        "{text}"
+    );
     next.save_shard_generations(vec![2], 812).unwrap();
 }
 
@@ -329,7 +332,7 @@ fn initial_brokers_are_fixed_once_the_directory_has_joined() {
     assert_eq!(again.members(), [1, 2, 3].map(NodeId), "the fourth has joined since");
     drop(again);
     let refused = claim().configure_members(brokers(2)).unwrap_err().to_string();
-    assert!(refused.contains("the brokers 1, 2, 3, and --peer names 1, 2:"), "{refused}");
+    assert!(refused.contains("the brokers 1, 2, 3, but --peer names 1, 2:"), "{refused}");
 }
 
 #[test]

@@ -234,7 +234,7 @@ fn decode<M: Decodable>(api: Api, shape: &Shape, version: i16, body: &Bytes) -> 
     let mut rest = body.slice(..cost.body_bytes);
     let message = M::decode(&mut rest, version).map_err(|error| refused(error.to_string()))?;
     if !rest.is_empty() {
-        return Err(refused(format!("{} bytes were not decoded", rest.len())));
+        return Err(refused(format!("{} unexpected bytes follow the request's last field", rest.len())));
     }
     Ok(message)
 }

@@ -178,20 +178,18 @@ impl<'a> ConnectionSetup<'a> {
 
     async fn tls_handshake(&mut self, connection: Connection) -> io::Result<Box<dyn Duplex>> {
         let unserved = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-        let certificates = self
-            .broker
-            .security
-            .certificates
-            .as_ref()
-            .ok_or_else(|| unserved("this broker has no tls-cert"))?;
+        let certificates =
+            self.broker.security.certificates.as_ref().ok_or_else(|| {
+                unserved("a TLS connection was refused, because this broker has no tls-cert")
+            })?;
         let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
         let (policy, listener) = (self.identity.policy, Arc::clone(&self.identity.client.listener));
         let named = begun.client_hello().alpn().and_then(|mut names| names.find_map(PeerProtocol::named));
         self.identity.peer_protocol = named.filter(|_| self.has_peers());
         let config = match self.identity.peer_protocol {
-            Some(protocol) => certificates
-                .for_peer(protocol)
-                .ok_or_else(|| unserved("a broker requested TLS, but peer-tls is plaintext here"))?,
+            Some(protocol) => certificates.for_peer(protocol).ok_or_else(|| {
+                unserved("a broker requested TLS, but peer-tls is plaintext on this broker")
+            })?,
             None if policy.tls == TlsMode::Off => {
                 return Err(unserved(
                     "a client requested TLS, but the grpc address has no scheme such as tls://",

@@ -81,7 +81,7 @@ pub(crate) async fn serve_with(
 ) -> Result<(), ServeError> {
     // New directories are fsynced up to the data directory's parent, which a relative path may not name.
     config.data_dir = std::path::absolute(&config.data_dir)
-        .map_err(|error| io("resolve the data directory's path", error))?;
+        .map_err(|error| io("failed to resolve the data directory's path", error))?;
     preflight::refuse_old_peers(&config).await?;
     config.copies = preflight::copy_policy(&config);
     let data_dir = config.data_dir.clone();
@@ -106,8 +106,8 @@ async fn open_and_run(
         joins = join::learn_members(&config, &identity, &peers) => joins?,
         () = asked.graceful.cancelled() => return Ok(()),
     };
-    let disk =
-        RealDisk::new(&config.data_dir).map_err(|error| io("inspect the data directory's disk", error))?;
+    let disk = RealDisk::new(&config.data_dir)
+        .map_err(|error| io("failed to inspect the data directory's disk", error))?;
     // Finish an interrupted resharding first. A shard directory that is only staged would otherwise count as lost.
     resharding::settle(&disk, &config.data_dir, &identity.shards())?;
     tokio::select! {
@@ -192,8 +192,8 @@ fn start_engine(
 ) -> Result<Engine, ServeError> {
     if disk.kernel_is_too_old() {
         tracing::info!(
-            "files are fsynced individually, which is slower with many active partitions: before Linux \
-             5.8, syncfs does not report write errors"
+            "files are fsynced individually, which is slower with many active partitions. Syncing them together \
+             (syncfs) needs Linux 5.8 or later, because older kernels do not report its write errors"
         );
     }
     let options = EngineOptions {
@@ -215,9 +215,10 @@ async fn stop_engine(engine: Engine) {
     match tokio::task::spawn_blocking(move || engine.stop()).await {
         Ok(Ok(())) => tracing::info!("stopped"),
         Ok(Err(error)) => {
-            tracing::warn!(%error, "stopped; the last flush failed, so recovery at the next start takes longer")
+            tracing::warn!(%error, "the broker stopped, but its last flush to disk failed, so log recovery \
+                 at the next start takes longer")
         }
-        Err(error) => tracing::error!(%error, "the engine did not stop cleanly"),
+        Err(error) => tracing::error!(%error, "the broker's partition threads did not stop cleanly"),
     }
 }
 
@@ -236,13 +237,15 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to save the peers' state counters, which are used to detect a peer's rolled-back disk"
+                "failed to save how far each other broker's data has advanced: after a restart, this broker may \
+                 not notice that another broker was restored from an old backup"
             )
         }
         Err(error) => {
             tracing::error!(
                 %error,
-                "failed to save the peers' state counters, which are used to detect a peer's rolled-back disk"
+                "failed to save how far each other broker's data has advanced: after a restart, this broker may \
+                 not notice that another broker was restored from an old backup"
             )
         }
     }

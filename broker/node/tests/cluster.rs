@@ -183,7 +183,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         })
         .await;
     assert_eq!(refused.code(), ErrorCode::InvalidBatch);
-    assert!(refused.message.contains("it has no key"), "{}", refused.message);
+    assert!(refused.message.contains("the record has no key"), "{}", refused.message);
     let value = "x".repeat(300);
     for nth in 0..60 {
         producing.produce("state", 0, keyed(["a", "b", "c"][nth % 3], Some(&value))).await;

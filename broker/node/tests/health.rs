@@ -85,7 +85,7 @@ async fn failed_health_checks_give_their_reasons() {
     until(&door, "/health/ready", 200).await;
     let told = door.get("/health/safe-to-stop").await;
     assert_eq!(told.status, 503);
-    assert!(told.body.contains("no other broker has an open replica"), "{told:?}");
+    assert!(told.body.contains("no other broker has an online, in-sync voting replica"), "{told:?}");
     broker.stop().await.unwrap();
 
     let directory = tempfile::tempdir().unwrap();
@@ -99,7 +99,7 @@ async fn failed_health_checks_give_their_reasons() {
     let door = alone.http.clone().unwrap();
     let told = door.get("/health/ready").await;
     assert_eq!(told.status, 503);
-    assert!(told.body.contains("a majority of the brokers has to be up"), "{told:?}");
+    assert!(told.body.contains("not formed yet: start a majority of the brokers"), "{told:?}");
     assert_eq!(door.get("/health/live").await.status, 200, "starting it again would not help");
     alone.stop().await.unwrap();
 }

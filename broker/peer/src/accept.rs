@@ -65,8 +65,8 @@ pub enum PeerProof {
 }
 
 impl PeerProof {
-    pub const MISSING: &str =
-        "it presented no certificate of a node of this cluster: start both brokers with --peer-tls required";
+    pub const MISSING: &str = "the connecting broker presented no certificate of a node of this cluster: \
+         start both brokers with --peer-tls required";
 
     /// Returns the reason why the caller cannot be the node `claimed`, if there is one.
     fn rejection_reason(self, claimed: NodeId) -> Option<String> {
@@ -151,7 +151,9 @@ impl PeerService {
             Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
-                message: "the first frame on a peer connection must be a hello".to_owned(),
+                message:
+                    "protocol error: another broker's connection did not begin with the handshake message"
+                        .to_owned(),
             }),
         };
         let (sender, verdicts) = mpsc::channel(2);
@@ -306,7 +308,11 @@ async fn receive(
     loop {
         let batch = match next_frame(frames).await? {
             Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
-            Some(_) => return Err("protocol error: expected a batch frame".to_owned()),
+            Some(_) => {
+                return Err(
+                    "protocol error: expected a batch of Raft messages from the other broker".to_owned()
+                );
+            }
             None => return Ok(()),
         };
         check_incarnations(service, remote, &batch)?;
@@ -402,6 +408,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "protocol error: received a batch from disk {from} to disk {to} on a connection from disk {met} to disk {ours}"
+        "protocol error: received Raft messages from data directory {from} for data directory {to}, but the \
+         connection was established between data directories {met} and {ours}"
     ))
 }

@@ -39,22 +39,27 @@ pub(crate) enum Inbound {
 /// The reason why a peer's message is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
-    #[error("group {group}: a peer sent a message without a body, or of an unknown kind")]
+    #[error("Raft group {group}: a peer sent a message without a body, or of an unknown kind")]
     NoBody { group: GroupId },
-    #[error("group {group}: field `{field}` is missing from a peer's message")]
+    #[error("Raft group {group}: field `{field}` is missing from a peer's message")]
     Missing { group: GroupId, field: &'static str },
-    #[error("group {group}: field `{field}` is {found}, past its bound of {max}")]
+    #[error(
+        "Raft group {group}: field `{field}` of a peer's message is {found}, which exceeds the limit of {max}"
+    )]
     OutOfRange { group: GroupId, field: &'static str, found: u64, max: u64 },
-    #[error("group {group}: failed to decode a membership: {error}")]
+    #[error("Raft group {group}: failed to decode the member list in a peer's message: {error}")]
     Membership { group: GroupId, error: PayloadError },
-    #[error("group {group}: entries do not decode: {error}")]
+    #[error("Raft group {group}: failed to decode the log entries in a peer's message: {error}")]
     Entries { group: GroupId, error: EntryError },
-    #[error("group {group}: an entry is intact, but this version cannot decode it: {error}")]
+    #[error(
+        "Raft group {group}: a log entry from a peer is intact, but this version cannot decode it: {error}"
+    )]
     NotUnderstood { group: GroupId, error: EntryError },
-    #[error("group {group}: entry {found} is addressed to group {addressed}")]
+    #[error("Raft group {group}: a peer sent log entry {found}, which belongs to Raft group {addressed}")]
     Misdirected { group: GroupId, found: EntryId, addressed: GroupId },
     #[error(
-        "group {group}: a peer sent entries that are not consecutive: entry {found} does not follow entry {previous}"
+        "Raft group {group}: a peer sent entries that are not consecutive: entry {found} does not follow entry \
+         {previous}"
     )]
     NotConsecutive { group: GroupId, previous: EntryId, found: EntryId },
 }
@@ -501,7 +506,7 @@ mod tests {
         let cases = [
             (Bytes::from(damaged), "checksum mismatch"),
             (Bytes::from_static(b"short"), "truncated entry"),
-            (no_op(GroupId(8), id(4, 10)), "addressed to group 8"),
+            (no_op(GroupId(8), id(4, 10)), "belongs to Raft group 8"),
             (no_op(GROUP, id(4, 11)), "does not follow entry 4.9"),
             (no_op(GROUP, id(3, 10)), "does not follow entry 4.9"),
         ];
@@ -543,7 +548,7 @@ mod tests {
         assert!(decode_body(None).contains("without a body"));
         assert!(decode_body(vote(1, None)).contains("`last` is missing"));
         let last = Some(pb::EntryId { term: 1, index: u64::MAX });
-        assert!(decode_body(vote(1, last)).contains("`last` is 18446744073709551615"));
+        assert!(decode_body(vote(1, last)).contains("`last` of a peer's message is 18446744073709551615"));
         let last = Some(pb::EntryId::default());
         assert!(decode_body(vote(u64::MAX, last)).contains("`term`"));
         let reply = Some(Body::AppendReply(pb::AppendReply { term: 1, result: None, round: 0 }));

@@ -179,7 +179,7 @@ impl Dialler {
         };
         if control.remote != bulk.remote {
             return LinkFailure::Broke(
-                "the peer restarted between the handshakes of its two connections".to_owned(),
+                "the other broker restarted while this broker was connecting to it".to_owned(),
             );
         }
         control.open(control.remote);
@@ -215,8 +215,9 @@ impl Dialler {
     /// Sends the handshake request (hello) on a new connection, and checks whether the peer accepts it.
     async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
-        let queue =
-            queue.ok_or_else(|| LinkFailure::PeerRejected("it is not a peer of this node".to_owned()))?;
+        let queue = queue.ok_or_else(|| {
+            LinkFailure::PeerRejected("the other broker is not a known member of this cluster".to_owned())
+        })?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
         let remote = Arc::new(std::sync::OnceLock::new());
         let frames = Frames {

@@ -75,8 +75,8 @@ impl Local {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = negotiate_version(&theirs) else {
             let text = format!(
-                "it speaks protocol version {}, this node speaks {}: the versions are incompatible; run the \
-                 same version of Raftline on both",
+                "the connecting broker speaks protocol version {}, but this node speaks {}: the versions are \
+                 incompatible; run the same version of Raftline on both",
                 format_versions(&theirs),
                 format_versions(&PROTOCOL_VERSIONS)
             );
@@ -106,8 +106,8 @@ impl Local {
         let ours = self.identity.cluster_name();
         if hello.cluster_name != ours {
             let text = format!(
-                "it belongs to cluster `{}`, but this node belongs to cluster `{ours}`: correct --cluster or \
-                 --peer on the misconfigured broker",
+                "the connecting broker belongs to cluster `{}`, but this node belongs to cluster `{ours}`: \
+                 correct --cluster or --peer on the misconfigured broker",
                 printable(&hello.cluster_name)
             );
             return Err(self.refusal(RefusalReason::OtherCluster, hello, text));
@@ -115,15 +115,16 @@ impl Local {
         let theirs = match cluster_id(&hello.cluster_id) {
             Ok(theirs) => theirs,
             Err(length) => {
-                let text = format!("its cluster id has {length} bytes instead of 16");
+                let text = format!("the connecting broker's cluster id has {length} bytes instead of 16");
                 return Err(self.refusal(RefusalReason::Malformed, hello, text));
             }
         };
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 let text = format!(
-                    "its data belongs to cluster {theirs}, but this node's data belongs to cluster {ours}. Both \
-                     clusters are named `{}`: correct --peer or --data-dir on the misconfigured broker",
+                    "the connecting broker's data belongs to cluster {theirs}, but this node's data belongs to \
+                     cluster {ours}. Both clusters are named `{}`: correct --peer or --data-dir on the \
+                     misconfigured broker",
                     hello.cluster_name
                 );
                 Err(self.refusal(RefusalReason::OtherCluster, hello, text))
@@ -136,7 +137,8 @@ impl Local {
         let node = self.identity.node();
         if hello.to_node != node.0 {
             let text = format!(
-                "it expected to reach node {}, but this is node {node}: correct the addresses in --peer",
+                "the connecting broker expected to reach node {}, but this is node {node}: correct the addresses \
+                 in --peer",
                 hello.to_node
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
@@ -144,8 +146,9 @@ impl Local {
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
-                "it expects node {node} to have disk {}, but this node has disk {ours}: node {node}'s data \
-                 directory was emptied or swapped; restore the original directory",
+                "the connecting broker expects node {node} to have the data directory with id {}, but this node's \
+                 has id {ours}: node {node}'s data directory was emptied or swapped; restore the original \
+                 directory",
                 Incarnation(hello.to_incarnation)
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
@@ -169,9 +172,9 @@ impl Local {
         if self.members.get(from).is_none() {
             let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
             let text = format!(
-                "node {from} is not among this cluster's brokers ({}): correct --node-id, or have it join \
-                 with --join instead of --peer. If it has only just joined, this error clears by itself. \
-                 If the metadata was recovered without it, it must join again with an empty data directory",
+                "node {from} is not among this cluster's brokers ({}): correct its --node-id, or start it with \
+                 --join instead of --peer. If it has only just joined, this error clears by itself. If `raftline \
+                 cluster recover` ran while it was down, it must join again with an empty data directory",
                 members.join(", ")
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
@@ -181,7 +184,7 @@ impl Local {
         match self.identity.check_peer(from, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
-                tracing::info!(peer = %from, incarnation = %found, "recorded a new peer's disk id")
+                tracing::info!(peer = %from, incarnation = %found, "recorded the id of a new peer's data directory")
             }
             Ok(PeerDiskStatus::Other { known }) => {
                 let text = other_disk(from, known, found);
@@ -192,7 +195,9 @@ impl Local {
                 return Err(self.refusal(RefusalReason::OldCopy, hello, text));
             }
             Err(error) => {
-                let text = format!("this node could not record the caller's disk id: {error}");
+                let text = format!(
+                    "this node could not record the id of the connecting broker's data directory: {error}"
+                );
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
         }
@@ -223,7 +228,9 @@ impl Local {
             .map_err(|length| format!("node {node} answers with a cluster id of {length} bytes"))?;
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
-                return Err(format!("node {node} belongs to cluster {theirs}, this node to cluster {ours}"));
+                return Err(format!(
+                    "node {node} belongs to cluster {theirs}, but this node belongs to cluster {ours}"
+                ));
             }
             _ => {}
         }
@@ -246,11 +253,13 @@ impl Local {
         match self.identity.check_peer(node, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
-                tracing::info!(peer = %node, incarnation = %found, "recorded a new peer's disk id")
+                tracing::info!(peer = %node, incarnation = %found, "recorded the id of a new peer's data directory")
             }
             Ok(PeerDiskStatus::Other { known }) => return Err(other_disk(node, known, found)),
             Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
-            Err(error) => return Err(format!("could not record the disk id of node {node}: {error}")),
+            Err(error) => {
+                return Err(format!("could not record the id of node {node}'s data directory: {error}"));
+            }
         }
         self.identity
             .mark_accepted()
@@ -273,32 +282,33 @@ fn format_versions(versions: &RangeInclusive<u32>) -> String {
 /// Returns the refusal message for a broker that was removed from the cluster and returns with the same data directory.
 pub(crate) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
     format!(
-        "node {node} was removed from the cluster with its disk {disk}, and the cluster no longer uses its \
-         data. If it has the last copy of any records, `raftline cluster restore` recovers them into \
-         another cluster. To have the node join again, start it with an empty data directory and --join"
+        "node {node} was removed from the cluster, and the cluster no longer uses its data directory (id {disk}). \
+         If that directory has the last copy of any records, `raftline cluster restore` recovers them into another \
+         cluster. To have the node join again, start it with an empty data directory and --join"
     )
 }
 
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     format!(
-        "node {node} is registered with disk {known}, but connected with disk {found}: its data directory was \
-         emptied or swapped, and an empty disk cannot reuse the node's identity. Restore the original directory. \
-         If it is lost, run `raftline cluster replace {node}` against any other broker, and start node {node} \
-         again"
+        "node {node} is registered with data directory id {known}, but connected with id {found}: its data \
+         directory was emptied or swapped, and an empty directory cannot reuse the node's identity. Restore the \
+         original directory. If it is lost, run `raftline cluster replace {node}` against any other broker, and \
+         start node {node} again"
     )
 }
 
 fn old_copy(node: NodeId, outdated: Rollback) -> String {
     match outdated {
         Rollback::Started { known, found } => format!(
-            "node {node} previously reported start count {known} for its data directory, but now reports {found}: \
-             that directory is an old copy, or a second process runs on a copy of it. A copy lacks the writes that \
-             the node has acknowledged since: restore the original directory"
+            "node {node} previously reported start count {known} (how often a broker has started on its data \
+             directory), but now reports {found}: that directory is an old copy, or a second process runs on a \
+             copy of it. A copy lacks the writes that the node has acknowledged since: restore the original \
+             directory"
         ),
         Rollback::Recorded { known, found } => format!(
-            "node {node} previously reported {known} changes of its state in its data directory, but reconnected \
-             with {found} now: that directory is an old copy, or its disk was rolled back to a snapshot. It lacks \
-             the writes that the node has acknowledged since: restore the original directory"
+            "node {node} previously reported {known} changes of Raft state saved in its data directory, but \
+             reports only {found} now: that directory is an old copy, or its disk was rolled back to a snapshot. \
+             It lacks the writes that the node has acknowledged since: restore the original directory"
         ),
     }
 }
@@ -459,7 +469,7 @@ mod tests {
             let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("start count 2 for its") && text.contains("now reports 1"), "{text}");
+            assert!(text.contains("start count 2 (how") && text.contains("now reports 1"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
         assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);

@@ -348,7 +348,8 @@ impl SharedPeers {
                 // The process is stopping.
                 Ok(Err(IdentityError::Released)) | Err(_) => return false,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, peer = %node, "failed to record the node's new disk id: retrying");
+                    tracing::warn!(%error, peer = %node, "failed to record the id of another broker's new \
+                         data directory: retrying");
                     return false;
                 }
             }
@@ -384,7 +385,8 @@ impl SharedPeers {
             Ok(Err(error)) => {
                 tracing::warn!(
                     %error,
-                    "failed to save the peers' state counters, which are used to detect a peer's rolled-back disk"
+                    "failed to save how far each other broker's data has advanced: after a restart, this broker \
+                     may not notice that another broker was restored from an old backup"
                 )
             }
         }

@@ -137,9 +137,12 @@ impl FrameReader {
         self.fill(bytes).await?;
         let found = self.buffer.split_to(bytes);
         let mut classes = [ConnectionClass::Bulk, ConnectionClass::Control].into_iter();
-        classes
-            .find(|class| found == preface(*class)[..])
-            .ok_or_else(|| invalid("the connection does not start with a broker's preface"))
+        classes.find(|class| found == preface(*class)[..]).ok_or_else(|| {
+            invalid(
+                "protocol error: the connection does not start with the bytes that \
+                 identify a Raftline broker",
+            )
+        })
     }
 
     pub(crate) async fn verdict(&mut self) -> io::Result<PeerVerdict> {
@@ -153,8 +156,12 @@ impl FrameReader {
         while !bytes.is_empty() {
             let (number, entries) = (take_size(&mut bytes)?, take_sized(&mut bytes)?);
             let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
-            *place.ok_or_else(|| invalid("a frame has entries for a message that cannot carry any"))? =
-                entries;
+            *place.ok_or_else(|| {
+                invalid(
+                    "protocol error: another broker attached log entries to a type of \
+                 message that cannot carry any",
+                )
+            })? = entries;
         }
         Ok(frame)
     }
@@ -262,16 +269,16 @@ fn put_size(into: &mut BytesMut, size: usize) {
 }
 
 fn take_size(from: &mut Bytes) -> io::Result<usize> {
-    from.try_get_u32_le()
-        .map(|size| size as usize)
-        .map_err(|_| invalid("a frame ends in the middle of a size field"))
+    from.try_get_u32_le().map(|size| size as usize).map_err(|_| {
+        invalid("protocol error: a network frame from another broker ends in the middle of a size field")
+    })
 }
 
 fn take_sized(from: &mut Bytes) -> io::Result<Bytes> {
     let size = take_size(from)?;
-    (size <= from.len())
-        .then(|| from.split_to(size))
-        .ok_or_else(|| invalid("malformed frame: a part is larger than its frame"))
+    (size <= from.len()).then(|| from.split_to(size)).ok_or_else(|| {
+        invalid("malformed frame from another broker: one of its parts is larger than the whole frame")
+    })
 }
 
 fn take_head<M: Message + Default>(from: &mut Bytes) -> io::Result<M> {

@@ -36,8 +36,8 @@ pub const SCHEMAS_UNDECIDED: &str = "nothing was appended: the topic requires sc
      at the moment whether the records' schemas are registered; try again";
 
 /// The message for [`BatchRefusal::OverBudget`].
-pub const OVER_BUDGET: &str =
-    "nothing was appended: the request has used up its budget for decompression; send this batch again";
+pub const OVER_BUDGET: &str = "nothing was appended: the request's batches together exceed the limit on \
+     decompressed data; send this batch again";
 
 /// The service that validates produced batches before they are appended.
 pub struct BatchValidator {

@@ -87,8 +87,8 @@ impl CopyChecks {
                         tracing::warn!(
                             %node,
                             partition = self.view.name_of(group),
-                            "the broker's version is too old to verify its replica: the reassignment continues \
-                             without that check"
+                            "the broker's version is too old to verify its replica's checksums: the reassignment \
+                             continues without that check"
                         );
                     }
                     Ok(_) | Err(_) => unverified.push(node),
@@ -158,7 +158,8 @@ impl CopyChecks {
                     sleep(RESULT_KEPT).await;
                 }
                 Ok(false) => {}
-                Err(error) => tracing::warn!(partition = checks.view.name_of(group), %error, "failed to scrub the replica"),
+                Err(error) => tracing::warn!(partition = checks.view.name_of(group), %error, "failed to \
+                     verify the replica's checksums"),
             }
             checks.states.lock().remove(&key);
         }));

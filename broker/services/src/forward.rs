@@ -119,11 +119,12 @@ impl Forwarder {
     ) -> Result<(T, Vec<Bytes>), String> {
         let asked = async {
             if !self.view.is_alive(node) {
-                return Err("it is down".to_owned());
+                return Err("the broker that was asked is down".to_owned());
             }
-            let other = self.connection(node).await.map_err(|_| "it cannot be reached")?;
+            let other =
+                self.connection(node).await.map_err(|_| "the broker that was asked cannot be reached")?;
             let answer = self.unless_down(node, other.inspect(json_text(inquiry))).await;
-            answer.ok_or("it is down")?.map_err(|status| status.message().to_owned())
+            answer.ok_or("the broker that was asked is down")?.map_err(|status| status.message().to_owned())
         };
         decoded(inquiry.timeout(), asked).await
     }

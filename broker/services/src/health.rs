@@ -73,7 +73,9 @@ impl Health {
     /// Returns the reasons why the process must be restarted, or none if it is live.
     pub fn not_live(&self) -> Vec<String> {
         let stuck = self.view.condition(self.identity.node()).stuck;
-        let told = |shard| format!("shard {shard} is stalled: its thread or its disk hangs");
+        let told = |shard| {
+            format!("shard {shard} is stalled: this partition thread, or its disk, has stopped responding")
+        };
         stuck.into_iter().map(told).collect()
     }
 
@@ -81,12 +83,13 @@ impl Health {
     pub fn not_ready(&self) -> Vec<String> {
         let mut reasons = self.not_live();
         if self.stopping.is_cancelled() {
-            reasons.push("the broker is stopping: its leaderships move to other brokers".into());
+            reasons.push(
+                "the broker is stopping: other brokers are taking over the partitions that it leads".into(),
+            );
         }
         let image = self.view.image();
         if image.cluster.is_none() {
-            reasons
-                .push("the cluster has not formed yet: a majority of the brokers has to be up once".into());
+            reasons.push("the cluster has not formed yet: start a majority of the brokers".into());
         } else if !image.brokers.contains_key(&self.identity.node()) {
             reasons.push(
                 "the cluster does not know this broker yet: it joins as soon as a controller is elected"
@@ -103,7 +106,10 @@ impl Health {
             None => reasons.push("the broker has just started and has not checked its partitions yet".into()),
             Some(behind) if !behind.is_empty() => {
                 let places: Vec<&String> = behind.values().collect();
-                reasons.push(format!("not caught up since the start: {}", named(&places)));
+                reasons.push(format!(
+                    "these replicas have not caught up since the broker started: {}",
+                    named(&places)
+                ));
             }
             Some(_) => {}
         }
@@ -115,14 +121,15 @@ impl Health {
         let mut warnings = self.security.warnings(self.clock.now().wall);
         if self.audit.is_stalled() {
             warnings.push(format!(
-                "audit events are queued in memory: {} needs a majority of its replicas, and feature level \
-             {ACCESS_LEVEL}",
+                "audit events are queued in memory, because they cannot be written to {}: that requires a \
+                 majority of the topic's replicas, and cluster feature level {ACCESS_LEVEL}",
                 AUDIT.name
             ));
         }
         warnings.extend(self.view.alarms().repaired_tail.map(|group| {
             format!(
-                "a damaged log tail of {} was replicated again from the leader: check the disk, and that it honours fsync",
+                "a damaged log tail (the newest entries) of {} was replicated again from the leader: check the \
+                 disk, and that it honours fsync",
                 self.view.name_of(group)
             )
         }));
@@ -182,10 +189,10 @@ impl Health {
         majority.dedup();
         let told =
             |places: &[String], why: &str| (!places.is_empty()).then(|| format!("{why}: {}", named(places)));
-        let last = told(&last, "no other broker has an open replica that is in sync and votes");
+        let last = told(&last, "no other broker has an online, in-sync voting replica of these partitions");
         let majority = told(
             &majority,
-            "without this broker there would be no majority of replicas that are in sync and vote",
+            "without this broker there would be no majority of in-sync voting replicas for these partitions",
         );
         let unknown = told(&unknown, "no leader has reported its in-sync replicas yet");
         last.into_iter().chain(majority).chain(unknown).collect()

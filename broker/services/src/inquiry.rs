@@ -45,7 +45,7 @@ pub enum BrowseFrom {
 }
 
 /// The error text for a broker that does not understand a query, or whose answer this broker does not understand.
-pub const OTHER_VERSION: &str = "it is of another version";
+pub const OTHER_VERSION: &str = "the broker runs a different version of Raftline";
 
 /// Serialises `value`. Pass long lists as typed structs: a `Value` tree allocates for each field and `json!` copies it
 /// at each level, all on a thread that serves clients.

@@ -168,9 +168,9 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
             (*last > kept).then(|| format!("node {node} has a more complete copy"))
         }
         CopyState::Unknown => {
-            Some(format!("node {node} is still opening its copy, or hangs and must be stopped first"))
+            Some(format!("node {node} is still loading its copy, or hangs and must be stopped first"))
         }
-        CopyState::Unsupported => (kept == (0, 0)).then(|| format!("node {node} has an open copy")),
+        CopyState::Unsupported => (kept == (0, 0)).then(|| format!("node {node} still has a usable copy")),
         CopyState::Unusable => None,
     })
 }

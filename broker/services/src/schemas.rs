@@ -312,7 +312,8 @@ fn referenced(
         // A soft-deleted version can still be resolved.
         let schema = find(schemas, &subject, version, Deleted::Included).map_err(|_| {
             SchemaRefusal::InvalidSchema(format!(
-                "it refers to version {} of the subject '{subject}' as '{}', which does not exist",
+                "the schema's reference to version {} of the subject '{subject}' (as '{}') is invalid, because \
+                 that version does not exist",
                 reference.version, reference.name
             ))
         })?;

@@ -230,7 +230,7 @@ impl QuotaRate {
     /// # Errors
     /// The number is zero, negative or not finite.
     pub fn new(rate: f64) -> Result<Self, &'static str> {
-        if rate.is_normal() && rate > 0.0 { Ok(Self(rate)) } else { Err("a quota is a number above 0") }
+        if rate.is_normal() && rate > 0.0 { Ok(Self(rate)) } else { Err("a quota must be a number above 0") }
     }
 
     #[must_use]

@@ -66,7 +66,7 @@ pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static 
 pub fn read_secret(path: &Path) -> Result<Secret, FileError> {
     let text = text::decode(&read_private(path)?).map_err(|error| FileError::new(path, error))?;
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(FileError::new(path, "it is empty")),
+        "" => Err(FileError::new(path, "the file is empty")),
         secret => Ok(Secret::new(secret)),
     }
 }
@@ -94,8 +94,9 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
         .into_iter()
         .next()
         .ok_or_else(|| FileError::new(key, "expected a private key in PEM, without a passphrase"))?;
-    let unusable =
-        |error| FileError::new(key, format!("it is not a usable key for {}: {error}", certificate.display()));
+    let unusable = |error| {
+        FileError::new(key, format!("the file is not a usable key for {}: {error}", certificate.display()))
+    };
     let provider = crate::tls::provider();
     let Some(public) = version_1_public_key(&chain[0]) else {
         return CertifiedKey::from_der(chain, private, &provider).map_err(unusable);
@@ -182,7 +183,7 @@ fn read_opened(path: &Path, file: &File) -> Result<Vec<u8>, FileError> {
     let size =
         file.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| FileError::new(path, error))?;
     if size as u64 > BYTES_MAX {
-        return Err(FileError::new(path, "it is larger than 4 MiB: is it the right file?"));
+        return Err(FileError::new(path, "the file is larger than 4 MiB: is it the right file?"));
     }
     Ok(bytes)
 }

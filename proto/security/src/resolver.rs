@@ -102,7 +102,9 @@ impl Resolver {
             return Ok(pending);
         }
         if hosts.values().filter(|host| host.pending.is_some()).count() >= LOOK_UPS_MAX {
-            return Err(format!("{LOOK_UPS_MAX} other names are still waiting for the DNS server"));
+            return Err(format!(
+                "too many DNS look-ups are pending: {LOOK_UPS_MAX} other names are still waiting for the DNS server"
+            ));
         }
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(name) {
             hosts.retain(|_, host| host.pending.is_some());

@@ -84,7 +84,7 @@ impl ScramServer {
         let [user, client_nonce] =
             attributes(bare, ["n=", "r="]).ok_or(SaslError::Malformed("n=USER,r=NONCE"))?;
         if bare.split(',').any(|extension| extension == "tokenauth=true") {
-            return Err(SaslError::Malformed("a user: delegation tokens are not supported"));
+            return Err(SaslError::Malformed("a user name, because delegation tokens are not supported"));
         }
         let user = unescape(user)?;
         if other.is_some_and(|other| other != user) {
@@ -109,7 +109,9 @@ impl ScramServer {
     /// # Errors
     /// Fails if the proof is wrong, or belongs to another exchange.
     pub fn finish(&self, message: &[u8]) -> Result<String, SaslError> {
-        const MALFORMED: SaslError = SaslError::Malformed("c=HEADER,r=NONCE,p=PROOF, of this exchange");
+        const MALFORMED: SaslError = SaslError::Malformed(
+            "c=HEADER,r=NONCE,p=PROOF, with the header and nonce of this SCRAM exchange",
+        );
         let Self { mechanism, credential, .. } = self;
         let (signed, proof) = text(message)?.rsplit_once(",p=").ok_or(MALFORMED)?;
         let [binding, nonce] = attributes(signed, ["c=", "r="]).ok_or(MALFORMED)?;
@@ -150,7 +152,8 @@ impl ScramClient {
     /// # Errors
     /// Fails if the challenge is malformed, belongs to another exchange, or has an iteration count out of range.
     pub fn prove(&self, challenge: &[u8], password: &Secret) -> Result<(String, Secret), SaslError> {
-        const MALFORMED: SaslError = SaslError::Malformed("r=NONCE,s=SALT,i=ITERATIONS, of this exchange");
+        const MALFORMED: SaslError =
+            SaslError::Malformed("r=NONCE,s=SALT,i=ITERATIONS, with the nonce of this SCRAM exchange");
         let (mechanism, challenge) = (self.mechanism, text(challenge)?);
         let [nonce, salt, iterations] = attributes(challenge, ["r=", "s=", "i="]).ok_or(MALFORMED)?;
         let (salt, iterations) =

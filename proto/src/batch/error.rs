@@ -188,13 +188,13 @@ impl fmt::Display for BatchError {
             }
             Self::BaseOffset { found } => write!(
                 formatter,
-                "base offset {found}: clients must send 0, because the leader assigns offsets"
+                "the batch has base offset {found}: clients must send 0, because the leader assigns offsets"
             ),
             Self::Codec { found } => {
                 write!(formatter, "codec {found} is unknown: send 0 none, 1 gzip, 2 snappy, 3 lz4 or 4 zstd")
             }
             Self::RecordCount { found } => {
-                write!(formatter, "a batch has 1 to {BATCH_RECORDS_MAX} records, not {found}")
+                write!(formatter, "a batch must have 1 to {BATCH_RECORDS_MAX} records, not {found}")
             }
             Self::LastOffsetDelta { record_count, last_offset_delta } => write!(
                 formatter,
@@ -211,7 +211,10 @@ impl fmt::Display for BatchError {
             }
             Self::Transactional => write!(formatter, "transactions are not supported: send plain batches"),
             Self::Attributes { found } => {
-                write!(formatter, "a client may set no attributes but the codec, found {found:#06x}")
+                write!(
+                    formatter,
+                    "the batch has the attributes {found:#06x}, but a client may set only the compression codec"
+                )
             }
             Self::Record { at, reason } => {
                 write!(formatter, "record {at} of the batch is malformed: {reason}")
@@ -240,7 +243,7 @@ impl fmt::Display for RecordError {
             Self::OffsetDelta { found } => {
                 write!(formatter, "offset delta {found} does not match its position in the batch")
             }
-            Self::Timestamp => write!(formatter, "its timestamp does not fit 64 bits"),
+            Self::Timestamp => write!(formatter, "the record's timestamp does not fit in 64 bits"),
             Self::TimestampRefused { found, first, last } => write!(
                 formatter,
                 "its timestamp {} is not within message.timestamp.before.max.ms and \
@@ -250,17 +253,20 @@ impl fmt::Display for RecordError {
                 last.get()
             ),
             Self::NoKey => {
-                write!(formatter, "it has no key, but a compacted topic requires a key on every record")
+                write!(
+                    formatter,
+                    "the record has no key, but a compacted topic requires a key on every record"
+                )
             }
             Self::NoSchemaId { part } => write!(
                 formatter,
-                "its {0} does not begin with a zero byte and a schema id, but the topic has \
+                "the record's {0} does not begin with a zero byte and a schema id, but the topic has \
                  confluent.{0}.schema.validation on: use a serialiser that works with the schema registry",
                 part.name()
             ),
             Self::SchemaRefused { part, id, .. } => write!(
                 formatter,
-                "its {0} is written by schema {id}, which is not registered under the subject that the topic \
+                "the record's {0} uses schema {id}, which is not registered under the subject that the topic \
                  requires (confluent.{0}.subject.name.strategy): register it there first",
                 part.name()
             ),

@@ -77,7 +77,7 @@ impl fmt::Display for PayloadError {
                 write!(formatter, "{found} {what} exceed the limit of {max}")
             }
             Self::Order { what } => write!(formatter, "{what} are not in ascending order without repeats"),
-            Self::NoVoters => write!(formatter, "a membership needs at least one voter"),
+            Self::NoVoters => write!(formatter, "a Raft group's member list needs at least one voter"),
             Self::NoBatches { producer } => {
                 write!(
                     formatter,

@@ -184,8 +184,9 @@ impl JournalContent {
         for half in 0..2 {
             let Some(header) = LapHeader::read(file, half, path)? else { continue };
             if owner.is_some_and(|owner| owner != header.owner) {
-                let text = "it is the journal of another data directory. Put the right one back, or remove this one: \
-                 replicas that then lack entries are closed and repaired automatically";
+                let text = "this write-ahead journal belongs to another data directory. Put the right one \
+                     back, or remove this one: replicas that then lack entries are taken offline and \
+                     repaired automatically";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
             if content.read_lap(file, header)? && header.file_bytes() == len {

@@ -101,7 +101,8 @@ pub enum SlotError {
     Version { found: u16 },
     /// A record with an unexpected sequence.
     #[error(
-        "state file records are missing or out of order: expected record {expected}, found record {found}"
+        "records in the file of Raft terms and votes are missing or out of order: expected record {expected}, \
+         found record {found}"
     )]
     Sequence {
         /// The sequence number that the record at this position must have.
@@ -110,8 +111,8 @@ pub enum SlotError {
     },
     /// A record from another file, after a lost or misdirected write.
     #[error(
-        "a record belongs to another version of the state file: it has generation {found}, but the file has \
-     generation {expected}"
+        "the file of Raft terms and votes contains a record from another version of that file: the record has \
+         generation {found}, but the file has generation {expected}"
     )]
     Generation {
         /// The generation of the file.

@@ -119,7 +119,9 @@ impl<D: Disk> SlotFile<D> {
 
     /// Appends records and returns the file to fsync. After an error, they count as not written.
     pub(super) fn append(&mut self, bodies: &[StateChange]) -> io::Result<Arc<D::File>> {
-        let Some(file) = &self.file else { return Err(io::Error::other("the state file is not open")) };
+        let Some(file) = &self.file else {
+            return Err(io::Error::other("the file of Raft terms and votes is not open"));
+        };
         let at = self.slots * SLOT_BYTES as u64;
         // A failed write may have left complete records with valid sequences. Pad with marks to overwrite them all, or
         // a crash could restore an older vote after a newer one.

@@ -231,7 +231,7 @@ fn the_journal_of_another_directory_is_refused() {
     let (rig, _) = two_rounds();
     let (cut, other) = (rig.disk.durable(), Incarnation(8));
     let error = replay(&cut, data(), shard(), other).unwrap_err();
-    assert!(error.to_string().contains("of another data directory"), "{error}");
+    assert!(error.to_string().contains("belongs to another data directory"), "{error}");
     assert!(Overlay::of(cut.clone(), data(), Some(other)).is_err());
     rig.restart(cut);
 }

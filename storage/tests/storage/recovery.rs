@@ -127,7 +127,7 @@ fn the_error_names_file_position_and_reason() {
     for part in [
         "/data/groups/7/0000000000000001.segment",
         "byte 508",
-        "floor 1544",
+        "fsynced up to position 1544",
         "checksum mismatch",
         "Nothing was cut",
     ] {
@@ -209,7 +209,7 @@ fn another_groups_directory_is_refused() {
     let (disk, _, floor) = half_durable();
     let Err(error) = Log::open(disk, &dir(), GroupId(8), options(1 << 20), floor) else { panic!("opened") };
     assert!(matches!(error, OpenError::WrongGroup { expected: GroupId(8), found: GROUP, .. }), "{error}");
-    assert!(error.to_string().contains("belongs to group 7, not to group 8"));
+    assert!(error.to_string().contains("belongs to Raft group 7, not to Raft group 8"));
 }
 
 #[test]

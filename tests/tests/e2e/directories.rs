@@ -145,7 +145,8 @@ async fn an_old_copy_of_a_directory_is_rejected() {
     let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
     let log = cluster.log(node);
     assert!(!status.success() && log.contains("old copy"), "{log}");
-    assert_start_fails(&mut cluster, node, &["was refused by a peer, and is not started again"]).await;
+    assert_start_fails(&mut cluster, node, &["was refused by a peer earlier, so no broker may start on it"])
+        .await;
     produce(&client, 50).await;
 }
 
@@ -221,10 +222,11 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     assert_start_fails(
         &mut cluster,
         node,
-        &["changes of its state", "its disk was rolled back", "restore the original"],
+        &["changes of Raft state", "its disk was rolled back", "restore the original"],
     )
     .await;
-    assert_start_fails(&mut cluster, node, &["was refused by a peer, and is not started again"]).await;
+    assert_start_fails(&mut cluster, node, &["was refused by a peer earlier, so no broker may start on it"])
+        .await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
     for number in 0..acknowledged {

@@ -53,7 +53,7 @@ impl BrokerChecks {
         let status = match answer {
             Ok(status) => status,
             Err(reason) => {
-                let silent = vec![format!("it does not answer ({reason})")];
+                let silent = vec![format!("the broker does not answer ({reason})")];
                 let unknown =
                     vec!["the broker does not answer, so the effect of stopping it is unknown: see `raftline cluster \
                      health`".into()];

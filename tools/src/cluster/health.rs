@@ -48,9 +48,9 @@ impl Health {
         }
         if sight.metadata.coordinator_node.is_none() {
             problems.push(
-                "the metadata group has no leader, so topics and settings cannot be changed: start \
-                a majority of its \
-             voting brokers, and check that their metadata replicas are not closed"
+                "the metadata group has no leader, so topics and settings cannot be changed: start a majority of \
+                 the brokers that vote in it, and check that no storage error has taken their copy of the metadata \
+                 offline"
                     .into(),
             );
         }
@@ -117,8 +117,8 @@ fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
     wanted.iter().any(|node| !now.contains(node)).then(|| {
         let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
         format!(
-            "the metadata group's voters are changing from {now} to {wanted}: a majority of both \
-            sets must stay up until the change completes"
+            "the metadata group's voters are changing from {now} to {wanted}: a majority of the old voters and a \
+             majority of the new voters must stay up until the change completes"
         )
     })
 }
@@ -153,14 +153,15 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if free < reserve {
         let reserve = output::bytes(reserve);
         problems.push(format!(
-            "{}, less than its reserve of {reserve}: it rejects produce requests, and below \
-                half the reserve it stops replicating. Delete topics, lower their retention.bytes, or \
-                free disk space",
+            "{}, less than its reserve of {reserve}: it rejects produce requests, and it also stops replicating \
+             if less than half the reserve is free. Delete topics, lower their retention.bytes, or free disk \
+             space",
             left()
         ));
     } else if free < reserve + reserve / 2 {
         let reserve = output::bytes(reserve);
-        problems.push(format!("{}: below {reserve} it will reject produce requests", left()));
+        problems
+            .push(format!("{}: it will reject produce requests once less than {reserve} is free", left()));
     }
     let (files_free, files_max) = (status.files_free, status.files_max);
     if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
@@ -173,12 +174,13 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
             [shard] => format!(
-                "shard {shard} is stalled, so its partitions make no progress on this broker: its thread or disk hangs"
+                "shard {shard} is stalled: this partition thread or its disk hangs, so its partitions make no \
+                 progress on this broker"
             ),
             shards => {
                 format!(
-                    "shards {} are stalled, so their partitions make no progress on this broker: their threads or \
-                 disk hang",
+                    "shards {} are stalled: these partition threads or their disk hang, so their partitions make \
+                     no progress on this broker",
                     output::nodes(shards)
                 )
             }
@@ -207,9 +209,9 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     }
     if status.connections_refused {
         problems.push(format!(
-            "node {node} rejected connections in the last minute because it reached its \
-                limit: close idle clients, or raise its file descriptor limit (ulimit -n, effective up to \
-                16384) and restart it"
+            "node {node} rejected connections in the last minute because it reached its connection limit: close \
+             idle clients, or raise its file descriptor limit (ulimit -n; values above 16384 allow no more \
+             connections) and restart it"
         ));
     }
     if status.alarm_count > 0 {
@@ -226,8 +228,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             count => format!("{count} alarms"),
         };
         problems.push(format!(
-            "node {node} failed an internal check, because of a bug or a faulty disk or \
-            peer: it has raised {raised} since it started{last}"
+            "node {node} has raised {raised} since it started{last}. An alarm means that an internal consistency \
+             check failed, because of a bug or a faulty disk or peer"
         ));
     }
     problems
@@ -262,9 +264,10 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
 fn closed(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
-        ("", "opening" | "voteless") => {
-            Some(format!("node {node} has not opened {} yet", group_name(replica)))
-        }
+        ("", "opening" | "voteless") => Some(format!(
+            "node {node} has not opened {} yet, so that replica is still offline",
+            group_name(replica)
+        )),
         ("", _) => None,
         (failure, _) => Some(format!("node {node} has closed {}: {failure}", group_name(replica))),
     };
@@ -301,14 +304,17 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
         among.entry((replicas, !partition.witnesses.is_empty())).or_default().push(place);
     }
     let line = |((replicas, has_witness), places): ((Vec<u32>, bool), Vec<String>)| {
-        let witness =
-            if has_witness { ", including the last in-sync replica besides the witness" } else { "" };
+        let witness = if has_witness {
+            ", including the last in-sync replica that stores records (the witness stores none)"
+        } else {
+            ""
+        };
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
         format!(
             "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas \
-             open{witness}. If those replicas or the brokers' state files are permanently lost, see `raftline \
-             partition recover`"
+             online{witness}. If those replicas, or the files with those brokers' Raft terms and votes, are \
+             permanently lost, see `raftline partition recover`"
         )
     };
     among.into_iter().map(line).collect()
@@ -408,8 +414,8 @@ fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<String> {
     let levels = Levels::of(sight)?;
     let next = levels.next()?;
     Some(format!(
-        "the cluster is at feature level {}, and all brokers support {next}: run `raftline \
-            cluster upgrade finalize` once you no longer need to roll back",
+        "the cluster is at feature level {}, and all brokers support level {next}: run `raftline cluster upgrade \
+         finalize` once you no longer need to roll back",
         levels.now
     ))
 }

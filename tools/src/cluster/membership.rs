@@ -31,7 +31,7 @@ pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> 
 pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> anyhow::Result<()> {
     common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
     let follows = if priority == 0 {
-        "it hands each partition that it leads to another replica, where one is available"
+        "the broker hands each partition that it leads to another replica, where one is available"
     } else {
         "leaders will be rebalanced shortly"
     };
@@ -144,8 +144,8 @@ pub async fn count_voters(common: &GlobalOptions, count: u32) -> anyhow::Result<
         common,
         &json!({ "voters": count }),
         &format!(
-            "Set the number of metadata voters to {count}. This takes effect once that many \
-                brokers are up and not cordoned"
+            "Set the number of brokers that vote on metadata changes to {count}. This takes effect once that many \
+             brokers are up and not cordoned"
         ),
     )
 }

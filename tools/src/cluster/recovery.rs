@@ -52,9 +52,9 @@ impl<'s> Survivors<'s> {
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
-                "no open copy of {what} is reachable: start a broker that has one. If all \
-                    copies are damaged, restore the damaged file, or salvage the intact data into a new \
-                    cluster (`raftline cluster restore`)"
+                "no usable copy of {what} is reachable: start a broker that has one. If all copies are damaged, \
+                 restore the damaged file, or salvage the intact data into a new cluster (`raftline cluster \
+                 restore`)"
             )
         })?;
         let node = to.unwrap_or(most);
@@ -64,8 +64,8 @@ impl<'s> Survivors<'s> {
         let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
         chosen.copied().with_context(|| {
             format!(
-                "node {node} has no open copy of {what} that is as complete as the copy on node {most}: use --to \
-                 {most}"
+                "node {node} has no usable copy of {what} that is as complete as the copy on node {most}: use \
+                 --to {most}"
             )
         })
     }
@@ -148,7 +148,7 @@ impl<'s> Loss<'s> {
         let closed = match self.closed.as_slice() {
             [] => String::new(),
             nodes => format!(
-                ". THE CLOSED COPY ON NODE {} MAY HOLD MORE RECORDS: `raftline cluster health` says why that \
+                ". THE OFFLINE COPY ON NODE {} MAY HOLD MORE RECORDS: `raftline cluster health` says why that \
                  replica was taken offline",
                 output::nodes(nodes)
             ),
@@ -161,8 +161,8 @@ impl<'s> Loss<'s> {
             ),
             Err(why) => match self.recreate_on {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost, including any on node {}: it \
-                        restarts empty on node {node}{closed}\n",
+                    "{place}: ALL its records are lost, including any on node {}: the partition restarts empty on \
+                     node {node}{closed}\n",
                     output::nodes(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
@@ -341,9 +341,10 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
-            "Metadata entries on node {node} that may be uncommitted: {count}. These entries are kept. \
-             Afterwards, `raftline partition recover --all` lists any partitions that they create or move. If they \
-             add a broker that is unreachable, its data directory is abandoned too.\n"
+            "Node {node} has {count} metadata changes that may never have been committed. The recovery keeps \
+             them. Afterwards, `raftline partition recover --all` lists any partitions that these changes create \
+             or move. If the changes add a broker that is unreachable, that broker's data directory is abandoned \
+             too.\n"
         ),
     };
     let plan = format!(
@@ -379,8 +380,8 @@ async fn fresh_snapshot(common: &GlobalOptions) -> anyhow::Result<ClusterSnapsho
 pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     writeln!(
         io::stderr(),
-        "{plan}Do not let the lost brokers start: they could accept records and then lose \
-            them.\nThis cannot be undone. To continue, type `{CONFIRMATION}`:"
+        "{plan}Do not start the lost brokers with their old data: they could accept records and then lose \
+         them.\nThis cannot be undone. To continue, type `{CONFIRMATION}`:"
     )?;
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     ensure!(

@@ -94,7 +94,8 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
     let Some(levels) = levels else { anyhow::bail!("no broker reported its supported feature level") };
     let hint = match (levels.next(), levels.known_by_all) {
         (Some(next), _) => format!(
-            "all brokers support {next}: run `raftline cluster upgrade finalize` once you no longer need to roll back"
+            "all brokers support level {next}: run `raftline cluster upgrade finalize` once you no longer need to \
+             roll back"
         ),
         (None, None) => "the level cannot be raised, because not all brokers answer".to_owned(),
         (None, Some(_)) => "no higher level is supported by all brokers".to_owned(),

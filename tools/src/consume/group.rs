@@ -199,7 +199,8 @@ struct GroupEnd {
 impl GroupEnd {
     fn new(common: &GlobalOptions, admin: Admin, group: &str, EndOffsets { missing }: EndOffsets) -> Self {
         let text = format!(
-            "finished the assigned partitions: waiting for the other members of group `{group}` to commit the rest"
+            "read this consumer's partitions to the end: waiting for the other members of group `{group}` to \
+             commit the end offsets of the remaining partitions"
         );
         let others_are_late = Notice::new(common, text);
         Self { admin, group: group.to_owned(), missing, needs_check: true, asked: None, others_are_late }

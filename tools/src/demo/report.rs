@@ -150,8 +150,12 @@ impl Report {
             "  the longest pause that a producer saw: {:.0} ms on the killed leader's partitions, {:.0} ms elsewhere\n",
             self.pause_ms, self.pause_others_ms
         );
-        let same = if self.replicas_identical { "hold the same bytes" } else { "DO NOT hold the same bytes" };
-        text += &format!("  all {} replicas of every partition {same}\n", self.replication);
+        let same = if self.replicas_identical {
+            "all replicas hold the same bytes"
+        } else {
+            "the replicas DO NOT hold the same bytes"
+        };
+        text += &format!("  every partition has {} replicas, and {same}\n", self.replication);
         if self.failed > 0 {
             text += &format!("  {} lines failed without an acknowledgement\n", count(self.failed));
         }

@@ -68,7 +68,7 @@ pub(super) async fn explain(
                 count(it.read)
             )
         };
-        format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
+        format!("{}: {lag} records behind, read by {member}{pace}", it.now.partition)
     });
     let ((cause, why), total) =
         (cause(&before, &after, &paces, seconds), count(paces.iter().map(|it| it.lag).sum()));
@@ -119,8 +119,8 @@ fn cause(
         return (
             "out-of-range",
             format!(
-                "but it has committed offset {committed} of {partition}, which ends at offset {end}, so its \
-                 consumers will fail on that partition or skip records. See `raftline group reset`"
+                "the group has committed offset {committed} of {partition}, but that partition ends at offset \
+                 {end}, so the consumers will fail on it or skip records. See `raftline group reset`"
             ),
         );
     }
@@ -132,9 +132,11 @@ fn cause(
     );
     match behind.iter().find(|it| it.read == 0).map(|it| (&it.now.partition, &it.now.member_id)) {
         _ if behind.is_empty() => {
-            ("none", "it has committed all records that existed when the check began".to_owned())
+            ("none", "the group has committed all records that existed when the check began".to_owned())
         }
-        _ if after.members.is_empty() => ("no-members", "it has no members. Start its consumers".to_owned()),
+        _ if after.members.is_empty() => {
+            ("no-members", "the group has no members. Start its consumers".to_owned())
+        }
         Some(_) if before.group.state != "Stable" && after.group.state != "Stable" => (
             "rebalancing",
             format!(
@@ -142,9 +144,12 @@ fn cause(
                 after.group.state
             ),
         ),
-        Some((partition, None)) => {
-            ("unassigned", format!("no member reads {partition}, though the group has an offset there"))
-        }
+        Some((partition, None)) => (
+            "unassigned",
+            format!(
+                "no member reads {partition}, though the group has a committed offset for that partition"
+            ),
+        ),
         Some((partition, Some(member))) => (
             "stuck",
             format!(
@@ -155,7 +160,7 @@ fn cause(
         ),
         None if read > came => (
             "catching-up",
-            format!("it catches up in about {:.0} s; {rates}", sum(|it| it.lag) / (read - came)),
+            format!("the group catches up in about {:.0} s; {rates}", sum(|it| it.lag) / (read - came)),
         ),
         None => {
             let members = after.members.len();
@@ -164,7 +169,7 @@ fn cause(
             } else {
                 "More members would not help: each partition is read by only one member"
             };
-            ("too-slow", format!("its members are too slow; {rates}. {remedy}"))
+            ("too-slow", format!("the group's members are too slow; {rates}. {remedy}"))
         }
     }
 }

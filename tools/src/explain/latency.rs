@@ -85,7 +85,7 @@ pub(super) async fn explain(
             (
                 cause,
                 format!(
-                    "A batch of {topic} takes {} in broker {leader}, its slowest leader: {why}",
+                    "A batch of {topic} takes {} in broker {leader}, the slowest of the topic's leaders: {why}",
                     milliseconds(took)
                 ),
             )
@@ -131,8 +131,8 @@ fn cause(
         (
             "quota",
             format!(
-                "quotas throttle that broker's clients (of any topic) for {throttled:.1} s \
-                    per second. See `raftline quota list`"
+                "quotas throttle that broker's clients (of any topic) for a total of {throttled:.1} s in every \
+                 second. See `raftline quota list`"
             ),
         )
     } else if busy > BUSY_SHARE_MIN {
@@ -152,11 +152,17 @@ fn cause(
                 .to_owned(),
         )
     } else if sync >= trip {
-        ("disk", format!("it mostly waits for disks; an fsync takes {} on {disks}", milliseconds(sync)))
+        (
+            "disk",
+            format!("the batch mostly waits for disks; an fsync takes {} on {disks}", milliseconds(sync)),
+        )
     } else {
         (
             "network",
-            format!("it mostly waits for the network; a round trip to {far} takes {}", milliseconds(trip)),
+            format!(
+                "the batch mostly waits for the network; a round trip to {far} takes {}",
+                milliseconds(trip)
+            ),
         )
     }
 }

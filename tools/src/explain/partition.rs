@@ -107,14 +107,14 @@ impl PartitionView<'_> {
     fn problem(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
             return Some(format!(
-                "broker {node}'s replica was abandoned with its disk and has not been rebuilt"
+                "broker {node}'s replica was lost with its data directory and has not been rebuilt"
             ));
         }
         let Some(status) = self.status(node) else { return Some(format!("broker {node} is down")) };
         let Some(own) = replica(self.sight, node, self.info.group)
             .filter(|it| it.role != "opening" || !it.failure.is_empty())
         else {
-            return Some(format!("broker {node} has not opened its replica yet"));
+            return Some(format!("broker {node} has not loaded its replica yet"));
         };
         let unheard = status.peers.iter().filter(|peer| {
             !peer.alive && self.info.replicas.contains(&peer.node) && self.status(peer.node).is_some()
@@ -125,9 +125,9 @@ impl PartitionView<'_> {
         let but = match &*own.role {
             "voteless" | "joining" => "may not vote until it has caught up with a leader".to_owned(),
             _ if !own.failure.is_empty() => {
-                return Some(format!("broker {node}'s replica is closed, {}", gist(&own.failure)));
+                return Some(format!("broker {node}'s replica is offline, {}", gist(&own.failure)));
             }
-            "stuck" | "busy" => "its disk or its thread hangs".to_owned(),
+            "stuck" | "busy" => "its disk or the thread that serves the partition hangs".to_owned(),
             _ if is_full(status) => "its disk is full".to_owned(),
             _ if is_in_sync => return None,
             _ if !unheard.is_empty() && own.last_index < committed => {
@@ -156,7 +156,8 @@ impl PartitionView<'_> {
             (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: closed: {}", it.failure),
             (_, Some(it)) if it.term == 0 => format!("broker {node}: {}", it.role),
             (_, Some(ReplicaStatus { role, term, last_index, durable_index, commit_index, .. })) => format!(
-                "broker {node}: {role} in term {term}, has entries through {last_index}, on disk {durable_index}, committed {commit_index}"
+                "broker {node}: {role} in term {term}, has entries through {last_index}, fsynced through \
+                 {durable_index}, committed through {commit_index}"
             ),
         }
     }

@@ -85,8 +85,8 @@ const ALERTS: &[Alert] = &[
         minutes: 1,
         severity: CRITICAL,
         summary: "The cluster has no reachable controller, so topics, users and ACLs cannot be changed.",
-        remedy: "Restart a majority of the metadata voters. Only if they are permanently lost, run \
-            `raftline cluster recover --dry-run`.",
+        remedy: "Restart a majority of the brokers that vote on metadata changes. Only if they are \
+             permanently lost, run `raftline cluster recover --dry-run`.",
     },
     Alert {
         name: "PartitionsLeaderless",
@@ -104,17 +104,17 @@ const ALERTS: &[Alert] = &[
         minutes: 5,
         severity: WARNING,
         summary: "{{ $value }} partitions have a replica that is not in sync.",
-        remedy: "`raftline cluster health` shows the broker and its lag. Do not stop other brokers \
-            until it has caught up.",
+        remedy: "`raftline cluster health` shows which broker is behind, and by how much. Do not stop \
+             other brokers until that broker has caught up.",
     },
     Alert {
         name: "ReplicasClosed",
         query: "raftline_replicas_closed{JOB} > 0",
         minutes: 5,
         severity: CRITICAL,
-        summary: "{{ $labels.instance }} has closed {{ $value }} replicas, because their storage failed.",
-        remedy: "Check the disk. Corruption is repaired automatically if another replica exists. \
-            `raftline cluster health` shows the cause and the next step for each closed replica.",
+        summary: "{{ $labels.instance }} has taken {{ $value }} replicas offline, because their storage failed.",
+        remedy: "Check the disk. Corruption is repaired automatically if another replica exists. `raftline cluster \
+         health` shows the cause and the next step for each offline replica.",
     },
     Alert {
         name: "DiskFilling",
@@ -168,9 +168,10 @@ const ALERTS: &[Alert] = &[
         query: "raftline_clock_doubted{JOB} == 1",
         minutes: 10,
         severity: WARNING,
-        summary: "{{ $labels.instance }} distrusts its clock, so time-based retention is paused.",
-        remedy: "Correct the clock. With fewer than three brokers, then run `raftline cluster \
-            trust-clock NODE`.",
+        summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so \
+             time-based retention is paused.",
+        remedy: "Correct the clock. If the cluster has fewer than three brokers, also run `raftline \
+             cluster trust-clock NODE`.",
     },
     Alert {
         name: "GroupAbandoned",
@@ -187,8 +188,8 @@ const ALERTS: &[Alert] = &[
         minutes: 5,
         severity: WARNING,
         summary: "{{ $labels.instance }} cannot write to the audit log.",
-        remedy: "Restore a leader for `__audit`: see `raftline cluster health`. Keep this broker's \
-            log, which has the only copy of the pending events if the broker stops.",
+        remedy: "Bring back a leader for the topic `__audit`: see `raftline cluster health`. Keep this broker's log \
+         output: if the broker stops, that output is the only copy of the pending audit events.",
     },
     Alert {
         name: "Alarm",
@@ -196,7 +197,7 @@ const ALERTS: &[Alert] = &[
         minutes: 0,
         severity: CRITICAL,
         summary: "{{ $labels.instance }} detected an invariant violation, caused by a bug or a faulty peer or disk.",
-        remedy: "Keep its log and a copy of its data directory, run `raftline log verify DIR` and `raftline log \
-            diff DIR DIR`, and report it.",
+        remedy: "Keep the broker's log output and a copy of its data directory. Run `raftline log verify DIR` and \
+         `raftline log diff DIR DIR`, and include the results in a bug report.",
     },
 ];

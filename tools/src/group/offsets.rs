@@ -91,7 +91,7 @@ pub(super) async fn reset(common: &GlobalOptions, admin: &Admin, args: ResetArgs
     }
     ensure!(
         !resets.is_empty(),
-        "group `{group}` has no offsets there: see `raftline group describe {group}`"
+        "group `{group}` has no offsets in the selected partitions: see `raftline group describe {group}`"
     );
     change.commit(common, admin, &resets).await
 }

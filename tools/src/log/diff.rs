@@ -172,7 +172,7 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
             format!("{} of group {}", dir.display(), groups.join(", "))
         });
         let what: Vec<String> = what.collect();
-        bail!("cannot compare different logs ({}): specify copies of the same group", what.join("; "));
+        bail!("cannot compare different logs ({}): specify copies of the same Raft group", what.join("; "));
     }
     let groups: BTreeSet<GroupId> = by_dir.iter().flat_map(|places| places.keys().copied()).collect();
     let mut comparisons = BTreeMap::new();
@@ -193,7 +193,8 @@ fn result(comparison: &Comparison) -> String {
         (None, None) if comparison.floor_known => "identical up to the shortest log".into(),
         (None, None) => {
             format!(
-                "identical up to the shortest log; whether the end of one is missing is unknown: {NO_STATE_FILE}"
+                "identical up to the shortest log; a copy may still lack its last entries, which cannot be \
+                 checked: {NO_STATE_FILE}"
             )
         }
     }

@@ -49,7 +49,7 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
         let all: Vec<String> = places.iter().map(|place| place.group.to_string()).collect();
         places.retain(|place| place.group == wanted);
         if places.is_empty() {
-            bail!("{} holds no group {wanted}, only the Raft groups {}", path.display(), all.join(", "));
+            bail!("{} holds no Raft group {wanted}, only the Raft groups {}", path.display(), all.join(", "));
         }
     }
     places.sort_unstable_by_key(|place| place.group);
@@ -101,7 +101,8 @@ impl DurableFloors {
         let mut vouched = Self { floors: BTreeMap::new(), complete: count > 0 };
         for shard in 0..count {
             let dir = current_dir(&ReadOnlyDisk, path, shard, promised);
-            let unreadable = || format!("the state file in {} cannot be read", dir.display());
+            let unreadable =
+                || format!("the state file (Raft terms and votes) in {} cannot be read", dir.display());
             let there = StateFile::generation_of(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
             vouched.complete &= there.is_some();
             let states = StateFile::inspect(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
@@ -158,7 +159,7 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
     }
     if segments.is_empty() {
         bail!(
-            "{} holds no logs: specify a broker's data directory, or one group's directory under `groups`",
+            "{} holds no logs: specify a broker's data directory, or one Raft group's directory under `groups`",
             path.display()
         );
     }

@@ -37,13 +37,18 @@ impl LogCheck {
         match (&self.damage, self.floor_known, self.tail_bytes) {
             (Some(damage), _, _) => format!("DAMAGED: {damage}"),
             (None, true, 0) => "ok".into(),
-            (None, true, bytes) => format!("ok, {bytes} bytes of a torn tail would be truncated"),
+            (None, true, bytes) => format!(
+                "ok, but the next start truncates {bytes} bytes of a torn tail (an interrupted write)"
+            ),
             (None, false, 0) => {
-                format!("ok as far as it goes; whether its end is missing is unknown: {NO_STATE_FILE}")
+                format!(
+                    "ok as far as it goes, but whether entries are missing at the end is unknown: {NO_STATE_FILE}"
+                )
             }
             (None, false, bytes) => {
                 format!(
-                    "UNKNOWN: {bytes} bytes after the last entry are a torn tail, or damage: {NO_STATE_FILE}"
+                    "UNKNOWN: {bytes} bytes after the last entry are a torn tail (an interrupted write), or \
+                     damage: {NO_STATE_FILE}"
                 )
             }
         }

@@ -35,8 +35,8 @@ impl StalledMoves {
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
             "the move of {name} is stalled, and its copies on {} are kept: the partition has no leader, and its \
-             replica on node {node} is closed. If `raftline cluster health` does not show that replica as \
-             repaired, run `raftline partition recover {name}`. The replica was closed because: {failure}",
+             replica on node {node} is closed (offline). If `raftline cluster health` does not show that replica \
+             as repaired, run `raftline partition recover {name}`. The replica went offline because: {failure}",
             output::nodes(&info.removing)
         );
         Ok(())

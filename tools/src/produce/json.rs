@@ -62,7 +62,7 @@ impl<'a> JsonRecord<'a> {
 
     fn take_bytes(&mut self, name: &str) -> anyhow::Result<Option<Bytes>> {
         match (self.take(name), self.take(&format!("{name}_base64"))) {
-            (Some(_), Some(_)) => bail!("it has both {name} and {name}_base64"),
+            (Some(_), Some(_)) => bail!("the JSON object has both {name} and {name}_base64: give only one"),
             (None, Some(coded)) => Ok(Some(
                 BASE64_STANDARD.decode(text(coded)?).with_context(|| format!("{name}_base64"))?.into(),
             )),

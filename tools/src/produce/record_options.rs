@@ -98,7 +98,7 @@ impl RecordArgs {
         let is_only_cr = |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
         record.value.take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
         if let (Some(codec), Some(value)) = (codec, &mut record.value) {
-            *value = codec.encode(value).context("it does not match the schema")?.into();
+            *value = codec.encode(value).context("the record's value does not match the schema")?.into();
         }
         Ok(record)
     }

@@ -53,7 +53,7 @@ impl<R: Read> TextLines<R> {
         }
         if !self.has_warned_of_encoding && str::from_utf8(&line).is_err() {
             if is_json {
-                return Err(invalid("it is not valid UTF-8: save it as UTF-8".to_owned()));
+                return Err(invalid("the line is not valid UTF-8: save the input as UTF-8".to_owned()));
             }
             self.has_warned_of_encoding = true;
             self.warn("is not valid UTF-8, and is sent unchanged: save text as UTF-8, or add --binary");

@@ -166,7 +166,7 @@ fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Res
             Err(error) => why.push(format!("{name}: {error:#}")),
         }
     }
-    bail!("it matches none of the union's types ({})", why.join("; "))
+    bail!("the value matches none of the union's types ({})", why.join("; "))
 }
 
 fn variant_name(schema: &Schema) -> String {

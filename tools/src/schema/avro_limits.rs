@@ -32,7 +32,7 @@ impl<'b> LimitCheck<'b> {
 
     fn value(&mut self, schema: &Schema, types: &Types<'_>, depth: usize) -> anyhow::Result<()> {
         if depth > DEPTH_MAX {
-            bail!("its values are nested more than {DEPTH_MAX} levels deep");
+            bail!("the record's values are nested more than {DEPTH_MAX} levels deep");
         }
         self.values_left = self
             .values_left

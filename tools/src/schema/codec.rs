@@ -46,8 +46,8 @@ impl Codec {
     pub async fn of_subject(admin: &Admin, subject: &str, message: Option<&str>) -> anyhow::Result<Self> {
         if subject.starts_with(":.") && !subject.starts_with(":.:") {
             bail!(
-                "{subject} is in a non-default schema context, so consumers would resolve \
-                    its id to the wrong schema. Use a subject in the default context"
+                "{subject} is in a non-default schema context (a registry namespace with its own ids), so \
+                 consumers would resolve its id to the wrong schema. Use a subject in the default context"
             );
         }
         let found = admin.schema(&SchemaName::Latest(subject.to_owned())).await?;
@@ -95,7 +95,7 @@ impl Codec {
         let mut bytes = framing::head(self.id).to_vec();
         match &self.kind {
             Kind::Avro { schema, others } => {
-                let value: Value = serde_json::from_slice(text).context("it is not valid JSON")?;
+                let value: Value = serde_json::from_slice(text).context("the value is not valid JSON")?;
                 let all: Vec<&apache_avro::Schema> = [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
                 all.iter().for_each(|schema| avro_json::collect_types(schema, &mut types));
@@ -106,7 +106,7 @@ impl Codec {
                     .write_value(&mut bytes, written)?;
             }
             Kind::Json(validator) => {
-                let value: Value = serde_json::from_slice(text).context("it is not valid JSON")?;
+                let value: Value = serde_json::from_slice(text).context("the value is not valid JSON")?;
                 let validator = (**validator).as_ref().map_err(|error| {
                     anyhow!("records cannot be validated against schema {}: {error}", self.id)
                 })?;
@@ -142,10 +142,10 @@ impl Codec {
             }
             Kind::Json(_) => data.to_vec(),
             Kind::Protobuf { file, .. } => {
-                let (place, data) =
-                    framing::message(data).context("its Protobuf message index is missing or invalid")?;
+                let (place, data) = framing::message(data)
+                    .context("the record's Protobuf message index is missing or invalid")?;
                 let kind = framing::message_at(file, &place).context(
-                    "the schema has no such message type as the record's Protobuf message index names",
+                    "the record's Protobuf message index names a message type that the schema does not have",
                 )?;
                 serde_json::to_vec(&DynamicMessage::decode(kind, data)?)?
             }
@@ -197,7 +197,7 @@ impl SchemaReader {
     }
 
     async fn decode(&mut self, value: &[u8]) -> anyhow::Result<Bytes> {
-        let (id, data) = framing::split(value).context("it does not begin with a schema id")?;
+        let (id, data) = framing::split(value).context("the value does not begin with a schema id")?;
         if !self.known.contains_key(&id) {
             let found = self.admin.schema(&SchemaName::Id(SchemaId(id))).await?;
             self.known.insert(id, Codec::new(&self.admin, found).await?);

@@ -190,9 +190,9 @@ async fn scan_first(
         records_max: if scans[0].filter.is_empty() { scans[0].records_max as u64 } else { u64::MAX },
     };
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
-        viewer.broker.inspection.inquire(leader.ok_or("it has no leader")?, inquiry).await?;
+        viewer.broker.inspection.inquire(leader.ok_or("the partition has no leader")?, inquiry).await?;
     if !(1..=scans.len()).contains(&excerpts.len()) {
-        return Err("its leader sent an unexpected response".to_owned());
+        return Err("the partition's leader sent an unexpected response".to_owned());
     }
     let (mut batches, mut outcomes) = (batches.into_iter(), ScanOutcomes::new());
     for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {

@@ -111,7 +111,7 @@ impl ClockFile {
         let (file, text) = (self.file.clone(), now.encode(&self.boot_id));
         let written = tokio::task::spawn_blocking(move || replace(&file, &text)).await;
         if let Ok(Err(error)) = written {
-            tracing::debug!(%error, "failed to write the clock file");
+            tracing::debug!(%error, "failed to write the file that records whether this broker's clock is trusted");
         }
         self
     }

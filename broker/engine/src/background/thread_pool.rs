@@ -71,7 +71,7 @@ impl<J: Send + 'static> ThreadPool<J> {
                 tracing::warn!(
                     name = self.shared.name,
                     %error,
-                    "failed to start another thread for a pool: its existing threads do the work"
+                    "failed to add a thread to a thread pool: the pool continues with its existing threads"
                 );
                 break;
             }

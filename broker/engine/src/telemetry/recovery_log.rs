@@ -9,7 +9,8 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     if image.recoveries > before.recoveries {
         tracing::warn!(
             epoch = image.recoveries,
-            "unsafe recovery: the metadata continued without a majority, and changes may be lost"
+            "unsafe recovery: the metadata was recovered without a majority of its replicas, so recent metadata \
+             changes may be lost"
         );
     }
     for topic in image.topics.changed_since(&before.topics).into_iter().filter_map(|id| image.topics.get(id))
@@ -22,7 +23,8 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
                 tracing::warn!(
                     partition,
                     epoch,
-                    "unsafe recovery: the partition continued without a majority, and records may be lost"
+                    "unsafe recovery: the partition was recovered without a majority of its replicas, so \
+                     acknowledged records may be lost"
                 );
             }
         }

@@ -266,10 +266,11 @@ impl<S: PeerSender> HeartbeatThread<S> {
             }
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
-                    (!stuck.is_empty()).then_some("its shards or their disk are stalled"),
+                    (!stuck.is_empty())
+                        .then_some("some of its partition threads (shards) or their disk are stalled"),
                     full.then_some("its disk is full"),
                     slow.then_some("its disk is slow"),
-                    clock_off.then_some("its clock is off"),
+                    clock_off.then_some("its clock jumped or differs from the other brokers' clocks"),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();
                 tracing::warn!(%peer, "peer is unhealthy: {}", ills.join("; "));
@@ -282,19 +283,19 @@ impl<S: PeerSender> HeartbeatThread<S> {
 fn log_own(before: &Condition, now: &Condition) {
     match (now.stuck.as_slice(), before.stuck == now.stuck) {
         (_, true) => {}
-        ([], _) => tracing::info!("all shards are making progress again"),
+        ([], _) => tracing::info!("all partition threads (shards) are making progress again"),
         (stuck, _) => tracing::error!(
             shards = ?stuck,
-            "shards are stalled: their thread or disk hangs. Other brokers take over their leaderships; \
-             check the disk"
+            "shards are stalled: these partition threads, or their disk, have stopped responding. Other brokers \
+             take over the partitions that they lead; check the disk"
         ),
     }
     match (before.clock_off, now.clock_off) {
         (false, true) => tracing::error!(
-            "time-based retention is paused: this broker's wall clock jumped, or differs from the other \
-             brokers' by more than a minute. Correct the clock. It is trusted again after a minute near \
-             the median of three brokers' clocks; with fewer brokers, run: raftline cluster trust-clock \
-             NODE"
+            "time-based retention is paused: this broker's wall clock jumped, or differs from the other brokers' \
+             by more than a minute. Correct the clock. Retention resumes once the clock has agreed with the other \
+             brokers' clocks for a minute. If the cluster has fewer than three brokers, also run: raftline cluster \
+             trust-clock NODE"
         ),
         (true, false) => tracing::info!("this broker's wall clock is trusted again"),
         (false, false) | (true, true) => {}

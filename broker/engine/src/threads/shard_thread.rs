@@ -166,7 +166,8 @@ impl<S: PeerSender> ShardThread<S> {
             tracing::warn!(
                 shard,
                 ?took,
-                "a shard was slow to process events: its thread was short of CPU time, or its disk is slow"
+                "a partition thread (shard) was slow to process events: it was short of CPU time, or its disk is \
+                 slow"
             );
         }
     }
@@ -497,7 +498,11 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn group_failed(&mut self, group: GroupId, reason: &str) {
         let partition = self.links.view.name_of(group);
-        tracing::error!(partition, reason, "replica closed: its storage failed");
+        tracing::error!(
+            partition,
+            reason,
+            "replica closed: it is offline on this broker because its storage failed"
+        );
         self.links.view.set_failed(group, reason.to_owned());
     }
 
@@ -509,7 +514,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         tracing::info!(
             partition = self.links.view.name_of(group),
             %through,
-            "shipped segments installed: the replica received its log as files from another broker"
+            "the replica received its log from another broker as whole segment files, and installed them"
         );
     }
 
@@ -520,7 +525,10 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn group_reopened(&mut self, group: GroupId) {
-        tracing::info!(partition = self.links.view.name_of(group), "replica opened after an earlier failure");
+        tracing::info!(
+            partition = self.links.view.name_of(group),
+            "a replica that was offline after a storage error is back online"
+        );
         self.links.view.set_repaired(group);
     }
 
@@ -553,11 +561,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         let partition = self.links.view.name_of(group);
         match reason {
             Some(reason) => tracing::info!(partition, %from, %up_to, bytes, %reason, "deleted old records"),
-            None => tracing::info!(
-                partition,
-                bytes,
-                "dropped old entries: the log now starts at a later snapshot"
-            ),
+            None => tracing::info!(partition, bytes, "deleted old log entries that a snapshot has replaced"),
         }
     }
 

@@ -159,7 +159,7 @@ fn check_partitions<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) ->
     for topic_partition in partitions {
         count += 1;
         if count > REQUEST_PARTITIONS_MAX {
-            return Err(GroupError::InvalidRequest("more than 10000 partitions in one request".into()));
+            return Err(GroupError::InvalidRequest("the request names more than 10000 partitions".into()));
         }
         if topic_partition.topic.len() > TOPIC_NAME_BYTES_MAX {
             return Err(GroupError::InvalidRequest("a topic's name is longer than 249 bytes".into()));

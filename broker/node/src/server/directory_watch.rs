@@ -19,7 +19,10 @@ pub(super) async fn keep_updated(identity: Arc<Identity>) {
         let written = tokio::task::spawn_blocking(move || own.write_rollback_marker()).await;
         match written {
             Ok(Ok(())) => noted = Some(recorded),
-            Ok(Err(error)) => tracing::debug!(%error, "failed to write the rollback marker"),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "failed to write the file that detects whether this data directory \
+                     is later replaced by an old copy")
+            }
             Err(_) => return,
         }
     }

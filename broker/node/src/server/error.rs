@@ -49,7 +49,7 @@ pub enum ServeError {
     #[error("failed to install signal handlers: {0}")]
     Signals(std::io::Error),
     /// This node's metadata replica cannot be read.
-    #[error("this node's copy of the cluster's metadata (group 0) cannot be used: {reason}")]
+    #[error("this node's copy of the cluster's metadata cannot be used: {reason}")]
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error("{reason}: start with --adopt-copy-token {token}")]

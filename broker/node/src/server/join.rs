@@ -76,7 +76,10 @@ async fn find_former_cluster(
         if let Ok(Ok(Some(members))) = asked {
             check_node_id_is_free(identity, &members.brokers)?;
             if members.joined.is_some() {
-                tracing::info!("the cluster has replaced this node's previous disk: joining it again");
+                tracing::info!(
+                    "this broker's previous data directory was declared lost: joining the cluster again \
+                     with the new one"
+                );
                 return Ok(Some(members));
             }
         }
@@ -252,9 +255,9 @@ fn check_node_id_is_free(identity: &Identity, brokers: &[BrokerRecord]) -> Resul
     match brokers.iter().find(|broker| broker.node == node && broker.incarnation != disk) {
         None => Ok(()),
         Some(other) => Err(ServeError::Rejected(format!(
-            "the cluster already has a node {node}, at {} with disk {}: give this broker another --node-id. If \
-             that disk is lost, run `raftline cluster replace {node}` against another broker, and start this \
-             broker again",
+            "the cluster already has a node {node}, at {} with data directory id {}: give this broker another \
+             --node-id. If that node's data directory is lost, run `raftline cluster replace {node}` against \
+             another broker, and start this broker again",
             other.grpc_address, other.incarnation
         ))),
     }

@@ -62,7 +62,8 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         tracing::warn!("{}", exposure_warning(&exposed, security));
     } else if !local.is_empty() {
         tracing::info!(
-            "no login is needed for {}, which is why they listen on loopback only (see --insecure-listen)",
+            "no login is needed for {}, so these listeners accept connections on loopback only (see \
+             --insecure-listen)",
             local.join(", ")
         );
     }
@@ -95,7 +96,7 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let grpc = bind_socket(&config.grpc)
         .await
         .map_err(|error| ServeError::Listen { address: config.grpc.clone(), error })?;
-    let bound = grpc.local_addr().map_err(|error| io("get the gRPC listener's address", error))?;
+    let bound = grpc.local_addr().map_err(|error| io("failed to get the gRPC listener's address", error))?;
     let advertised = config.advertise_grpc.clone().unwrap_or_else(|| advertised(config, bound));
     let (kafka, http) = (listen_for_kafka(config).await?, listen_for_http(config).await?);
     Ok(Listeners { grpc, bound, advertised, kafka, http })
@@ -106,7 +107,8 @@ async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)
     let socket = bind_socket(bind)
         .await
         .map_err(|error| ServeError::ListenForHttp { address: bind.clone(), error })?;
-    let bound = socket.local_addr().map_err(|error| io("get the HTTP listener's address", error))?;
+    let bound =
+        socket.local_addr().map_err(|error| io("failed to get the HTTP listener's address", error))?;
     let advertised = config.advertise_http.clone().unwrap_or_else(|| with_port(bind, bound));
     write_address(&config.data_dir.join(HTTP_ADDRESS_FILE), bound)?;
     tracing::info!(http = %bound, advertised, security = %config.security.http, "listening for HTTP");
@@ -127,7 +129,8 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
         let socket = bind_socket(bind)
             .await
             .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
-        let bound = socket.local_addr().map_err(|error| io("get the Kafka listener's address", error))?;
+        let bound =
+            socket.local_addr().map_err(|error| io("failed to get the Kafka listener's address", error))?;
         let advertised = advertise.clone().unwrap_or_else(|| with_port(bind, bound));
         for file in kafka_address_files(config, name) {
             write_address(&file, bound)?;
@@ -180,7 +183,9 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
             tracing::warn!(file = %path.display(), %bound, %error, "failed to write the listener's address to a file");
             Ok(())
         }
-        written => written.map_err(|error| io("write the listener's address to the data directory", error)),
+        written => {
+            written.map_err(|error| io("failed to write the listener's address to the data directory", error))
+        }
     }
 }
 

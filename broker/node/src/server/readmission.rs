@@ -48,7 +48,9 @@ pub(super) async fn replace_states(
     let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
-            tracing::warn!(file = %file.display(), "votes are damaged: check the disk. Requesting terms from the other brokers");
+            tracing::warn!(file = %file.display(), "a file with this broker's Raft state (terms, votes or \
+                 fsynced log positions) is missing or damaged: check the disk. Rebuilding the file with \
+                 the other brokers' help");
             // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
             open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
@@ -60,8 +62,9 @@ pub(super) async fn replace_states(
                 readmitted
             } else {
                 tracing::error!(
-                    "not readmitted: the other brokers do not form a majority. Start them; if they are \
-                     permanently lost, see `raftline cluster restore`"
+                    "not readmitted to the cluster: this broker cannot rebuild its lost Raft terms and votes, \
+                     because the other brokers do not form a majority. Start them; if they are permanently lost, \
+                     see `raftline cluster restore`"
                 );
                 break;
             };
@@ -165,11 +168,16 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
         Some(Unknown::Terms(groups)) => tracing::warn!(
             shard,
             replicas = groups.len(),
-            "readmitted, except for replicas with too few responding peers: `raftline cluster health` \
-             lists them"
+            "readmitted to the cluster: this broker rebuilt its lost Raft terms and votes, except for some \
+             replicas, which stay offline until more of the other brokers respond. `raftline cluster health` lists \
+             those replicas"
         ),
         Some(Unknown::Groups) => {}
-        None => tracing::info!(shard, "readmitted: each replica votes again when it has caught up"),
+        None => tracing::info!(
+            shard,
+            "readmitted to the cluster: this broker rebuilt its lost Raft terms and votes. Each replica votes in \
+         elections again once it has caught up with its leader"
+        ),
     }
 }
 

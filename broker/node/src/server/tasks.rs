@@ -51,12 +51,12 @@ impl ServerTasks {
                 Err(error) => io("serve", std::io::Error::other(error)),
             },
             served = &mut self.kafka => {
-                io("serve Kafka clients", served.map_or_else(std::io::Error::other, |()| unasked()))
+                io("failed to serve Kafka clients", served.map_or_else(std::io::Error::other, |()| unasked()))
             }
             served = &mut self.http => {
-                io("serve HTTP clients", served.map_or_else(std::io::Error::other, |()| unasked()))
+                io("failed to serve HTTP clients", served.map_or_else(std::io::Error::other, |()| unasked()))
             }
-            error = failure(&mut self.tasks) => io("run the broker", std::io::Error::other(error)),
+            error = failure(&mut self.tasks) => io("failed to run the broker", std::io::Error::other(error)),
         }
     }
 
@@ -129,8 +129,8 @@ pub(super) fn start(
     tasks.spawn(leader_broadcast::broadcast(Arc::clone(view), node, peers.outbox()));
     // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
     if let Err(error) = ballast::reserve(&config.data_dir) {
-        tracing::warn!(%error, "no disk space is reserved for the next start: free some, or the broker cannot restart on a full \
-         disk");
+        tracing::warn!(%error, "no disk space is reserved for the next start: free some disk space, or the \
+             broker will be unable to restart if the disk fills up");
     }
     // Dial last, because a peer that sees this node connects back immediately.
     peers.dial(engine.heartbeat(), view, clock, stop, &mut tasks);

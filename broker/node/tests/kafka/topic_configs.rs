@@ -26,7 +26,7 @@ const TOPIC: i8 = 2;
 /// Returns the expected error for an unknown config: Kafka's text, followed by the valid names.
 fn unknown(name: &str) -> String {
     let names: Vec<&str> = CONFIG_KEYS.iter().map(|key| key.name).collect();
-    format!("Unknown topic config name: {name}. There are {}", names.join(", "))
+    format!("Unknown topic config name: {name}. The valid names are {}", names.join(", "))
 }
 
 async fn described(connection: &mut Connection) -> Vec<DescribeConfigsResourceResult> {
@@ -347,7 +347,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         assert_eq!(produce(&mut connection, &[a, b"", a], codec).await, taken, "{codec}");
         let (code, blamed, why) = produce(&mut connection, &[a, b, a, b], codec).await;
         assert_eq!((code, blamed), (87, vec![1, 3]), "{why}");
-        assert!(why.contains("its value is written by schema 2"), "{why}");
+        assert!(why.contains("the record's value uses schema 2"), "{why}");
         let (code, blamed, why) = produce(&mut connection, &[a, b"{}"], codec).await;
         assert_eq!((code, blamed), (87, vec![1]), "{why}");
     }

@@ -294,7 +294,7 @@ fn combined(
         fits.push(with);
     }
     if maximum_matching(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
-        let about = "an old subschema has no compatible new subschema";
+        let about = "a subschema of the old schema has no compatible subschema in the new schema";
         found.push(comparison.incompatibility("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));
     }
     Ok(found)

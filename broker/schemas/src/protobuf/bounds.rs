@@ -35,8 +35,8 @@ pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<
     for option in options {
         if sent_as == SentAs::Descriptor {
             return Err(SchemaError::Invalid(
-                "the descriptor has options that no compiler has interpreted: send the text of the .proto file \
-                 instead".into(),
+                "the Protobuf descriptor contains uninterpreted options, which are not supported: send the text \
+                 of the .proto file instead".into(),
             ));
         }
         if option.name.len() > NAME_PARTS_MAX {

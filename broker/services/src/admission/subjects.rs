@@ -45,8 +45,12 @@ impl Admission {
                 break;
             }
         }
-        let unnamed =
-            |_| Denial(format!("{} may describe no subject that has this schema", request.principal));
+        let unnamed = |_| {
+            Denial(format!(
+                "{} lacks the permission `describe` on every subject that has this schema",
+                request.principal
+            ))
+        };
         self.require(request, Operation::Describe, resource).map_err(unnamed)
     }
 

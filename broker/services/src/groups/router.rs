@@ -269,7 +269,9 @@ const fn needs_a_group(request: &GroupRequest) -> bool {
 pub fn no_group_coordinator(group: &str, coordinator: Option<NodeId>) -> Refused {
     let group = DisplayName(group);
     let text = match coordinator {
-        Some(node) => format!("group `{group}` is coordinated by node {node}, not by this one: ask there"),
+        Some(node) => format!(
+            "group `{group}` is coordinated by node {node}, not by this broker: send the request to that node"
+        ),
         None => format!(
             "group `{group}` has no coordinator at the moment (an election is under way, or no majority of its \
              replicas is up): try again in a moment"

@@ -42,7 +42,7 @@ impl Inspection {
             };
             excerpts.push(read.await.map_err(|why| match why {
                 FetchError::Storage(why) => why,
-                _ => "its leader or its first offset is changing: try again".to_owned(),
+                _ => "the partition's leader or log start offset is changing: try again".to_owned(),
             }));
             if size(&all) >= BROWSED_BYTES {
                 break;

@@ -89,7 +89,7 @@ impl Inspection {
         }
         let partitions = image.topics.partition_count();
         for (count, what) in
-            [(counts.leaderless, "have no leader"), (counts.under_replicated, "lack a replica in sync")]
+            [(counts.leaderless, "have no leader"), (counts.under_replicated, "have an out-of-sync replica")]
         {
             problems.extend((count > 0).then(|| format!("{count} of {partitions} partitions {what}")));
         }
@@ -114,9 +114,15 @@ impl Inspection {
                 "its disk is nearly full: the free space is at or near the reserve",
             ),
             (self.view.condition(self.identity.node()).slow, "its disk is slow"),
-            (!self.view.closed().is_empty(), "it has closed replicas"),
+            (
+                !self.view.closed().is_empty(),
+                "it has closed replicas, which are offline after a storage error",
+            ),
             (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
-            (self.view.alarms().count > 0, "it has raised an alarm: see its log"),
+            (
+                self.view.alarms().count > 0,
+                "it has raised an alarm, because an internal consistency check failed: see its log",
+            ),
             (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it ran out of file descriptors"),
             (
                 self.health.has_refused_connections(),

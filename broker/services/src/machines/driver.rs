@@ -196,11 +196,12 @@ impl<M: Machine> MachineDriver<M> {
                 );
             }
             RuntimeEvent::Rewrites { batches } => tracing::info!(
-                partition, %term, batches, "the {name} rewrites records of an earlier version"
+                partition, %term, batches, "the {name} is converting records that an earlier Raftline \
+                     version wrote to the current format"
             ),
             RuntimeEvent::CannotWrite { why } => tracing::warn!(
                 partition, %term, why,
-                "the {name} cannot write: changes are rejected with a retriable error until it can"
+                "the {name} cannot write to its log: changes are rejected with a retriable error until it can"
             ),
             RuntimeEvent::WritesAgain => tracing::info!(partition, %term, "the {name} can write again"),
         }

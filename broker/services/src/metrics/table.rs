@@ -50,7 +50,8 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_certificate_expiry_timestamp_seconds",
         Gauge,
         &["file"],
-        "When the first certificate in a file expires (server, peer, ca, client-ca), in seconds since 1970.",
+        "Expiry time of the first certificate to expire in each file (server, peer, ca, client-ca), in seconds \
+         since 1970.",
     ),
     key(
         "raftline_logins",
@@ -62,7 +63,8 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_passwords_hashed",
         Counter,
         &[],
-        "PBKDF2 computations for PLAIN and HTTP Basic passwords that were not already verified.",
+        "Password hashes (PBKDF2) computed for PLAIN and HTTP Basic logins. A password that was already verified \
+         is not hashed again.",
     ),
     key("raftline_quota_throttled_seconds", Counter, &[], "Time for which quotas throttled clients."),
     key(
@@ -75,7 +77,7 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_quota_connections_closed",
         Counter,
         &[],
-        "Connections that were closed for a limit on their count or rate.",
+        "Connections that the broker closed because they exceeded a limit on the number or rate of connections.",
     ),
     key("raftline_audit_events_waiting", Gauge, &[], "Events waiting to be written to the audit topic."),
     key(
@@ -105,14 +107,15 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_replicas_closed",
         Gauge,
         &[],
-        "Replicas on this broker that are closed because their storage failed; the cluster's health names them.",
+        "Replicas on this broker that are offline because their storage failed. `raftline cluster health` lists \
+         them.",
     ),
     key(
         "raftline_received_records",
         Counter,
         &["topic"],
-        "Records produced to partitions that this broker leads, including a few that were rejected after \
-         being counted. Topics beyond --metrics-series-max are aggregated as (others).",
+        "Records produced to partitions that this broker leads. A few of them may have been rejected afterwards. \
+         Topics beyond --metrics-series-max are aggregated as (others).",
     ),
     key(
         "raftline_received_bytes",
@@ -126,8 +129,8 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_request_duration_seconds",
         Histogram,
         &["door", "work"],
-        "Time from admitting a request until its response is ready, including a fetch's wait for records. \
-         The door label is kafka, grpc, http or brokers; the work label is produce, fetch, groups, \
+        "Time from accepting a request until its response is ready, including a fetch's wait for records. The \
+         door label names the API (kafka, grpc, http or brokers); the work label is produce, fetch, groups, \
          describe or alter.",
     ),
     key(
@@ -147,22 +150,22 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_topic_commit_latency_seconds",
         Histogram,
         &["topic"],
-        "Time from a batch's arrival until it can be acknowledged (by default, its commit). Only for \
-         topics with their own series.",
+        "Time from a batch's arrival until it can be acknowledged, which by default is when it is committed. Not \
+         reported for topics beyond --metrics-series-max.",
     ),
     key(
         "raftline_topic_end_to_end_latency_seconds",
         Histogram,
         &["topic"],
-        "Time from a batch's arrival until a consumer first fetches it from this broker. 16 batches of a \
-         partition's backlog are timed, and each also represents the batches after it.",
+        "Time from a batch's arrival until a consumer first fetches it from this broker. If a partition has more \
+         than 16 unread batches, consecutive batches share one arrival time.",
     ),
     key(
         "raftline_topic_size_bytes",
         Gauge,
         &["topic"],
-        "Size of a topic's replicas on this broker. This metric and the next three report the largest \
-         topics individually and omit zeros.",
+        "Size of a topic's replicas on this broker. Only the largest topics are reported individually, and zeros \
+         are omitted. The same applies to the next three metrics.",
     ),
     key("raftline_topic_partitions_led", Gauge, &["topic"], "Partitions of a topic that this broker leads."),
     key(
@@ -181,13 +184,15 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_peer_in_flight_bytes",
         Gauge,
         &["peer"],
-        "Entries that were sent to another broker and are not acknowledged.",
+        "Log entries (record batches) that were sent to another broker and that it has not acknowledged yet.",
     ),
     key(
         "raftline_memory_budget_used_bytes",
         Gauge,
         &["budget"],
-        "Held for batches on their way to a quorum (produce), incoming requests (kafka_frames, grpc_messages, grpc_read_ahead, http_bodies), shards (inboxes), other brokers (peers) and consumers (reads). A batch may count in several.",
+        "Memory in use, by budget: batches that wait for a majority (produce), incoming requests (kafka_frames, \
+         grpc_messages, grpc_read_ahead, http_bodies), queues of partition threads (inboxes), data for other \
+         brokers (peers) and data for consumers (reads). A batch may count in several budgets.",
     ),
     key(
         "raftline_memory_budget_max_bytes",
@@ -195,7 +200,12 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         &["budget"],
         "Limit of each memory budget. Work that needs more memory waits.",
     ),
-    key("raftline_shard_inbox_events_max", Gauge, &[], "Capacity of a shard's inbox."),
+    key(
+        "raftline_shard_inbox_events_max",
+        Gauge,
+        &[],
+        "Maximum number of events that can be queued for a partition thread (shard).",
+    ),
     key(
         "raftline_log_deferred_reads",
         Counter,
@@ -229,32 +239,34 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_connections_refused",
         Counter,
         &["door"],
-        "Connections that initially found no free slot or file descriptor.",
+        "Connections that could not be accepted at once, because the connection limit or the file descriptor \
+         limit was reached.",
     ),
     key(
         "raftline_shard_turn_duration_seconds",
         Histogram,
         &[],
-        "Time that a shard's thread spent on one batch of events.",
+        "Time that a partition thread (shard) spent on one batch of events.",
     ),
     key(
         "raftline_shard_busy_seconds",
         Counter,
         &["shard"],
-        "Busy time of a shard's thread. A rate of 1 means that it is saturated.",
+        "Busy time of a partition thread (shard). A rate of 1 means that the thread is saturated.",
     ),
-    key("raftline_shard_inbox_events", Gauge, &["shard"], "Events queued for a shard's thread."),
+    key("raftline_shard_inbox_events", Gauge, &["shard"], "Events queued for a partition thread (shard)."),
     key(
         "raftline_sync_duration_seconds",
         Histogram,
         &[],
-        "Time to fsync a shard's recent writes, across all its partitions.",
+        "Time to fsync the recent writes of all partitions that one partition thread (shard) serves.",
     ),
     key(
         "raftline_synced_files",
         Counter,
         &[],
-        "Files fsynced while entries or votes waited. The journal counts as one file.",
+        "Files fsynced to make log entries or Raft votes durable. The write-ahead journal, which many partitions \
+         share, counts as one file.",
     ),
     key(
         "raftline_produce_window_bytes",
@@ -266,7 +278,8 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_journaled_appends",
         Counter,
         &[],
-        "Times that the journal made a log's appends durable instead of an fsync of the log's own file.",
+        "Times that a log's new entries were made durable through the shared write-ahead journal, which saves an \
+         fsync of the log's own file.",
     ),
     key(
         "raftline_log_appended_bytes",
@@ -287,7 +300,7 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_leaderships_won",
         Counter,
         &[],
-        "Leaderships that replicas on this broker gained by election or transfer.",
+        "Times that a replica on this broker became the leader, by election or transfer.",
     ),
     key(
         "raftline_leadership_transfers",
@@ -299,8 +312,8 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_alarms",
         Counter,
         &["kind"],
-        "Events that indicate a bug or bad data from a peer or disk: offset_gap, raft, record_ignored, \
-         unexpected. Each one is logged.",
+        "Failed internal consistency checks, which indicate a bug or bad data from a peer or disk. The kind is \
+         offset_gap, raft, record_ignored or unexpected. Each failure is logged.",
     ),
     key(
         "raftline_messages_dropped",
@@ -319,7 +332,8 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_follower_lag_entries",
         Gauge,
         &["partition", "peer"],
-        "Replication lag of a follower, for the ten most lagging partitions that this broker leads.",
+        "Log entries (record batches) that a follower lacks, for the ten most lagging partitions that this broker \
+         leads.",
     ),
     key(
         "raftline_follower_in_flight_bytes",
@@ -344,15 +358,15 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_follower_consecutive_errors",
         Gauge,
         &["partition", "peer"],
-        "Appends that a follower rejected or did not answer since it last accepted one, for the ten most \
-         lagging partitions.",
+        "Replication requests that a follower rejected or did not answer since it last accepted one, for the ten \
+         most lagging partitions.",
     ),
     key(
         "raftline_peer_lag_entries",
         Gauge,
         &["peer"],
-        "Replication lag of another broker on the partitions that this broker leads, up to one second old. \
-         An entry is a record batch.",
+        "Log entries (record batches) that another broker lacks, in the partitions that this broker leads. The \
+         value is up to one second old.",
     ),
     key(
         "raftline_peer_round_trip_seconds",
@@ -382,9 +396,9 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_group_lag_records",
         Gauge,
         &["group"],
-        "Records that a consumer group has not yet committed, in partitions where it has a committed \
-         offset. Omitted while one of those partitions has no leader. Groups beyond --metrics-series-max \
-         are summed as (others) if there are at most 1,000.",
+        "Consumer lag of a group in records, summed over the partitions where it has a committed offset. Omitted \
+         while one of those partitions has no leader. Groups beyond --metrics-series-max are summed as (others) if \
+         there are at most 1,000 such groups.",
     ),
     key("raftline_schemas", Gauge, &[], "Schemas that the cluster holds."),
     key("raftline_schema_subjects", Gauge, &[], "Subjects with a version that is not marked as deleted."),

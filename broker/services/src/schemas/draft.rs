@@ -65,7 +65,7 @@ impl Details {
         let text = serde_json::to_string(self).map_err(|error| SchemaRefusal::Failed(error.to_string()))?;
         if text.len() > SCHEMA_DETAILS_BYTES_MAX {
             return Err(SchemaRefusal::InvalidSchema(format!(
-                "its metadata and rules have {} bytes; the limit is {SCHEMA_DETAILS_BYTES_MAX}",
+                "the schema's metadata and rules have {} bytes; the limit is {SCHEMA_DETAILS_BYTES_MAX}",
                 text.len()
             )));
         }
@@ -85,7 +85,7 @@ impl SchemaDraft {
         let Some(last) = last else {
             return if self.text.trim().is_empty() {
                 Err(SchemaRefusal::InvalidSchema(
-                    "it is empty, and the subject has no version to take it from".to_owned(),
+                    "the schema text is empty, and the subject has no earlier version whose text could be reused".to_owned(),
                 ))
             } else {
                 Ok(self)
@@ -161,7 +161,7 @@ fn numbered(
     let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::Excluded).map_err(|_| {
         let (subject, name) = (&reference.subject, &reference.name);
         SchemaRefusal::InvalidSchema(format!(
-            "it refers to the latest version of '{subject}' as '{name}', which does not exist"
+            "the schema refers to the latest version of '{subject}' as '{name}', but that version does not exist"
         ))
     })?;
     Ok(SchemaReference { version: latest.version, ..reference.clone() })

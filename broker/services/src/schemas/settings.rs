@@ -260,8 +260,8 @@ impl SchemaRegistry {
                 scopes(name).contains(&scope) && subject.versions.values().any(|version| !version.is_deleted)
             });
             if is_there {
-                let why = "cannot switch to IMPORT mode because there are subjects already: delete them, import into a \
-                 separate context, or force the change";
+                let why = "cannot switch to IMPORT mode because there are subjects already: delete them, \
+                     import into a separate schema context, or force the change";
                 return Err(SchemaRefusal::NotPermitted(why.to_owned()));
             }
         }

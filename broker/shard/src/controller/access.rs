@@ -78,8 +78,10 @@ fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
         return Err("a quota applies to a user, a client id, both, or an ip alone".into());
     }
     match (kind, is_client) {
-        (QuotaKind::Connections, true) => Err(format!("{kind} is for an ip, not for a user or a client id")),
+        (QuotaKind::Connections, true) => {
+            Err(format!("the quota {kind} is for an ip, not for a user or a client id"))
+        }
         (QuotaKind::Connections, false) | (_, true) => Ok(()),
-        (_, false) => Err(format!("{kind} is for a user or a client id, not for an ip")),
+        (_, false) => Err(format!("the quota {kind} is for a user or a client id, not for an ip")),
     }
 }

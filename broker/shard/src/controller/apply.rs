@@ -36,13 +36,16 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 return Err("the broker is already registered with a different data directory");
             }
             if image.removed.contains(&(broker.node, broker.incarnation)) {
-                return Err("the broker's disk was removed from the cluster");
+                return Err(
+                    "a broker cannot register with a data directory that was removed from the cluster; start it with \
+                 an empty one",
+                );
             }
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
         }
         MetadataRecord::BrokerRemoved { node, incarnation } => {
             if !Arc::make_mut(&mut image.removed).insert((*node, *incarnation)) {
-                return Err("the broker's disk was already removed from the cluster");
+                return Err("the broker and its data directory were already removed from the cluster");
             }
             if image.brokers.get(node).is_some_and(|known| known.incarnation == *incarnation) {
                 Arc::make_mut(&mut image.brokers).remove(node);
@@ -163,7 +166,7 @@ pub(super) fn place_partition(
     let known = known.ok_or("the partition to reassign does not exist")?;
     let wanted: Vec<NodeId> = partition.wanted().collect();
     if wanted.is_empty() || wanted.len() > VOTERS_MAX || has_repeats(&partition.replicas) {
-        return Err("the partition's replicas are missing, too many, or duplicated");
+        return Err("the partition's replica list is empty, is too long, or names a broker twice");
     }
     *known = partition.clone();
     Ok(())
@@ -185,7 +188,7 @@ fn take_groups(image: &mut MetadataImage, partitions: &[PartitionRecord]) -> Res
         }
         // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
         if partition.replicas.len() > VOTERS_MAX {
-            return Err("a partition has more replicas than a Raft group can have voters");
+            return Err("a partition has more replicas than the maximum that Raftline supports");
         }
         if has_repeats(&partition.replicas) {
             return Err("a partition has two replicas on one broker");

@@ -90,7 +90,7 @@ pub(super) fn remove(
         Some(broker) if broker.incarnation == incarnation => {}
         Some(broker) => {
             return refuse(format!(
-                "its data directory has the disk id {}, not {incarnation}: check the disk id",
+                "the broker's data directory has the disk id {}, not {incarnation}: check the disk id",
                 broker.incarnation
             ));
         }
@@ -101,26 +101,28 @@ pub(super) fn remove(
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
-            "it answers, or did a moment ago, so its disk is not considered lost. To remove it, run \
-             `raftline cluster remove {node}`; to discard its data anyway, stop it first"
+            "it answers, or did a moment ago, so its data directory is not considered lost. To remove the broker, \
+             run `raftline cluster remove {node}`; to discard its data anyway, stop it first"
         ));
     }
     if !is_lost && held > 0 {
-        return refuse(format!("it has {held} replicas: run `raftline cluster drain {node}` first"));
+        return refuse(format!(
+            "the broker still has {held} replicas: run `raftline cluster drain {node}` first"
+        ));
     }
     let change = voters(situation, VoterChange::Remove(node));
     let voting = target_voters(situation);
     let is_voter = voting.contains(&node);
     if is_voter && voting.len() == 1 && change.is_none() {
         return refuse(
-            "it has the only copy of the cluster's metadata: add another broker first".to_string(),
+            "the broker has the only copy of the cluster's metadata: add another broker first".to_string(),
         );
     }
     if is_lost {
         if is_voter && voting.len() == 2 {
             return refuse(
-                "the metadata group has only two voters and no majority without this broker: put its data \
-                 directory back"
+                "only two brokers vote on metadata changes, so there is no majority without this broker: put its \
+                 data directory back"
                     .to_string(),
             );
         }
@@ -136,8 +138,8 @@ pub(super) fn remove(
             after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
-                "without this broker, too few voters of the metadata group would be up for a majority: first \
-                 start, remove or replace node {}",
+                "without this broker, too few of the brokers that vote on metadata changes would be up for a \
+                 majority: first start, remove or replace node {}",
                 down.join(", ")
             ));
         }

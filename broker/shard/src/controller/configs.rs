@@ -252,7 +252,7 @@ pub fn check_config_combination(
                      higher value cannot be guaranteed"
                 ),
                 Durability::Leader | Durability::None => format!(
-                    "with {}={}, acks=all waits for the leader only: set it to quorum first",
+                    "with {}={}, acks=all waits for the leader only: first set that config to quorum",
                     RAFTLINE_DURABILITY.name,
                     durability_name(durability)
                 ),

@@ -50,8 +50,10 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     let newest = image.brokers.keys().map(known).min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX);
     let level = if asked == 0 { newest.max(now) } else { asked };
     if level < now {
-        let why =
-            format!("the cluster is at {now} and cannot be downgraded: level {level} cannot read its data");
+        let why = format!(
+            "the cluster is at feature level {now} and cannot be downgraded: brokers at level {level} could not \
+             read its data"
+        );
         return Err(cannot_change(&why));
     }
     if level > newest {
@@ -60,7 +62,7 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         let who =
             if behind.is_empty() { "the controller".into() } else { format!("broker {}", behind.join(", ")) };
         let why = format!(
-            "the highest level supported by {who} is {newest}: run a newer raftlined there, then try again"
+            "the highest feature level supported by {who} is {newest}: run a newer raftlined there, then try again"
         );
         return Err(cannot_change(&why));
     }
@@ -151,7 +153,7 @@ mod tests {
         let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
         let newest = format!("supported by the controller is {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");
-        assert!(asked(2, &[Some(2)], 1).unwrap_err().contains("the cluster is at 2"));
+        assert!(asked(2, &[Some(2)], 1).unwrap_err().contains("the cluster is at feature level 2"));
     }
 
     #[test]

@@ -116,7 +116,8 @@ pub fn check_created(name: &str, configs: &BTreeMap<String, String>) -> Result<(
 pub fn check_altered(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
     let Some(topic) = InternalTopic::named(name) else { return Ok(()) };
     let Some((key, needed)) = topic.first_difference(configs) else { return Ok(()) };
-    let why = format!("{name} stores {}, and requires the value {needed}", topic.contents);
+    let why =
+        format!("the topic {name} stores {}, so this config must have the value {needed}", topic.contents);
     let value = configs.get(&key).cloned().unwrap_or_default();
     Err(ControllerError::InvalidConfig { name: key, value, fault: ConfigFault::Value(why) })
 }

@@ -46,9 +46,10 @@ pub(super) fn place(
             Some(_) if is_paused(partition) => partition.replicas.clone(),
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
-                    "the reassignment of {name}/{index} cannot be cancelled: a replica is being rebuilt, or waits \
-                     for its broker, and cancelling would leave one copy fewer. To end it, choose other brokers \
-                     for it instead (raftline partition move --replicas)"
+                    "the reassignment of {name}/{index} cannot be cancelled: a replica is being rebuilt, or its \
+                     broker has yet to return, and cancelling would leave the partition with one copy fewer. To \
+                     replace the reassignment, move the partition to other brokers (raftline partition move \
+                     --replicas)"
                 );
                 return Err(ControllerError::InvalidAssignment { why });
             }
@@ -63,8 +64,8 @@ pub(super) fn place(
     let changes = changes_of(partition);
     if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
         let why = format!(
-            "broker {node} has lost its replica, and the other replicas have not removed it yet: try again \
-             in a moment"
+            "broker {node} has lost its replica of this partition, and cannot get a new one until the lost \
+             replica is removed from the Raft group: try again in a moment"
         );
         return Err(refused(why));
     }
@@ -107,7 +108,8 @@ fn witnesses(
         }
         if !wanted.contains(&node) || partition.replicas.contains(&node) || former.contains(&node) {
             return Err(format!(
-                "broker {node} cannot be a witness: choose one that has never had the partition's records"
+                "broker {node} cannot be a witness (a replica that votes but stores no records): choose a broker \
+                 that has never had the partition's records"
             ));
         }
         witnesses.push(node);
@@ -121,8 +123,8 @@ fn witnesses(
     };
     if let Some(node) = wanted.iter().find(is_unasked) {
         return Err(format!(
-            "broker {node} has been a witness of the partition, so it cannot store its records: choose another \
-             broker, or name it with --witness"
+            "broker {node} has been a witness of the partition (a replica that only votes), so it cannot store \
+             the partition's records: choose another broker, or name it with --witness"
         ));
     }
     let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
@@ -130,8 +132,9 @@ fn witnesses(
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
         [.., node] => Err(format!(
-            "broker {node} can only be a witness of the partition: a partition may have one witness, which needs \
-             at least two full replicas and cannot be listed first"
+            "broker {node} can only be a witness of the partition (a replica that only votes), and this replica \
+             list does not allow that: a partition may have one witness, which needs at least two full replicas \
+             and cannot be listed first"
         )),
     }
 }

@@ -196,8 +196,9 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !coming.is_empty() {
         return Some(format!(
-            "it may already be a voter of {coming}, which are being moved to it: run `raftline cluster cancel \
-             {node}` first. If that is rejected because a replica is being rebuilt, try again after the rebuild"
+            "the partitions {coming} are being moved to the broker, and may already need it for their majority: \
+             run `raftline cluster cancel {node}` first. If that is rejected because a replica is being rebuilt, \
+             try again after the rebuild"
         ));
     }
     let stuck = partition_names(image, |partition| {
@@ -205,15 +206,15 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !stuck.is_empty() {
         return Some(format!(
-            "it is needed for the majority of {stuck}: start it with its data directory, or see \
-             `raftline partition recover`"
+            "the broker is needed for the majority of {stuck}: start it with its data directory, or see `raftline \
+             partition recover`"
         ));
     }
     let alone = partition_names(image, |partition| partition.replicas == [node]);
     (!alone.is_empty() && removal != Removal::LostWithRecords).then(|| {
         format!(
-            "it has the only copy of {alone}: start it with its data directory, or accept the loss of these \
-             records with `raftline cluster replace {node} --accept-loss`"
+            "the broker has the only copy of {alone}: start it with its data directory, or accept the loss of \
+             these records with `raftline cluster replace {node} --accept-loss`"
         )
     })
 }
@@ -231,9 +232,9 @@ pub fn why_irreplaceable(
         partition_names(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
     (!unled.is_empty()).then(|| {
         format!(
-            "no other broker leads {unled}, so the others may lack its vote, or records that it has \
-             acknowledged: start the other replicas' brokers, or this one with its data directory. To \
-             continue without it, run `raftline partition recover` first"
+            "no other broker leads {unled}, so the other replicas may need this broker to elect a leader, or may \
+             lack records that it has acknowledged. Start the other replicas' brokers, or start this broker with \
+             its data directory. To continue without this broker, run `raftline partition recover` first"
         )
     })
 }

@@ -39,7 +39,8 @@ pub(super) fn recover_partition(
         || !situation.alive.contains(&survivor)
     {
         return Err(refused(format!(
-            "node {survivor} does not answer, or has no records of {name}/{index}: choose another"
+            "node {survivor} does not answer, or has no records of {name}/{index}: choose another node to recover \
+             from"
         )));
     }
     let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
@@ -100,7 +101,8 @@ pub(super) fn check_lost(
             |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
         if !has_it(situation.image) && !has_it(whole) {
             return Err(refused(format!(
-                "node {node} has no disk {disk} in this cluster: check the brokers and try again"
+                "node {node} is not registered with data directory id {disk} in this cluster: check the brokers \
+                 and try again"
             )));
         }
     }
@@ -108,7 +110,11 @@ pub(super) fn check_lost(
         let answers = situation.alive.contains(&broker.node);
         if answers == lost.contains(&(broker.node, broker.incarnation)) {
             let does = if answers { "answers" } else { "does not answer" };
-            return Err(refused(format!("node {} {does} now: check the brokers and try again", broker.node)));
+            return Err(refused(format!(
+                "node {} {does} now, which has changed since the recovery was planned: check the brokers \
+                 and try again",
+                broker.node
+            )));
         }
     }
     Ok(())
@@ -163,8 +169,11 @@ pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
 }
 
 pub(super) fn has_majority() -> ControllerError {
-    refused("the metadata group needs no recovery, because a majority of the metadata voters is responding: for a lost \
-     broker run `raftline cluster replace NODE`".into())
+    refused(
+        "the metadata group needs no recovery, because a majority of the brokers that vote in it is \
+         responding. To replace a lost broker, run `raftline cluster replace NODE`"
+            .into(),
+    )
 }
 
 const fn refused(why: String) -> ControllerError {

@@ -356,9 +356,11 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             }
             MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
                 let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
-                Arc::make_mut(topic.ok_or("a metadata snapshot pins a leader in an unknown topic")?)
-                    .pinned
-                    .extend(partitions);
+                Arc::make_mut(
+                    topic.ok_or("a metadata snapshot fixes the preferred leaders of an unknown topic")?,
+                )
+                .pinned
+                .extend(partitions);
             }
             MetadataRecord::Groups { next, deleted } => {
                 image.next_group = *next;

@@ -127,7 +127,7 @@ impl Group {
             return Err(ShardAlarm::Unexpected("a peer sent entries without their payload"));
         }
         if entries.iter().any(|entry| entry.header.group != self.id) {
-            return Err(ShardAlarm::Unexpected("a peer sent an entry of another group"));
+            return Err(ShardAlarm::Unexpected("a peer sent a log entry of another Raft group"));
         }
         for pair in entries.windows(2) {
             let (expected, found) = (pair[0].header.next_offset(), pair[1].header.base_offset);
@@ -242,7 +242,7 @@ impl Group {
     ) -> KindNotice {
         let Some(Received { entries, payload }) = received else {
             return KindNotice::Failed(ShardAlarm::Unexpected(
-                "Raft asked to append entries that no message from the leader contained",
+                "the replica was about to append log entries that it never received from the leader",
             ));
         };
         let (skipped, taken) = entries.split_at(skip.min(entries.len()));

@@ -250,7 +250,7 @@ impl Schemas {
         }
         let (name, mut image) = self.named(subject);
         if image.versions.get(&number).is_some_and(|known| known.id != version.id) {
-            return Err("a subject version would change its schema");
+            return Err("an existing version of a subject cannot be given a different schema");
         }
         Arc::make_mut(&mut image).versions.insert(number, version);
         changed.versions.insert_mut((version.id, Arc::clone(&name), number));

@@ -243,7 +243,7 @@ impl Partition {
 
 fn ignored_command<P>(context: &mut Context<'_, '_, P>) {
     context.alarm(ShardAlarm::Unexpected(
-        "a committed command refers to a log position after the command itself",
+        "a compaction or deletion command in the log refers to entries that come after the command itself",
     ));
 }
 

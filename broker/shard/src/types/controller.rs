@@ -422,7 +422,11 @@ impl fmt::Display for ControllerError {
             ),
             // These two match Kafka's wording, which users search for.
             Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
-                write!(formatter, "Unknown topic config name: {}. There are {names}", DisplayName(name))
+                write!(
+                    formatter,
+                    "Unknown topic config name: {}. The valid names are {names}",
+                    DisplayName(name)
+                )
             }
             Self::InvalidConfig { name, value, fault: ConfigFault::Value(why) } => {
                 write!(
@@ -434,14 +438,14 @@ impl fmt::Display for ControllerError {
             }
             Self::IncarnationMismatch { node, known, found } => write!(
                 formatter,
-                "node {node} is registered with the disk {known}, but started with the disk {found}: its data \
+                "node {node} is registered with data directory id {known}, but started with id {found}: its data \
                  directory was emptied or swapped. Put the right one back; if that is lost, run `raftline cluster \
-                 replace {node}` and start it again"
+                 replace {node}` and start the node again"
             ),
             Self::DiskRemoved { node, incarnation } => write!(
                 formatter,
-                "node {node} was removed from the cluster together with its disk {incarnation}: start it with an \
-                 empty data directory to join again"
+                "node {node} was removed from the cluster together with its data directory (id {incarnation}): \
+                 start it with an empty data directory to join again"
             ),
             Self::UnknownBroker { node } => {
                 write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them")
@@ -457,12 +461,13 @@ impl fmt::Display for ControllerError {
             Self::BrokerFull { node, held, asked, kept, max } => {
                 write!(formatter, "broker {node} can hold {max} replicas, has {held}")?;
                 if *kept > 0 {
-                    write!(formatter, ", keeps {kept} for consumer groups")?;
+                    write!(formatter, ", reserves {kept} for the consumer offsets topic")?;
                 }
                 write!(
                     formatter,
-                    ", and would get {asked}: ask for fewer partitions or replicas, or raise its limit \
-                     (its startup log names the limit: file descriptors, memory maps or disk)"
+                    ", and would get {asked} more: ask for fewer partitions or replicas, or raise the broker's \
+                     limit (its startup log says whether file descriptors, memory maps or disk size set that \
+                     limit)"
                 )
             }
             Self::SchemasChanged => formatter.write_str(

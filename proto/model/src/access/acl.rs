@@ -108,7 +108,7 @@ impl Acl {
         };
         if name.is_empty() || name.len().max(principal.len()) > TEXT_BYTES_MAX {
             return Err(format!(
-                "the names of an ACL's resource and principal have 1 to {TEXT_BYTES_MAX} bytes"
+                "an ACL's resource name and principal must each have 1 to {TEXT_BYTES_MAX} bytes"
             ));
         }
         if pattern.resource_type == ResourceType::Cluster && name != CLUSTER_NAME {

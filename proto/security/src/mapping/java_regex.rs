@@ -58,7 +58,7 @@ impl<'a> Translator<'a> {
             _ if self.class_depth > 0 => self.literal_or_range(token)?,
             '(' => self.open_group()?,
             ')' => {
-                self.flags = self.outer_flags.pop().ok_or("a `)` has no `(`")?;
+                self.flags = self.outer_flags.pop().ok_or("the pattern has a `)` without a matching `(`")?;
                 self.output.push(')');
             }
             '{' => {
@@ -151,7 +151,7 @@ impl<'a> Translator<'a> {
         } else {
             let mut is_on = true;
             loop {
-                match self.next().ok_or("a `(` has no `)`")? {
+                match self.next().ok_or("the pattern has a `(` without a matching `)`")? {
                     '-' => is_on = false,
                     'i' => self.flags.ignore_case = is_on,
                     'u' => self.flags.unicode_case = is_on,
@@ -181,9 +181,9 @@ impl<'a> Translator<'a> {
             self.literal(first);
             return Ok(());
         }
-        let mut last = self.next().ok_or("a `[` has no `]`")?;
+        let mut last = self.next().ok_or("the pattern has a `[` without a matching `]`")?;
         if last == '\\' {
-            let letter = self.next().ok_or("a `[` has no `]`")?;
+            let letter = self.next().ok_or("the pattern has a `[` without a matching `]`")?;
             last = self.escaped_character(letter)?;
         }
         self.range(first, last);
@@ -222,14 +222,16 @@ impl<'a> Translator<'a> {
     }
 
     fn take(&mut self, bytes: usize) -> Result<&'a str, String> {
-        let (taken, rest) = self.rest.split_at_checked(bytes).ok_or("an escape is incomplete")?;
+        let (taken, rest) =
+            self.rest.split_at_checked(bytes).ok_or("the pattern has an incomplete escape sequence")?;
         self.rest = rest;
         Ok(taken)
     }
 
     /// Returns the text before `end`, and skips both.
     fn until(&mut self, end: char) -> Result<&'a str, String> {
-        let (taken, rest) = self.rest.split_once(end).ok_or_else(|| format!("a `{end}` is missing"))?;
+        let (taken, rest) =
+            self.rest.split_once(end).ok_or_else(|| format!("the pattern lacks a closing `{end}`"))?;
         self.rest = rest;
         Ok(taken)
     }

@@ -265,7 +265,7 @@ async fn every_grpc_method_requires_its_permissions() {
                 (Err(code), _) => panic!("{method} by `{user}`: {code}"),
                 (Ok(said), "ListConsumerGroups") => !said.contains("Empty"),
                 (Ok(said), "ListSubjects") => !said.contains("t-value"),
-                (Ok(said), _) => said.contains("lacks the permission") || said.contains("may describe no"),
+                (Ok(said), _) => said.contains("lacks the permission"),
             };
             assert_eq!(is_denied, lacking.is_some(), "{method} by `{user}`: {said:?}");
         }

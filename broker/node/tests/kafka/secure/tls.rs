@@ -139,7 +139,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
     }
     for (peer, tls, expected) in [
         (2, "required", "belongs to node 1, not to node 2"),
-        (1, "plaintext", "node 1 refuses node 3: it presented no certificate"),
+        (1, "plaintext", "node 1 refuses node 3: the connecting broker presented no certificate"),
     ] {
         let own = raftline_broker::free_addresses::free_addresses(1).unwrap().remove(0);
         let flags = format!(
