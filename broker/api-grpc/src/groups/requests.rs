@@ -40,13 +40,13 @@ async fn ask(
     let outcome = |asked: &Result<CoordinatorAnswer, _>| {
         asked.as_ref().map_or(changes::command_outcome(asked), |it| changes::outcome(&it.answer))
     };
-    Ok(audit::recorded(
+    audit::recorded(
         || change,
         Box::pin(broker.group_router.ask_group_coordinator(request, context.deadline)),
         outcome,
     )
     .await
-    .map_err(errors::rejection)?)
+    .map_err(errors::rejection)
 }
 
 pub(crate) async fn describe_consumer_group(

@@ -47,8 +47,8 @@ impl ServerTasks {
         tokio::select! {
             served = &mut self.grpc => match served {
                 Ok(Err(error)) => error.into(),
-                Ok(Ok(())) => io("serve", unasked()),
-                Err(error) => io("serve", std::io::Error::other(error)),
+                Ok(Ok(())) => io("failed to serve gRPC clients", unasked()),
+                Err(error) => io("failed to serve gRPC clients", std::io::Error::other(error)),
             },
             served = &mut self.kafka => {
                 io("failed to serve Kafka clients", served.map_or_else(std::io::Error::other, |()| unasked()))

@@ -54,7 +54,7 @@ struct Coordinator {
 
 /// An event that is delivered to a group coordinator.
 pub enum CoordinatorInput {
-    /// A reply from the metadata log.
+    /// A reply from the group coordinator's log.
     Reply(Box<OutReply>),
     /// The timer that was scheduled for this time.
     Tick(Monotonic),
