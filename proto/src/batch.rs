@@ -83,11 +83,12 @@ const LENGTH_COUNTS_FROM: u32 = 12;
 /// A decoded and range-checked batch header. Decoding does not verify the checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// The first record's offset; 0 before the leader has stamped it.
+    /// The first record's offset. It is 0 until the leader has assigned the batch its offsets.
     pub base_offset: Offset,
     /// The size of the whole batch, including the header.
     pub batch_bytes: u32,
-    /// The term of the leader that appended the batch. Most clients send -1.
+    /// The Raft term of the leader that appended the batch. Before the append, it is the value that the client sent,
+    /// usually -1.
     pub leader_epoch: i32,
     /// The stored CRC-32C of all bytes from [`CRC_FROM`].
     pub crc: u32,

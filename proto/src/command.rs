@@ -24,15 +24,16 @@ use alloc::vec::Vec;
 pub enum Command {
     /// Keeps only the last record of each key among the entries up to and including `through` (docs/decisions/0007).
     Compact {
-        /// The last entry to compact. It is committed before this command is proposed, so it precedes the command.
+        /// The index of the last entry to compact. That entry is committed before this command is proposed, so it
+        /// always precedes the command in the log.
         through: Index,
         /// The offset after the last record at or below `through`.
         end_offset: Offset,
         /// The offset below which tombstones are also removed. Invariant: never lower than in an earlier command of the
         /// log.
         tombstones_before: Offset,
-        /// The log start offset as the leader knew it. Repeating it here lets compaction drop every `TrimTo` command at
-        /// or below `through`.
+        /// The log start offset as the leader knew it. It is repeated here so that compaction can drop the earlier
+        /// `TrimTo` commands, which set that offset, without losing it.
         start_offset: Offset,
     },
     /// Deletes the records below `offset`. Readers no longer see them, and their segments may be deleted.
@@ -41,8 +42,8 @@ pub enum Command {
         offset: Offset,
         reason: TrimReason,
     },
-    /// A complete snapshot of the idempotent producers' state, so that it survives the deletion of earlier entries
-    /// (docs/decisions/0008). It changes nothing on a replica that has all earlier entries.
+    /// A complete snapshot of the idempotent producers' state, which keeps that state in the log after earlier entries
+    /// are deleted (docs/decisions/0008). A replica that has all earlier entries already has the same state.
     Producers {
         /// All known producers. Invariant: ascending by id, and at most
         /// [`PRODUCERS_MAX`](crate::limits::PRODUCERS_MAX).
@@ -123,9 +124,9 @@ impl Command {
         writer.into_bytes()
     }
 
-    /// Returns whether this command must start a new segment, because it may allow all earlier records to be deleted
-    /// and only whole segments can be removed. `next_offset` is the log's next offset. Only the first [`PREFIX_BYTES`]
-    /// of `payload` are needed.
+    /// Returns whether this command must precede all records of its segment. That is the case if it may allow all
+    /// earlier records to be deleted: only whole segments are deleted, so those records must be in earlier segments.
+    /// `next_offset` is the log's next offset. Only the first [`PREFIX_BYTES`] of `payload` are needed.
     #[must_use]
     pub fn stands_before_records(payload: &[u8], next_offset: Offset) -> bool {
         let mut reader = Reader::new(payload);

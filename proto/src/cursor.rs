@@ -9,8 +9,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// A reader of a byte slice. A method never advances past a part of a primitive value. After a failure, the caller must
-/// reject the whole input.
+/// A bounds-checked reader of a byte slice. It consumes a primitive value either completely or not at all. After a
+/// failure, the caller must reject the whole input.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],

@@ -55,7 +55,7 @@ pub struct EntryHeader {
 pub enum EntryKind {
     /// No payload. A new leader appends this first.
     NoOp = 1,
-    /// Exactly one Kafka record batch (v2), stamped with its base offset and leader epoch.
+    /// Exactly one Kafka record batch (v2), in which the leader has set the base offset and leader epoch.
     Data = 2,
     /// A [`Membership`].
     Membership = 3,
@@ -83,22 +83,22 @@ pub struct EntryInfo {
 /// The parts of an entry's payload that Raft and the partition logic need. They never include record bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryBody {
-    /// Kind [`EntryKind::NoOp`].
+    /// The empty body of an [`EntryKind::NoOp`] entry, which a new leader appends first.
     NoOp,
-    /// Kind [`EntryKind::Data`], with the relevant fields of the batch header.
+    /// The body of an [`EntryKind::Data`] entry: the relevant fields of its record batch's header.
     Data(BatchInfo),
-    /// Kind [`EntryKind::Membership`].
+    /// The body of an [`EntryKind::Membership`] entry: the Raft group's new voters and learners.
     Membership(Membership),
-    /// Kind [`EntryKind::Metadata`].
+    /// The body of an [`EntryKind::Metadata`] entry: changes to the cluster metadata.
     Metadata(Vec<MetadataRecord>),
-    /// Kind [`EntryKind::Command`].
+    /// The body of an [`EntryKind::Command`] entry: an instruction that every replica applies to its log.
     Command(Command),
-    /// Kind [`EntryKind::Gap`].
+    /// The body of an [`EntryKind::Gap`] entry, which replaces an entry that compaction removed.
     Gap {
         /// The number of offsets that the removed entry occupied.
         offsets: u32,
     },
-    /// Kind [`EntryKind::Snapshot`].
+    /// The body of an [`EntryKind::Snapshot`] entry: one part of a metadata snapshot.
     Snapshot(SnapshotPart),
 }
 

@@ -45,8 +45,8 @@ pub const BROKERS_MAX: usize = 240;
 /// The maximum metadata records in one entry.
 pub const METADATA_RECORDS_MAX: usize = 20_000;
 
-/// The maximum number of ranges of deleted Raft group ids that the metadata stores. Adjacent ranges merge, so at least
-/// one group in use lies between any two.
+/// The maximum number of ranges in which the metadata stores the ids of deleted Raft groups. Adjacent ranges are
+/// merged, so the number of ranges grows only with the number of groups still in use between them.
 pub const GROUP_RANGES_MAX: usize = 1 << 18;
 
 /// The maximum idempotent producers tracked per partition. The producer whose last committed batch is earliest in the

@@ -45,30 +45,31 @@ pub enum MetadataRecord {
     },
     /// Appends partitions to a topic.
     PartitionsAdded { id: TopicId, partitions: Vec<PartitionRecord> },
-    /// Starts or completes a change of a partition's replicas. Since level 6.
+    /// Starts or completes a change of a partition's replicas. Since feature level 6.
     PartitionPlaced {
         id: TopicId,
         index: PartitionIndex,
-        /// The record that replaces the previous one. The group id is unchanged.
+        /// The partition's new record, which replaces the previous one. The Raft group id is unchanged.
         partition: PartitionRecord,
     },
-    /// Removes a broker, and permanently bans its disk. Its replicas are lost, and are rebuilt when the node returns
-    /// with a new disk. In a snapshot, this record lists a disk that was banned earlier. Since level 6.
+    /// Removes a broker, and permanently bans its data directory from the cluster. Its replicas count as lost, and are
+    /// rebuilt when the node returns with an empty disk. In a snapshot, this record lists a directory that was banned
+    /// earlier. Since feature level 6.
     BrokerRemoved { node: NodeId, incarnation: Incarnation },
-    /// Replaces all of a broker's dynamic configs. Since level 6.
+    /// Replaces all of a broker's dynamic configs. Since feature level 6.
     BrokerConfigured { node: NodeId, configs: BTreeMap<String, String> },
     /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
-    /// Sets the brokers that should be the voters of the metadata group. Since level 6.
+    /// Sets the brokers that should be the voters of the metadata group. Since feature level 6.
     CoordinatorVoters {
         /// At least one voter, in ascending order.
         voters: Vec<NodeId>,
         /// The configured number of voters, or zero if it was never set.
         wanted: u32,
     },
-    /// Records an unsafe recovery of the metadata group, after it lost its majority. Since level 7.
+    /// Records an unsafe recovery of the metadata group, after it lost its majority. Since feature level 7.
     CoordinatorRecovered {
-        /// The number of such recoveries so far.
+        /// The number of unsafe recoveries of the metadata group so far.
         epoch: u64,
     },
     /// Marks partitions' preferred leaders as chosen by an operator, so that the controller does not change them, or
@@ -85,7 +86,7 @@ pub enum MetadataRecord {
         /// The new level, which is higher than the previous one.
         level: u32,
     },
-    /// The state of group id allocation. Only in snapshots. Since level 3.
+    /// The state from which Raft group ids are allocated. Only in snapshots. Since feature level 3.
     Groups {
         /// The next group id to allocate.
         next: GroupId,
@@ -100,9 +101,10 @@ pub enum MetadataRecord {
     },
     /// Adds a schema that subject versions can refer to. This and the following records exist since level 5.
     Schema {
-        /// The context in which the id is unique, as it appears in subject names. Empty for the default context.
+        /// The schema registry context (namespace) in which the id is unique, as it appears in subject names. Empty for
+        /// the default context.
         context: String,
-        /// The id, which no other schema of the context has.
+        /// The schema's id, which is unique within its schema registry context (namespace).
         id: SchemaId,
         schema: Arc<Schema>,
     },
@@ -111,7 +113,7 @@ pub enum MetadataRecord {
         subject: String,
         /// The version number, from 1.
         version: u32,
-        /// The schema's id in the subject's context.
+        /// The id of the version's schema, within the subject's schema registry context (namespace).
         id: SchemaId,
         is_deleted: bool,
     },
@@ -119,12 +121,12 @@ pub enum MetadataRecord {
     SubjectVersionRemoved { subject: String, version: u32 },
     /// Replaces all of a subject's configs.
     SubjectConfigured {
-        /// The subject's name. For a whole context, this is only the prefix of its subjects. An empty name means the
-        /// global settings.
+        /// The subject's name. The prefix of a schema registry context (namespace) alone addresses that whole context.
+        /// An empty name addresses the global settings.
         subject: String,
         configs: BTreeMap<String, String>,
     },
-    /// The state of schema id allocation in a context. Only in snapshots.
+    /// The state from which schema ids are allocated in one schema registry context (namespace). Only in snapshots.
     SchemaIds {
         context: String,
         /// The next id to allocate.
@@ -160,27 +162,29 @@ pub struct PartitionRecord {
     pub changes: Option<Box<ReplicaChanges>>,
 }
 
-/// The state and history of a partition's replica changes. A group has *settled* when its membership matches the latest
-/// assignment. No list has duplicates.
+/// The state and history of a partition's reassignments. A reassignment is complete (*settled*) when the Raft group's
+/// membership matches the desired replicas. No list has duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaChanges {
-    /// The group's initial voters, which apply to any replica whose log has no later membership.
+    /// The Raft group's initial voters. A replica uses them as the membership until its log holds a membership entry.
     pub first: Vec<NodeId>,
-    /// During a reassignment, the replicas as of the last completed one. Otherwise empty.
+    /// During a reassignment, the replicas that the partition had after the last completed reassignment. Empty if no
+    /// reassignment is in progress.
     pub before: Vec<NodeId>,
     /// The replicas that are deleted once the Raft group has committed a membership without them.
     pub leaving: Vec<NodeId>,
-    /// The brokers that lost their replica, until the Raft group has committed a membership without them.
+    /// The brokers whose replica was lost, for example with a disk. Each stays listed until the Raft group has
+    /// committed a membership without it.
     pub lost: Vec<NodeId>,
-    /// The replica order to restore once the brokers that lost their replica are back. Empty if no such broker is
-    /// expected.
+    /// The replica list to restore once the brokers that lost their replica have returned. Empty if no such broker is
+    /// expected to return.
     pub returning: Vec<NodeId>,
     /// The brokers that had a replica in the past and gave it up.
     pub former: Vec<NodeId>,
     /// The Raft group's term when it last completed a reassignment.
     pub settled: Term,
-    /// The assignment epoch, which counts the requested replica changes. When the leader reports a change as complete,
-    /// it names the epoch of that change.
+    /// The number of reassignments requested so far (the assignment epoch). The leader includes this number when it
+    /// reports a reassignment as complete, to identify that reassignment.
     pub wish: u64,
     /// The most recent unsafe recovery. Since level 7.
     pub recovery: Option<UnsafeRecovery>,
@@ -193,8 +197,8 @@ pub struct ReplicaChanges {
 pub struct UnsafeRecovery {
     /// The number of this recovery among the partition's unsafe recoveries, from 1.
     pub epoch: u32,
-    /// The first term after the recovery, chosen far above all earlier terms. A replica that is still in an earlier
-    /// term is invalid.
+    /// The first Raft term after the unsafe recovery, chosen far above all earlier terms. A replica that is still in an
+    /// earlier term predates the recovery, and must not be used.
     pub term: Term,
     /// The broker whose replica the partition continues from. Cleared once that broker has reported that it leads.
     pub survivor: Option<NodeId>,
@@ -221,7 +225,8 @@ impl PartitionRecord {
         self.replicas.iter().copied().filter(move |node| !goes(node))
     }
 
-    /// Returns the final replicas: [`Self::wanted`] once all lost replicas have been rebuilt.
+    /// Returns the replicas that the partition will finally have. This is the value of [`Self::wanted`] once all lost
+    /// replicas have been rebuilt.
     #[must_use]
     pub fn destination(&self) -> Vec<NodeId> {
         let rebuilt = self.changes.as_ref().filter(|changes| !changes.returning.is_empty());
@@ -234,7 +239,8 @@ impl PartitionRecord {
         returning.iter().copied().filter(|node| !self.replicas.contains(node))
     }
 
-    /// Returns the replicas that were due for removal, but stay until the brokers that replace them have returned.
+    /// Returns the replicas that a reassignment should remove, but that stay because the brokers meant to replace them
+    /// are absent.
     pub fn stand_ins(&self) -> impl Iterator<Item = NodeId> + '_ {
         let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
         self.wanted().filter(|node| !returning.is_empty() && !returning.contains(node))
@@ -279,8 +285,8 @@ impl PartitionRecord {
         self.changes.as_ref().map_or(&[], |changes| &changes.leaving)
     }
 
-    /// Returns each set of brokers of which the Raft group may need a majority: the desired replicas, and during a
-    /// reassignment also the previous ones.
+    /// Returns the sets of brokers in which the Raft group may need a majority to commit. These are the desired
+    /// replicas and, during a reassignment, also the previous replicas.
     pub fn quorums(&self) -> impl Iterator<Item = Vec<NodeId>> + use<> {
         let before = self.changes.as_ref().filter(|_| self.is_moving()).map(|changes| changes.before.clone());
         core::iter::once(self.wanted().collect()).chain(before)

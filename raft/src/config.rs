@@ -12,8 +12,8 @@ pub struct Config {
     pub bootstrap: Membership,
     /// The seed for random election timeouts. Must differ between the replicas of a group.
     pub seed: u64,
-    /// Selects the voter that campaigns first when the leader's node is down. Any number, but the same on every
-    /// replica. Using different numbers for different groups spreads their leaders.
+    /// A number that determines which voter campaigns first when the leader's node is down. It must be the same on
+    /// every replica of a Raft group. Giving groups different numbers spreads their new leaders over the nodes.
     pub rotation: u64,
     /// The minimum election timeout. A leader is considered alive for this long after the last contact.
     pub election_timeout_min: Duration,
@@ -49,7 +49,7 @@ pub enum PreVote {
 pub enum FirstCampaign {
     /// After the usual random election timeout.
     AfterTimeout,
-    /// Campaigns immediately, and retries quickly until a peer responds. Meant for the preferred leader.
+    /// The replica campaigns immediately, and retries quickly until a peer responds. Meant for the preferred leader.
     AtOnce,
 }
 

@@ -46,7 +46,8 @@ impl Ballot {
 }
 
 impl Raft {
-    /// Handles the expiry of the wait for a leader or for votes.
+    /// Handles the election timeout, which expires when no leader has made contact or a campaign has not collected
+    /// enough votes.
     pub(crate) fn on_election_timeout(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if self.must_announce_step_down() {
             self.broadcast_stepped_down(self.hard_state.term, outputs);
@@ -79,7 +80,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether the term can be incremented. Peers close a connection that carries a term above `TERM_MAX`.
+    /// Returns whether the term can still be incremented. It must not exceed `TERM_MAX`, because peers close a
+    /// connection that carries a higher term.
     const fn has_term_left(&self) -> bool {
         self.hard_state.term.get() < TERM_MAX
     }
@@ -343,8 +345,8 @@ impl Raft {
     }
 
     /// Forgets the current leader if a candidate's log has an entry of a later term, which proves that a newer leader
-    /// existed. A learner runs no election timer and would otherwise never notice. It may have been promoted without
-    /// knowing, so that no election can succeed without its vote.
+    /// existed. A learner needs this, because it runs no election timer and would otherwise reject candidates forever.
+    /// That could block all elections if the learner has been promoted to a voter without knowing it.
     fn forget_superseded_leader(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
         if last.term > self.hard_state.term && self.leader.is_some_and(|leader| leader != self.config.node) {
             self.forget_leader(now, outputs);

@@ -16,8 +16,9 @@ pub(crate) struct FollowerState {
     verified: Index,
     /// The highest commit index that the leader has sent.
     leader_commit: Index,
-    /// The leader's commit index when this replica's log first matched the leader's. From then on the leader knows
-    /// which entries this replica has lost, so no later commit counts the lost copies.
+    /// The leader's commit index when this replica's log first matched the leader's. A replica that rejoined without
+    /// its data may vote only after reaching this index. Entries up to it may have been committed by counting the lost
+    /// copy, whereas later ones cannot have been.
     first_commit: Option<Index>,
     /// The durable index in the last acknowledgement.
     durable_reported: Index,
@@ -25,7 +26,7 @@ pub(crate) struct FollowerState {
     round: Round,
     /// The leadership confirmation number that the last acknowledgement echoed.
     round_reported: Round,
-    /// The urgency of the acknowledgement to send at the end of the batch, if one is due.
+    /// Whether an acknowledgement must be sent after the current batch of inputs, and if so, whether it may be delayed.
     answer: Option<Urgency>,
 }
 
@@ -300,13 +301,13 @@ impl Raft {
         self.advance_follower_commit(outputs);
     }
 
-    /// Handles the leader's claim that this replica acknowledged `entry` and later denied holding it, and raises an
-    /// alarm if the entry is missing.
+    /// Handles a message in which the leader says that this replica once acknowledged `entry` but now denies holding
+    /// it. Raises an alarm if the entry is really missing.
     ///
-    /// An entry acknowledged in a term is never truncated in that term: the leader's log only grows, and the leader
-    /// never replaces matched entries. From earlier terms, the leader names only committed entries. A missing entry
-    /// therefore means that the disk lost it. If startup truncated an invalid end of the log, that explains the loss.
-    /// Only the most recently acknowledged entries are then affected, and the leader still has them.
+    /// Raft never removes such an entry. An entry acknowledged in this term stays, because the leader never replaces
+    /// matched entries. From earlier terms, the leader names only committed entries. A missing entry therefore means
+    /// that the disk lost it. One case is repairable: if startup truncated an invalid end of the log, only the most
+    /// recently acknowledged entries are lost, and the leader still has them.
     pub(crate) fn on_vouched(&self, from: NodeId, term: Term, entry: EntryId, outputs: &mut Vec<Output>) {
         let is_of_leader = term == self.hard_state.term && self.term_leader == Some(from);
         let held = entry.index <= self.log.start().previous.index || self.log.contains(entry);
@@ -373,7 +374,7 @@ enum Agreement {
     Holds,
     /// Our log lacks the entry, and matches the leader's at no entry after `hint`.
     Fails {
-        /// See [`AppendResult::Rejected`].
+        /// The last entry at which the two logs may still match. See [`AppendResult::Rejected`].
         hint: EntryId,
     },
     /// Our log has a different, committed entry at that index, which cannot happen unless data was lost.

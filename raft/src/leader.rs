@@ -43,7 +43,8 @@ impl Raft {
         Ok(self.append_own(now, entry_bytes, membership, outputs))
     }
 
-    /// Starts a round that confirms leadership without writing an entry (the core of ReadIndex).
+    /// Asks the followers to confirm that this replica is still the leader, without writing an entry (the core of
+    /// ReadIndex). Returns the request's number, called its round.
     ///
     /// Once a majority has replied, [`Output::Confirmed`] reports the returned round or a later one. It is never
     /// emitted if leadership is lost first. All calls between two flushes share one round.
@@ -143,8 +144,8 @@ impl Raft {
         self.broadcast_stepped_down(self.hard_state.term, outputs);
     }
 
-    /// Saves the highest committed index that each peer has acknowledged. When this replica leads again, it uses them
-    /// to detect a peer that has lost data.
+    /// Remembers the highest committed index that each peer has acknowledged, before this replica stops leading. If it
+    /// leads again, a peer that lacks that entry is known to have lost data.
     pub(crate) fn keep_vouched(&mut self) {
         let RoleState::Leader(leading) = &self.state else { return };
         for progress in leading.peers().iter().filter(|progress| progress.matched > Index::ZERO) {
@@ -159,7 +160,8 @@ impl Raft {
         self.vouched.retain(|node, _| membership.contains(*node));
     }
 
-    /// Announces the step-down to all peers, because the followers of an idle leader run no election timer.
+    /// Tells all peers that this replica has stepped down. Followers run no election timer while the leader's node is
+    /// up, so they would not notice otherwise.
     pub(crate) fn broadcast_stepped_down(&self, term: Term, outputs: &mut Vec<Output>) {
         for to in self.others() {
             outputs.push(Output::Send { to, message: Message::SteppedDown { term } });

@@ -19,23 +19,23 @@ use raftline_proto::time::Monotonic;
 pub(crate) struct LeaderState {
     /// The progress of the other replicas, sorted by node id.
     pub(crate) peers: Vec<Progress>,
-    /// Sizes of the entries `[uncommitted_from, last]`, proposed in this term.
+    /// The size of each entry that was proposed in this term and is not committed yet, in log order.
     uncommitted: VecDeque<u64>,
     uncommitted_from: Index,
     uncommitted_bytes: u64,
     /// The last index that a majority holds, at least in memory.
     pub(crate) received: Index,
-    /// The last index that this leader is known to hold at least in memory, which is the last one appended before the
-    /// last flush. A failed write would be known by now, because the caller reports it before any other input
-    /// ([`crate::types::Input::AppendFailed`]).
+    /// The last index that this leader is known to hold, at least in memory. It is the last entry appended before the
+    /// latest flush. If writing that entry had failed, the caller would have reported it by now, because
+    /// [`crate::types::Input::AppendFailed`] precedes every other input.
     pub(crate) held: Index,
     /// The number of the latest request to followers to confirm this leadership, and whether it has been sent.
     round: (Round, RoundStage),
     /// The number of the latest leadership confirmation request that a majority has acknowledged.
     pub(crate) confirmed: Round,
     pub(crate) lease: Lease,
-    /// The last entry of this term that is durable on a majority, or zero. It equals the commit index unless the group
-    /// has a witness, a voter that stores no records.
+    /// The last entry of this term that is durable on a majority, or zero. It equals the commit index, except in a
+    /// group with a witness (a voter that stores no records), where a commit also needs all other voters.
     pub(crate) agreed: Index,
     pub(crate) lag: Option<Lag>,
     /// The leadership transfer in progress.
@@ -48,7 +48,7 @@ pub(crate) struct LeaderState {
 /// Whether the live voters are a majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quorum {
-    /// A majority is alive, or the deadline has not passed yet.
+    /// A majority of the voters is alive, or the leader is still within its grace period for regaining one.
     Held,
     /// Too few voters are alive.
     Lost,
@@ -57,7 +57,7 @@ pub(crate) enum Quorum {
 /// Whether the latest request to confirm leadership has been sent to the followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RoundStage {
-    /// The next flush sends the confirmation request. All reads until then share it.
+    /// The leadership confirmation request will be sent by the next flush. All reads that arrive until then share it.
     Pending,
     /// The confirmation request was sent, so a later read needs a new one.
     Dispatched,
@@ -158,7 +158,8 @@ impl LeaderState {
         news.then_some(confirmed)
     }
 
-    /// Schedules an empty append to every live peer, and to `doubter` even if its node appears to be down.
+    /// Schedules an empty append to every live peer, to show that this leader is alive. Includes `doubter`, the peer
+    /// that started a campaign, even if its node appears to be down.
     pub(crate) fn assert_leadership(&mut self, doubter: NodeId) {
         for progress in &mut self.peers {
             if progress.alive || progress.node == doubter {
@@ -196,7 +197,7 @@ impl LeaderState {
         }
     }
 
-    /// Starts the quorum deadline if no majority is alive, and clears it otherwise.
+    /// Starts the timer for stepping down if no majority of the voters is alive, and stops that timer otherwise.
     pub(crate) fn check_quorum(&mut self, now: Monotonic, membership: &Membership, config: &Config) {
         match self.count_alive(now, membership, config) {
             Quorum::Held => self.quorum_deadline = None,
@@ -252,9 +253,10 @@ impl LeaderState {
         self.progress(node).map_or(Index::ZERO, |progress| progress.matched)
     }
 
-    /// Returns the value that a peer contributes to a majority. That is zero while the peer is rejoining after losing
-    /// its votes. Otherwise:
-    /// 1. In a group of five, B votes for C in term 9 and then loses its votes.
+    /// Returns the progress with which a peer counts toward a majority. The result is zero for a peer that has rejoined
+    /// without its saved votes and is still catching up. Otherwise a committed entry could be lost:
+    ///
+    /// 1. In a group of five, B votes for C in term 9 and then loses its saved vote.
     /// 2. This leader of term 6 commits an entry with A and B.
     /// 3. D's vote elects C, which lacks the entry.
     pub(crate) fn counted<T: Default>(&self, node: NodeId, reached: impl Fn(&Progress) -> T) -> T {

@@ -10,12 +10,13 @@ use crate::raft::{Raft, RoleState};
 use crate::types::Round;
 use raftline_proto::time::Monotonic;
 
-/// The leader's record of its followers' promises not to vote.
+/// The state of a leader's lease: the period during which a majority has promised not to vote for another candidate.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    /// A leadership confirmation round that no majority has acknowledged yet, and the time at which it was sent.
+    /// The number and send time of a request to confirm this leadership that no majority has acknowledged yet.
     timed: Option<(Round, Monotonic)>,
-    /// The start of the lease: the send time of the last such round that a majority acknowledged.
+    /// The start of the lease, which is the send time of the last leadership confirmation request that a majority
+    /// acknowledged.
     since: Option<Monotonic>,
     is_forfeited: bool,
 }
@@ -31,7 +32,7 @@ impl Lease {
         }
     }
 
-    /// Ends the lease after a membership change, because new voters have promised nothing.
+    /// Ends the lease after a membership change, because the new voters have not promised to refrain from voting.
     pub(crate) fn end(&mut self) {
         self.since = None;
     }

@@ -15,7 +15,8 @@ pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// The default limit on proposed entries that are not committed yet.
 pub const UNCOMMITTED_ENTRIES_MAX: usize = 1 << 16;
 
-/// The size limit of a probe's entries. A probe is sent before the follower's log is known, so it may be wasted.
+/// The size limit of the entries in a probe, an append with which the leader tests where a follower's log matches its
+/// own. The limit is low, because the follower may reject the probe.
 pub const PROBE_BYTES_MAX: u64 = 64 << 10;
 
 /// The default lower bound of the election timeout.
@@ -32,17 +33,18 @@ pub const RESEND: Duration = Duration::from_millis(200);
 /// milliseconds later.
 pub const FIRST_WAIT: Duration = Duration::from_millis(10);
 
-/// How long a replica that truncated an invalid end of its log at startup waits for voters that are down, before it
-/// helps to elect a leader. They may hold entries that it lost, and machines that lost power together do not restart at
-/// the same moment.
+/// How long a replica delays voting and campaigning while other voters are down, if startup truncated an invalid end of
+/// its log. Those voters may hold committed entries that it lost. The wait is long, because machines that lost power
+/// together do not restart at the same moment.
 pub const TORN_WAIT: Duration = Duration::from_secs(10);
 
-/// How long a replica that truncated an invalid end of its log waits to hear from a voter whose node is up. By then
-/// that voter has either campaigned or is closed.
+/// How long a replica delays voting and campaigning for a voter that is up but has not reported its log end, if startup
+/// truncated an invalid end of the replica's own log. A working voter reports its log end within this time by
+/// campaigning, so a silent one must be offline.
 pub const SILENT_WAIT: Duration = Duration::from_secs(3);
 
-/// The divisor that gives the first retry delay for a full transport queue: the resend interval divided by this value.
-/// The delay then doubles.
+/// The first retry delay after the transport's queue was full is the resend interval divided by this value. The delay
+/// doubles with each further retry.
 pub const BUSY_RETRY_FRACTION: u32 = 8;
 
 /// The longest delay before a full transport queue is retried.

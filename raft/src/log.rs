@@ -77,17 +77,17 @@ impl LogView {
         self.memberships.len() > 1
     }
 
-    /// See [`TermMap::id_at`].
+    /// Returns the id of the entry at `index`, if the log holds it or starts right after it. See [`TermMap::id_at`].
     pub(crate) fn id_at(&self, index: Index) -> Option<EntryId> {
         self.terms.id_at(index)
     }
 
-    /// See [`TermMap::contains`].
+    /// Returns whether the log holds the entry `id` or starts right after it. See [`TermMap::contains`].
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.terms.contains(id)
     }
 
-    /// See [`TermMap::floor`].
+    /// Returns the last entry at or below `index` whose term is at most `term`. See [`TermMap::floor`].
     pub(crate) fn floor(&self, index: Index, term: Term) -> Option<EntryId> {
         self.terms.floor(index, term)
     }

@@ -96,8 +96,9 @@ impl Raft {
         Some(self.log.membership()).filter(|current| !is_pending && !current.is_joint())
     }
 
-    /// Returns the previous voters during a change of voters, and an empty slice otherwise. A majority of them may be
-    /// needed until the second entry is committed, because other replicas may not have that entry yet.
+    /// Returns the previous voters while the voters are changing, and an empty slice otherwise. A majority of them may
+    /// be needed until the final membership entry is committed, because other replicas may still be using the joint
+    /// membership.
     #[must_use]
     pub fn voters_before(&self) -> &[NodeId] {
         let committed = self.log.membership_at(self.commit);
@@ -147,9 +148,9 @@ impl Raft {
         }
     }
 
-    /// Starts a leadership transfer if this leader is no longer a voter. It keeps leading and retries until a transfer
-    /// succeeds. It does not simply step down: if that message were lost, no follower would campaign, because the old
-    /// leader's node still sends heartbeats.
+    /// Starts a leadership transfer if this leader is no longer a voter, and keeps leading until a transfer succeeds.
+    /// Simply stepping down would be unreliable: if the announcement were lost, the followers would still see this
+    /// node's heartbeats and never campaign.
     pub(crate) fn transfer_if_not_voter(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if matches!(self.state, RoleState::Leader(_)) && !self.is_voter() {
             self.on_transfer(now, None, outputs);

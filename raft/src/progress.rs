@@ -24,28 +24,32 @@ pub(crate) struct Progress {
     pub(crate) received: Index,
     /// The commit index that the peer last reported.
     pub(crate) commit: Index,
-    /// Whether the peer may count as a voter, because it has reported that it is not catching up after losing its
-    /// votes.
+    /// Whether the peer may count toward a majority. False until it reports that it is not a rejoined replica that must
+    /// still catch up.
     pub(crate) joined: bool,
-    /// The leader's last index and the time when the current check of the peer's catch-up began. The peer has caught up
-    /// if it reaches that index soon enough.
+    /// The goal of the current test of whether the peer has caught up: the leader's last index when the test began, and
+    /// that time. The peer passes if it reaches the index soon enough.
     catch_up_mark: Option<(Index, Monotonic)>,
     /// The next entry to send.
     pub(crate) next: Index,
     /// Whether the peer is being probed or streamed to.
     pub(crate) phase: Phase,
-    /// One past the last entry sent before the stream was last interrupted. See [`Self::is_fresh_rejection`].
+    /// The index after the last entry that had been sent when pipelined replication to this peer was last interrupted.
+    /// Rejections of earlier entries are stale; see [`Self::is_fresh_rejection`].
     broken_at: Index,
-    /// The entry before `next` when the last resend timeout sent an empty append to ask whether the peer has it.
+    /// The index of the entry that the last resend timeout asked the peer about, with an empty append. It was the last
+    /// entry sent at that time.
     asked: Option<Index>,
-    /// Whether an empty append is due in any case, to assert leadership or to query the peer's log.
+    /// Whether an empty append must be sent even if there are no new entries, to show that the leader is alive or to
+    /// check the peer's log.
     pub(crate) notice: EmptyAppend,
-    /// The latest leadership confirmation round that the peer acknowledged. The peer still followed this leader after
-    /// that round began.
+    /// The number of the latest leadership confirmation request that the peer acknowledged. The peer still followed
+    /// this leader after that request was made.
     pub(crate) confirmed: Round,
-    /// The leadership confirmation round that the peer must acknowledge, even if it holds all entries.
+    /// The number of the leadership confirmation request that the peer must acknowledge, even if it already holds all
+    /// entries.
     wanted_round: Round,
-    /// The last leadership confirmation round that was handed to the transport for this peer.
+    /// The number of the last leadership confirmation request that was handed to the transport for this peer.
     sent_round: Round,
     /// The last commit index handed to the transport for this peer.
     sent_commit: Index,
@@ -54,7 +58,8 @@ pub(crate) struct Progress {
     /// The exclusive end index and size in bytes of each unacknowledged message, oldest first.
     in_flight: VecDeque<(Index, u64)>,
     in_flight_bytes: u64,
-    /// When to probe again if there is no progress. Invariant: set while the peer is alive, contacted and not idle.
+    /// When to check the peer's log again if it makes no progress. Invariant: set while the peer is up, has been sent
+    /// an append, and has not acknowledged everything.
     resend_at: Option<Monotonic>,
     /// When to retry sending after the transport's queue was full. The peer's resend timer is suspended until then.
     busy_until: Option<Monotonic>,
@@ -84,9 +89,9 @@ pub(crate) enum Phase {
 /// Whether a probe includes entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeContent {
-    /// Includes entries, because the probe will probably match.
+    /// The probing append carries entries, because the peer will probably accept it.
     Entries,
-    /// Includes no entries, because the peer may already have them all.
+    /// The probing append carries no entries, because the peer may already have them all.
     Nothing,
 }
 
@@ -117,7 +122,7 @@ pub(crate) struct NextAppend {
     pub(crate) bytes_max: u64,
     /// The commit index to include.
     pub(crate) commit: Index,
-    /// The leadership confirmation round to include.
+    /// The number of the latest leadership confirmation request, which the append carries.
     pub(crate) round: Round,
     pub(crate) urgency: Urgency,
 }
@@ -153,9 +158,9 @@ impl Progress {
         }
     }
 
-    /// Returns whether the peer could become a voter without delaying commits. It must be allowed to vote, be up, and
-    /// hold everything that the leader's log had at some moment at most `within` ago (the catch-up rounds of section
-    /// 4.2.1 of Ongaro's thesis).
+    /// Returns whether the peer could become a voter without delaying commits. The peer must be up and allowed to vote.
+    /// It must also hold every entry that the leader had at some moment during the last `within` (the catch-up rounds
+    /// of section 4.2.1 of Ongaro's thesis).
     pub(crate) fn keeps_up(&mut self, now: Monotonic, last: Index, within: Duration) -> bool {
         let (end, since) = *self.catch_up_mark.get_or_insert((last, now));
         let holds_mark = self.matched >= end;
@@ -304,7 +309,7 @@ impl Progress {
         self.busy_until = Some(now + wait);
     }
 
-    /// Requires the peer to acknowledge the confirmation round `round`.
+    /// Requires the peer to acknowledge the leadership confirmation request with the number `round`.
     pub(crate) fn require_round(&mut self, round: Round) {
         self.wanted_round = round;
     }

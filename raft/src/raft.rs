@@ -33,7 +33,8 @@ pub struct Raft {
     pub(crate) commit: Index,
     /// The current term and vote.
     pub(crate) hard_state: HardState,
-    /// The latest hard state known to be durable. Votes and acknowledgements wait for it.
+    /// The latest term and vote known to be durable. Votes and acknowledgements are sent only once this has caught up
+    /// with the current term and vote.
     pub(crate) saved: HardState,
     /// The latest term and vote that the caller was asked to save.
     ordered: HardState,
@@ -46,15 +47,16 @@ pub struct Raft {
     pub(crate) election: Option<ElectionTimer>,
     /// Whether a vote granted in this term must be sent once it is durable.
     pub(crate) grant: Grant,
-    /// No vote is granted before this time, because a leader's lease may be running.
+    /// The earliest time at which this replica may grant a vote. Until then, a leader may still be serving reads under
+    /// a lease that relies on this replica not voting.
     pub(crate) grants_from: Monotonic,
     /// The peer nodes that are up, sorted.
     pub(crate) up: Vec<NodeId>,
     pub(crate) ack_wanted: AckWanted,
     /// Whether startup truncated invalid data at the end of the log. See [`Recovered::torn`].
     pub(crate) torn: bool,
-    /// Restricts voting after startup truncated an invalid end of the log, until this replica again holds every entry
-    /// that it may have acknowledged.
+    /// Set if startup truncated an invalid end of the log, which may have held acknowledged entries. It restricts this
+    /// replica's voting until the replica again holds every entry that it may have acknowledged.
     pub(crate) torn_wait: Option<Box<TornTailWait>>,
     /// The delay before the preferred leader of a new group retries its first campaign.
     pub(crate) first_wait: Duration,
@@ -87,7 +89,7 @@ pub(crate) struct ElectionTimer {
     pub(crate) deadline: Monotonic,
 }
 
-/// Whether a candidate waits for our vote to be durable.
+/// Whether this replica owes a candidate a vote reply that must wait until the vote is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grant {
     /// The reply that grants the vote must be sent once the vote is durable.
@@ -249,17 +251,20 @@ impl Raft {
         self.membership().all().filter(|node| *node != self.config.node).collect()
     }
 
-    /// Returns whether this replica may lead: it is a voter, or was one before a change that is not known to be
-    /// committed. In the second case it may be the only electable replica. If it alone has the entry that removes it,
-    /// the others still need its vote, and it denies that vote because their logs are shorter.
+    /// Returns whether this replica may campaign and lead. That is the case if it is a voter, or was one before a
+    /// membership change that is not known to be committed.
+    ///
+    /// The second case prevents a deadlock. If only this replica has the entry that removes it, the others still need
+    /// its vote. It denies that vote because their logs are shorter, so only this replica can be elected.
     pub(crate) fn is_voter(&self) -> bool {
         let own = self.config.node;
         let before = || self.log.membership_before().is_some_and(|before| before.is_voter(own));
         self.membership().is_voter(own) || (self.log.membership_index() > self.commit && before())
     }
 
-    /// Returns whether this replica led the term, stepped down and cannot campaign. It then keeps sending `SteppedDown`
-    /// until there is a new leader, because followers that missed the message would not campaign while its node is up.
+    /// Returns whether this replica must keep sending `SteppedDown` until there is a new leader. That is the case if it
+    /// led this term, stepped down and cannot campaign. A follower that missed the message would otherwise never
+    /// campaign, because this node is still up.
     pub(crate) fn must_announce_step_down(&self) -> bool {
         let has_led = self.term_leader == Some(self.config.node) && self.leader.is_none();
         has_led && !self.is_voter() && matches!(self.state, RoleState::Follower(_))

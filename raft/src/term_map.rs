@@ -11,7 +11,7 @@ use raftline_proto::ids::{EntryId, Index, Term};
 pub(crate) struct TermMap {
     /// The entry before the log's first entry.
     previous: EntryId,
-    /// The first entry of each run of one term.
+    /// The first entry of each term in the log.
     starts: Vec<EntryId>,
     /// The last entry's index; `previous.index` if the log is empty.
     last: Index,
@@ -67,8 +67,9 @@ impl TermMap {
         self.id_at(id.index) == Some(id)
     }
 
-    /// Returns the last entry at or below `index` whose term is at most `term`, or `None` if that is before `previous`.
-    /// No later entry can be in a log whose entry at `index` has `term` or a lower one.
+    /// Returns the last entry at or below `index` whose term is at most `term`, or `None` if that entry precedes
+    /// `previous`. The result is the last entry that can match another log whose entry at `index` has `term` or a lower
+    /// one.
     pub(crate) fn floor(&self, index: Index, term: Term) -> Option<EntryId> {
         let mut candidate = self.id_at(index.min(self.last))?;
         while candidate.term > term {

@@ -16,15 +16,15 @@ use alloc::collections::BTreeMap;
 use raftline_proto::ids::{EntryId, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// The other replicas' log ends, which a replica collects before it takes part in an election if startup truncated an
-/// invalid end of its own log.
+/// The last entries of the other replicas' logs. A replica whose log lost its end at startup collects them before it
+/// votes or campaigns, so that it does not help to elect a leader that lacks the lost entries.
 #[derive(Debug)]
 pub(crate) struct TornTailWait {
     /// The time of startup, or of the last contact with a leader.
     since: Monotonic,
     /// The last entry that each peer reported, with the time of its latest report.
     ends: BTreeMap<NodeId, (Monotonic, EntryId)>,
-    /// When each node last came up after `since`.
+    /// For each peer whose node came up during this wait, the last time at which it did.
     up_since: BTreeMap<NodeId, Monotonic>,
 }
 
@@ -39,8 +39,8 @@ impl TornTailWait {
         *self = Self::new(now);
     }
 
-    /// Returns whether a candidate whose log ends with `last` may be elected as far as `voter` is concerned: the
-    /// voter's log is not more up to date, or the wait for its log end has expired.
+    /// Returns whether `voter` is no obstacle to electing a candidate whose log ends with `last`. That is the case if
+    /// the voter's log is not more up to date, or if the voter has not reported its log end in time.
     fn allows(&self, now: Monotonic, last: EntryId, voter: NodeId, is_up: bool) -> bool {
         let heard = self.ends.get(&voter);
         if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {

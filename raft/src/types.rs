@@ -24,9 +24,9 @@ pub struct LogStart {
     pub offset: Offset,
 }
 
-/// The number of a leader's request to its followers to confirm its leadership, as needed for linearizable reads. It
-/// restarts in each term, and 0 means none yet. An append reply carries the latest number that the follower has
-/// received in this term.
+/// The sequence number of a leader's request that its followers confirm its leadership, which linearizable reads need.
+/// Numbering restarts in each term, and 0 means that no request was made yet. Each append reply echoes the latest
+/// number that the follower has received in this term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
 
@@ -90,11 +90,12 @@ pub enum ReplicateOutcome {
     Sent,
     /// The transport's queue to the peer is full. The engine retries after a backoff.
     Busy,
-    /// The entry `from` was trimmed, so the follower has to restart at the log's start.
+    /// Nothing was sent, because retention has deleted the first requested entry. The follower must restart its log at
+    /// the leader's log start.
     Trimmed,
 }
 
-/// The driver's report of an append to a follower.
+/// The caller's report of which entries it sent to a follower, after the engine requested an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicated {
     pub to: NodeId,
@@ -167,10 +168,12 @@ pub enum Output {
         /// The new commit index.
         through: Index,
     },
-    /// A majority holds the entries through this index, at least in memory. Never below the commit index. Leaders only.
+    /// A majority holds the entries through this index, at least in memory. The index is never below the commit index.
+    /// Only a leader emits this.
     Received { through: Index },
-    /// A majority of the voters still followed this leader after round `through` of [`crate::Raft::confirm`] began. No
-    /// leader of a later term can have committed an entry before that. Leaders only.
+    /// A majority of the voters still followed this leader after [`crate::Raft::confirm`] made the request numbered
+    /// `through`. No leader of a later term can therefore have committed an entry before that request. Only a leader
+    /// emits this.
     Confirmed {
         /// The latest leadership confirmation round that a majority has acknowledged.
         through: Round,
@@ -184,7 +187,7 @@ pub enum Output {
     },
     /// The membership in force changed (an entry was appended, replayed or truncated).
     MembershipChanged(Membership),
-    /// An invariant was violated. The driver should quarantine the group or stop the process.
+    /// An invariant was violated. The caller should take the replica offline or stop the process.
     Alarm(Alarm),
 }
 
@@ -270,8 +273,8 @@ pub enum Message {
         term: Term,
         /// The state of the replier's log.
         result: AppendResult,
-        /// The latest leadership confirmation round that the replier has received in this term. The replier still
-        /// followed its leader after that round began.
+        /// The number of the latest leadership confirmation request that the replier has received in this term. It
+        /// shows that the replier still followed its leader after that request was made.
         round: Round,
     },
     /// Asks the receiver to campaign immediately, as part of a leadership transfer.
@@ -284,8 +287,8 @@ pub enum Message {
         /// The term that the sender led.
         term: Term,
     },
-    /// Reminds a follower that it vouched for `entry`, that is, acknowledged it as durable. Sent when the follower's
-    /// reply implies that it lacks the entry.
+    /// Tells a follower that it once acknowledged `entry` as durable. The leader sends this when the follower's reply
+    /// shows that it lacks the entry, so that the follower detects its data loss.
     Vouched {
         /// The leader's term.
         term: Term,
@@ -334,15 +337,17 @@ pub enum AppendResult {
         received: Index,
         /// The follower's commit index.
         commit: Index,
-        /// Whether the follower may not vote yet. See [`HardState::joining`].
+        /// Whether the follower has rejoined the group without its old state, and may not vote until it has caught up.
+        /// See [`HardState::joining`].
         joining: bool,
     },
     /// The follower's log does not hold `previous`.
     Rejected {
-        /// The rejected `previous`, which distinguishes a stale reply from a fresh one.
+        /// The index of the rejected append's `previous` entry. The leader uses it to tell a reply to an old append
+        /// from a reply to the latest one.
         previous: Index,
-        /// The entry at which the leader should try to match next: the follower's last entry before `previous` whose
-        /// term is at most that of `previous`. No later entry can match.
+        /// The last entry at which the two logs may still match, so the leader should retry from there. It is the
+        /// follower's last entry that precedes the append's `previous` entry and does not have a higher term.
         hint: EntryId,
     },
     /// The follower lost acknowledged entries when startup truncated the invalid end of its log, and needs them again.
@@ -477,9 +482,9 @@ impl fmt::Display for Alarm {
 pub struct Recovered {
     /// The saved hard state, or the default if none was saved.
     pub hard_state: HardState,
-    /// Set if this node had an earlier replica that left the group. The value is the term in which the group last
-    /// completed a reassignment. The new replica starts in the next term, which invalidates all messages to or from the
-    /// old one.
+    /// Set if this node had an earlier replica that was removed from the Raft group. The value is the term in which the
+    /// group last completed a reassignment. The new replica starts in the following term, so that all messages to or
+    /// from the old replica are stale.
     pub left: Option<Term>,
     /// The start of the log, or the default if it was never trimmed.
     pub start: LogStart,

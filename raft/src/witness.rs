@@ -16,11 +16,13 @@ use raftline_proto::entry::HEADER_BYTES;
 use raftline_proto::ids::{Index, Membership, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// An entry that some of the voters that store records do not hold yet, in a group with a witness.
+/// An entry whose commit is waiting for a voter that stores records. Only a group with a witness (a voter without
+/// records) waits like this.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lag {
     index: Index,
-    /// The end of the wait for those voters, or `None` once it has passed.
+    /// The time until which the leader waits for the lagging voters before it demotes one, or `None` once that time has
+    /// passed.
     pub(crate) deadline: Option<Monotonic>,
 }
 
@@ -29,16 +31,17 @@ impl Raft {
         self.membership().witnesses.contains(&self.config.node)
     }
 
-    /// Caps `agreed`, the index that a majority holds, at the index that all voters with records hold. With a witness,
-    /// an entry commits only once all of them have it.
+    /// Returns the index that may be committed, given that a majority holds `agreed`. In a group with a witness (a
+    /// voter without records), an entry commits only once all other voters hold it, so the result may be lower.
     pub(crate) fn cap_at_data_voters(&self, agreed: Index) -> Index {
         let held = self.held_by_data_voters(self.membership()).map_or(agreed, |held| held.min(agreed));
         let before = self.log.membership_before().filter(|_| held < self.log.membership_index());
         before.and_then(|before| self.held_by_data_voters(before)).map_or(held, |before| before.min(held))
     }
 
-    /// Demotes a voter with records that has delayed commits for too long. Returns the last entry that a witness may
-    /// receive, if there is a limit: a witness must not get ahead of any voter that stores records.
+    /// Demotes a voter to a learner if it has delayed commits for too long in a group with a witness (a voter without
+    /// records). Returns the last entry that the witness may receive, if there is a limit: the witness must not get
+    /// ahead of any other voter.
     pub(crate) fn await_data_voters(&mut self, now: Monotonic, outputs: &mut Vec<Output>) -> Option<Index> {
         let (held, last) = (self.held_by_data_voters(self.membership()), self.log.last().index);
         let RoleState::Leader(leading) = &mut self.state else { return None };

@@ -25,8 +25,8 @@ pub(crate) enum AllocationWork<D: Disk> {
     Grow { file: Arc<D::File>, progress: Arc<FillProgress>, made: AllocationMode },
     /// Creates the next segment's file in advance, containing only zeros.
     CreateBlank { disk: D, path: PathBuf, blank: BlankFile, made: AllocationMode },
-    /// Extends a segment file to `up_to` for entries that are waiting for space. A running background zero-fill
-    /// continues from there.
+    /// Extends a segment file to `up_to` for entries that are waiting for space. If a background job is filling the
+    /// file with zeros, that job continues after the new end.
     Reserve { file: Arc<D::File>, progress: Arc<FillProgress>, up_to: u64 },
     /// Extends the next segment's preallocated file, for entries that are waiting for space.
     GrowBlank { file: Arc<D::File>, blank: BlankFile, bytes: u64 },
@@ -35,9 +35,9 @@ pub(crate) enum AllocationWork<D: Disk> {
 /// How disk space is preallocated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AllocationMode {
-    /// Filled with zeros and fsynced, which suits small writes.
+    /// The space is filled with zeros and fsynced, which makes later fsyncs of small writes faster.
     Filled,
-    /// Only reserved with `fallocate`, which suits large writes.
+    /// The space is only reserved with `fallocate`, so that large writes do not write each byte twice.
     Reserved,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct BlankFile {
 pub(crate) struct FillProgress {
     pub(crate) sequence: u64,
     mark: Mutex<FillMark>,
-    /// A copy of [`FillMark::filled`] that can be read without the lock.
+    /// A copy of the file's allocated length, [`FillMark::filled`], that can be read without the lock.
     filled_hint: AtomicU64,
     /// Set once the log will not write to this file again.
     abandoned: AtomicBool,
@@ -67,13 +67,13 @@ struct FillMark {
     stopped: bool,
 }
 
-/// The number of zeros that are written and fsynced at a time. A concurrent fsync of entries in the same file waits for
-/// at most this much.
+/// The number of zero bytes that preallocation writes and fsyncs at a time. This bounds how long it can delay an fsync
+/// of entries in the same file.
 const CHUNK_BYTES: u64 = 512 << 10;
 
-/// The first growth step of a log, and so the size of an idle partition's file.
+/// The smallest amount by which a segment file is extended. It is also the size of an idle partition's file.
 pub(crate) const STEP_BYTES_MIN: u64 = 16 << 10;
-/// The largest growth step.
+/// The largest amount by which a segment file is extended at once.
 pub(crate) const STEP_BYTES_MAX: u64 = 4 << 20;
 /// The maximum size of a preallocated next segment: enough for the entries of one message, plus one growth step.
 pub(crate) const BLANK_BYTES_MAX: u64 = MESSAGE_BYTES_MAX as u64 + STEP_BYTES_MAX;
@@ -121,7 +121,8 @@ impl<D: Disk> Allocation<D> {
         matches!(&self.work, AllocationWork::Reserve { .. } | AllocationWork::GrowBlank { .. })
     }
 
-    /// Returns whether an fsync failed, which may also have lost entries. If so, stop the process.
+    /// Returns whether an fsync failed during this preallocation. That failure may also have lost entries in the same
+    /// file, so the caller must stop the process.
     #[must_use]
     pub fn sync_failed(&self) -> bool {
         self.sync_failed.load(Ordering::Relaxed)
@@ -144,7 +145,7 @@ impl FillProgress {
         self.filled_hint.load(Ordering::Acquire)
     }
 
-    /// Returns the allocated length, after waiting for the chunk in progress.
+    /// Returns the file's allocated length, after waiting for any write of zeros that is in progress.
     pub(crate) fn filled(&self) -> u64 {
         self.mark.lock().filled
     }

@@ -34,7 +34,8 @@ use std::sync::atomic::AtomicBool;
 /// The parameters of one compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionRule {
-    /// The compaction point. Up to and including this entry, only the last record of each key is kept.
+    /// The index of the last entry to compact. Up to and including this entry, only the last record of each key is
+    /// kept.
     pub through: Index,
     /// Tombstones below this offset are also removed. Must not be lower than in an earlier compaction.
     pub tombstones_before: Offset,
@@ -86,7 +87,8 @@ impl<D: Disk> Compacted<D> {
     }
 }
 
-/// An input of a pass: a segment of the log, or the output of an earlier pass.
+/// A segment file that one pass of a compaction reads. It is either a segment of the log or the output of an earlier
+/// pass.
 struct InputSegment {
     header: SegmentHeader,
     /// The encoded Raft membership that follows the segment's header, if any.
@@ -100,12 +102,13 @@ struct InputSegment {
     time_max: Option<Timestamp>,
     /// The log's segments that this file replaces.
     replaced: Vec<Replaced>,
-    /// For a file written by the job: its sparse index and its uncompacted part, which the log needs once the file is
-    /// installed.
+    /// Set if the compaction wrote this file. Holds the file's sparse index and the start of its uncompacted part,
+    /// which the log needs once the file replaces the original segments.
     made: Option<(SparseIndex, Dirty)>,
 }
 
-/// A segment's extent when the job began. It must be unchanged when its replacement is installed.
+/// The bounds of an input segment when the compaction began. The compacted file may replace the segment only if these
+/// bounds have not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Replaced {
     sequence: u64,

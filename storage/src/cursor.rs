@@ -29,8 +29,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns a cursor over the in-memory copy of the latest appends, which is kept for the write-ahead journal, if
-    /// that copy holds `from`. A leader can then send new entries without a system call.
+    /// Returns a cursor over the log's latest appends if they are still in memory and include the entry `from`. The log
+    /// keeps that copy for the write-ahead journal. Reading it lets a leader send new entries without a system call.
     fn cursor_in_copy(&self, from: Index) -> Option<EntryCursor<'_, D>> {
         let (last, redo) = (self.segments.last()?, self.durability.redo.as_ref()?);
         if (last.header.sequence, last.end) != (redo.sequence, redo.end())
@@ -94,13 +94,15 @@ impl<D: Disk> Log<D> {
 /// A cursor over a log's stored entries and gaps (frames), which checks each header against its position in the log.
 pub(crate) struct EntryCursor<'a, D: Disk> {
     log: &'a Log<D>,
-    /// The segment and file offset of the next stored entry.
+    /// The position, in the log's list of segments, of the segment that holds the next entry.
     nth: usize,
+    /// The file offset of the next stored entry.
     at: u64,
-    /// The index and record offset that the next stored entry must have.
+    /// The index that the next stored entry must have.
     index: Index,
+    /// The record offset that the next stored entry must have.
     offset: Offset,
-    /// Frames whose entries are all below this index are skipped.
+    /// The first index to return. The cursor skips stored entries that lie entirely below it.
     skip_below: Index,
     /// The read-ahead size in bytes.
     ahead: u64,
@@ -153,8 +155,8 @@ impl Window {
 pub(crate) struct FrameLocation {
     pub(crate) nth: usize,
     pub(crate) at: u64,
-    /// The entry's header. For a gap of compacted entries, this is the header of the first one, with the offset count
-    /// of the whole gap.
+    /// The entry's header. For a placeholder that replaces several compacted entries, it is the first entry's header,
+    /// but with the offset count of all of them.
     pub(crate) header: EntryHeader,
     pub(crate) gap: Option<Gap>,
 }
@@ -168,7 +170,7 @@ impl FrameLocation {
         self.at + self.header.entry_bytes()
     }
 
-    /// Returns the index after the frame's last entry.
+    /// Returns the index after this stored entry, or after the last entry that this placeholder replaces.
     pub(crate) fn up_to(&self) -> Index {
         self.gap.as_ref().map_or(self.header.id.index.next(), Gap::up_to)
     }
@@ -191,8 +193,9 @@ impl<D: Disk> EntryCursor<'_, D> {
         Self { source, ..self }
     }
 
-    /// Like [`EntryCursor::frame`], for a peer that verifies checksums itself. Skips the checksum of an entry whose
-    /// fsync has not started yet, because that entry was checksummed a moment ago.
+    /// Returns a buffer with an entry's bytes like [`EntryCursor::frame`], for a peer that verifies checksums itself.
+    /// Does not verify an entry whose fsync has not started yet, because its checksum was computed or verified a moment
+    /// ago.
     pub(crate) fn frame_for_peer(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
         match self.log.segments.get(step.nth) {
             Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => {
@@ -261,8 +264,8 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// Like [`EntryCursor::next`], but stops at the first frame whose base offset is `up_to` or later. A header's
-    /// record count can be trusted only after [`EntryCursor::payload`] has verified the checksum.
+    /// Advances like [`EntryCursor::next`], but stops at the first entry whose base offset is `up_to` or later. The
+    /// returned header's record count can be trusted only after [`EntryCursor::payload`] has verified the checksum.
     pub(crate) fn next_below(&mut self, up_to: Offset) -> Result<Option<FrameLocation>, ReadError> {
         Ok(self.next()?.filter(|step| step.header.base_offset < up_to))
     }

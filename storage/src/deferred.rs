@@ -15,8 +15,8 @@ use raftline_proto::time::Timestamp;
 /// A read of the log as it was when this value was created. Holds at most one file open until it runs.
 pub struct DeferredRead<T>(pub(crate) Box<dyn FnOnce() -> Option<T> + Send>);
 
-/// The value that a background search looks for. Only the sparse index points that lead to it are copied to the other
-/// thread.
+/// The value that a log search on another thread looks for. It determines which parts of the segments' indexes are
+/// copied to that thread.
 #[derive(Clone, Copy, Debug)]
 pub enum SearchKey {
     /// A search for the first record at or after a timestamp, by [`Log::offset_at_from`].
@@ -61,8 +61,8 @@ impl<D: Disk> Log<D> {
         })))
     }
 
-    /// Prepares a search of the records from `from` onwards for another thread. The search sees all segments. A wrong
-    /// `key` only makes it slower.
+    /// Prepares a search of the records from `from` onwards, to run on another thread. `key` only selects the index
+    /// entries that speed up the search, so a wrong `key` makes the search slower but not incorrect.
     #[must_use]
     pub fn defer_search<T>(
         &self,

@@ -28,7 +28,8 @@ pub fn is_bad_sector(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO) || error.get_ref().is_some_and(|inner| inner.is::<BadSector>())
 }
 
-/// Marks an `EIO`. An error with a custom message loses its OS code, and `EIO` has no error kind of its own.
+/// An error that stands for `EIO`. It is needed because adding a message to an I/O error drops its OS code, and `EIO`
+/// has no `ErrorKind` of its own.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct BadSector(pub(crate) String);

@@ -103,7 +103,8 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> Durability<D> {
-    /// Counts a newly requested fsync, and updates the mean number of bytes per fsync.
+    /// Records that an fsync through the position `through` was requested, and updates the mean number of bytes per
+    /// fsync.
     fn note_ticket(&mut self, through: Position) {
         let bytes = through.since(self.ticketed);
         self.ticketed = through;

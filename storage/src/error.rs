@@ -29,7 +29,7 @@ pub enum OpenError {
         file.display()
     )]
     Corrupt {
-        /// The segment file, or the directory if a segment is missing.
+        /// The corrupt segment file, or the log's directory if a segment is missing.
         file: PathBuf,
         /// The offset within the file.
         at: u64,
@@ -108,7 +108,8 @@ pub enum Damage {
         /// The entry after which the segment continues.
         previous: EntryId,
     },
-    /// The log ends before the position known to have been fsynced, and no invalid bytes explain that.
+    /// The log ends before the position known to have been fsynced, although none of its bytes is invalid. Data was
+    /// zeroed or a segment is missing.
     #[error(
         "the log ends here, although later data had been fsynced: the rest was zeroed, or the next segment is \
          missing"

@@ -26,9 +26,11 @@ pub(crate) struct OpenFiles<D: Disk> {
     pub(crate) dir: PathBuf,
     /// The open files by segment number, with the most recently used last. At most [`OPEN_FILES_MAX`].
     open: Mutex<Vec<(u64, Arc<D::File>)>>,
-    /// The file of a segment that is about to be replaced by a rename.
+    /// The open file of a segment that a compacted file is about to replace, with its segment number. Reads use it
+    /// until the replacement is complete.
     pinned: Mutex<Option<(u64, Arc<D::File>)>>,
-    /// The files that the caller must remove, or `None` if they are removed immediately.
+    /// The queue of obsolete files that the caller must remove. `None` if the log removes such files itself,
+    /// immediately.
     removed: Mutex<Option<Vec<PathBuf>>>,
     /// Unlinked files for the caller to close. Closing them frees their disk space, which may block.
     unlinked: Mutex<Vec<Arc<D::File>>>,
@@ -115,7 +117,8 @@ impl<D: Disk> OpenFiles<D> {
         self.pinned.lock().is_some()
     }
 
-    /// Releases the pinned file, whose name may now belong to another file.
+    /// Releases the file that was kept open while a rename replaced it. Later reads open the file that now has its
+    /// name.
     pub(crate) fn unpin(&self) {
         if let Some((sequence, file)) = self.pinned.lock().take() {
             self.open.lock().retain(|(held, _)| *held != sequence);

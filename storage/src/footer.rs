@@ -26,8 +26,8 @@ pub struct FooterJob<D: Disk> {
     header: SegmentHeader,
     /// The file offset where the log's entries end. Truncated entries may follow.
     end: u64,
-    /// The summary that was collected while the entries were written, if any: the file offset from which it covers the
-    /// segment, and the segment's metadata including that summary.
+    /// The summary of the segment that was collected in memory while its entries were written, if any. The number is
+    /// the file offset from which the summary covers the segment.
     drafted: Option<(u64, Box<Scanned>)>,
 }
 
@@ -66,14 +66,15 @@ impl<D: Disk> Log<D> {
         Scanned { up_to, end, next_offset, terms, index, ..Scanned::empty(header, None) }
     }
 
-    /// Takes the stored summary of the segment that starts at `from`, so that the caller need not [`Log::replay`] that
-    /// segment. Only segments that were opened from their footers have one. Each is returned once, in log order.
+    /// Takes the stored summary of the segment that starts at `from`: the few entries from which a replica rebuilds its
+    /// state. The caller then need not [`Log::replay`] that segment. Only segments that were opened from their footers
+    /// have a summary. Each is returned once, in log order.
     pub fn take_summary(&mut self, from: Index) -> Option<SegmentSummary> {
         let (first, _) = self.summaries.front()?.first()?;
         if first.id.index == from { self.summaries.pop_front() } else { None }
     }
 
-    /// Returns the first index of the next segment summary.
+    /// Returns the first index of the next segment that has a stored summary which the caller has not taken yet.
     #[must_use]
     pub fn next_summary(&self) -> Option<Index> {
         self.summaries.front()?.first().map(|(first, _)| first.id.index)
@@ -144,14 +145,15 @@ pub(crate) fn read<F: DiskFile>(
     Ok(scanned.filter(|scanned| scanned.end <= at).map(|scanned| (at, scanned)))
 }
 
-/// Returns whether a file of `len` bytes can end in a footer. Its last bytes must lie outside the space for entries,
-/// because a producer could craft a record that looks like a footer. That space is allocated in whole pages, and a
-/// compacted segment's header says where it ends.
+/// Returns whether a segment file of `len` bytes is long enough to end in a footer. A footer must lie beyond the space
+/// for entries, because a producer could otherwise craft a record that looks like one. That space ends at a page
+/// boundary or, in a compacted segment, where the header says.
 fn may_have_one(len: u64, header: SegmentHeader) -> bool {
     header.compacted.map_or(len != whole_pages(len), |range| len > range.end)
 }
 
-/// Encodes a header with its only mutable field, `start`, cleared.
+/// Encodes a segment header for comparison with the one in a footer. Clears `start`, the only field that can change
+/// after the footer was written.
 pub(crate) fn identity(header: SegmentHeader) -> Vec<u8> {
     SegmentHeader { start: SegmentStart::Continues, ..header }.encode()
 }
@@ -210,7 +212,8 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
     Some(scanned)
 }
 
-/// "RFT1". A new layout needs a new magic, so that older versions fall back to scanning.
+/// The magic number of a segment footer, "RFT1". A new layout needs a new magic, so that older versions ignore the
+/// footer and scan the segment.
 const MAGIC: u32 = 0x3154_4652;
 const TRAILER_BYTES: u64 = 16;
 /// The size limit of a footer. Beyond it, scanning the segment is just as fast.

@@ -82,8 +82,8 @@ impl SparseIndex {
         self.points.get(at).copied()
     }
 
-    /// Returns a copy of the index with only the first point and those in `kept`. Searches find the same entries, but
-    /// read further to reach them.
+    /// Returns a copy of the sparse index that has only its first element and those in `kept`. A search with the copy
+    /// finds the same entries, but may read more of the segment to reach them.
     pub(crate) fn thinned(&self, kept: &[Option<Point>]) -> Self {
         let mut points: Vec<Point> = kept.iter().flatten().chain(self.points.first()).copied().collect();
         points.sort_unstable_by_key(|point| point.at);
@@ -97,8 +97,9 @@ impl SparseIndex {
         Self { points, time_first: self.time_first }
     }
 
-    /// Removes the last point at or before the entry `from`, and all later points. The caller walks from the returned
-    /// point and adds the surviving entries again.
+    /// Prepares the sparse index for truncating the segment at the entry `from`: removes the last point at or before
+    /// that entry and all later points. Returns the first removed point. The caller must read the entries from there up
+    /// to `from`, and add them to the index again.
     pub(crate) fn truncate(&mut self, from: Index) -> Option<Point> {
         let keep = self.points.partition_point(|point| point.index <= from).saturating_sub(1);
         let point = self.points.get(keep).copied();

@@ -33,24 +33,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A log that appends more than this between two fsyncs bypasses the shared journal and fsyncs its own file. In
-/// measurements, one more fsync costs as much as writing this many bytes twice.
+/// The most bytes that a log may append between two fsyncs and still use the shared journal. A log that appends more
+/// fsyncs its own file. In measurements, an extra fsync costs as much as writing this many bytes a second time to the
+/// journal.
 pub(crate) const REDO_BYTES_MAX: u64 = 128 << 10;
 
-/// The number of logs that must need an fsync at the same time for the shared journal to be cheaper. A single log needs
-/// one fsync either way, and without the journal its data is written only once.
+/// The minimum number of logs that must need an fsync at the same time before the shared journal is used. A single log
+/// needs one fsync either way, and the journal would only write its data twice.
 const ROUND_LOGS_MIN: usize = 2;
 
-/// The limits at which the journal stops filling one half of its file (a lap), checkpoints it and switches to the other
-/// half.
+/// The limits on one of the journal file's two regions, which are filled alternately. When a limit is reached, the
+/// journal switches to the other region, and the segments that the full region covers are fsynced so that it can be
+/// reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LapLimits {
-    /// The size of each half in a newly created journal: a multiple of 8, at most 1 GiB.
+    /// The size of each of the two regions of a newly created journal file: a multiple of 8, at most 1 GiB.
     pub bytes: u64,
-    /// How long one half of the journal accepts records after its first one.
+    /// How long one of the journal file's two regions accepts records, counted from its first record.
     pub age: Duration,
-    /// The number of segment files that one half of the journal may refer to. They stay open until they are fsynced,
-    /// because the kernel may forget a closed file's write-back error.
+    /// The maximum number of segment files that one of the journal file's two regions may hold appends for. The limit
+    /// is needed because those files stay open until they are fsynced: the kernel may forget a closed file's write
+    /// error.
     pub files: usize,
 }
 
@@ -60,13 +63,13 @@ pub struct SharedJournal<D: Disk> {
     disk: D,
     dir: PathBuf,
     owner: Incarnation,
-    /// The limits at which the journal switches halves. They may change at any time.
+    /// The limits at which the journal switches between the two regions of its file. They may be changed at any time.
     pub limits: LapLimits,
     file: JournalFile<D>,
-    /// The state of the file's two halves, or empty if the file is not open.
+    /// The state of the journal file's two regions, which are filled alternately. Empty if the file is not open.
     laps: Vec<Lap<D>>,
-    /// Set if the last write to the journal failed and so left a hole. Nothing is written after a hole, because replay
-    /// would take it for corruption or for the end.
+    /// Set if the last write to the journal failed, which leaves an unwritten range in the file. No record may be
+    /// written after that range, because replay would take the range for corruption or for the journal's end.
     has_hole: Arc<AtomicBool>,
 }
 
@@ -75,18 +78,19 @@ enum JournalFile<D: Disk> {
     Absent,
     Wanted,
     Creating,
-    /// Creation failed, and is not retried before this time.
+    /// Creating the journal file failed, and is not retried before this time.
     Refused(Monotonic),
     Open(Arc<D::File>),
 }
 
-/// The state of one half of the journal file, from its first record until its checkpoint.
+/// The state of one of the journal file's two regions, from its first record until the segments that it covers are
+/// fsynced.
 struct Lap<D: Disk> {
     header: LapHeader,
     stage: LapStage,
-    /// The total size of the records in this half of the journal.
+    /// The total size of the records in this region of the journal file.
     end: u64,
-    /// The segment files whose appends this half of the journal holds, by group.
+    /// The segment files whose appends this region of the journal file holds, by Raft group.
     files: BTreeMap<GroupId, Vec<Arc<D::File>>>,
     file_count: usize,
 }
@@ -94,12 +98,15 @@ struct Lap<D: Disk> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LapStage {
     Empty,
-    /// This half of the journal accepts records until the given time. Invariant: at most one half is open.
+    /// This region of the journal file accepts records until the given time. Invariant: only one of the two regions
+    /// does so at a time.
     Open(Monotonic),
-    /// This half of the journal accepts no more records, and waits for its segment files to be fsynced.
+    /// This region of the journal file accepts no more records, and waits for the segment files that it covers to be
+    /// fsynced.
     Ended,
     InCheckpoint,
-    /// Writing the header that frees this half for reuse failed, and is retried at this time.
+    /// Writing the header that frees this region of the journal file for reuse has failed. It is retried at the given
+    /// time.
     Refused(Monotonic),
 }
 
@@ -112,7 +119,8 @@ impl<D: Disk> Lap<D> {
         matches!(self.stage, LapStage::Open(_))
     }
 
-    /// Accounts for a record that belongs to `file`. Returns false if it does not fit.
+    /// Reserves space in this region of the journal for a record that belongs to the segment `file`. Returns false if
+    /// the record does not fit.
     fn take(&mut self, redo: &Redo, file: &Arc<D::File>, files_max: usize) -> bool {
         let held = self.files.get(&redo.group);
         let is_new = !held.is_some_and(|held| held.iter().any(|held| Arc::ptr_eq(held, file)));
@@ -161,8 +169,9 @@ impl<D: Disk> SharedJournal<D> {
         (self.file, self.laps) = (JournalFile::Open(file), headers.map(Lap::new).into());
     }
 
-    /// Combines the small appends among a batch of pending log fsyncs (tickets) into one journal write. Those tickets
-    /// then have nothing left to fsync, and complete when the journal write does. Only one batch may be in flight.
+    /// Replaces the pending fsyncs of several logs with one journal write, for the logs that appended only a little.
+    /// Their fsync jobs (tickets) then have nothing left to do, and complete with the journal write. Only one such
+    /// batch may be in flight.
     ///
     /// If the journal file does not exist, schedules its creation if this batch would have benefited and `may_make`
     /// allows it.
@@ -227,8 +236,8 @@ impl<D: Disk> SharedJournal<D> {
         !self.laps.iter().any(|lap| lap.files.contains_key(&group))
     }
 
-    /// Stops filling the current half of the journal so that it is checkpointed now, because its file descriptors are
-    /// needed or the process is stopping.
+    /// Stops adding records to the current region of the journal file, so that the segment files it covers are fsynced
+    /// and released now. Used when their file descriptors are needed or the process is stopping.
     pub fn end_lap(&mut self) {
         self.laps.iter_mut().filter(|lap| lap.is_open()).for_each(|lap| lap.stage = LapStage::Ended);
     }
@@ -243,7 +252,8 @@ impl<D: Disk> SharedJournal<D> {
         self.laps.iter().filter_map(of_lap).min()
     }
 
-    /// Schedules the checkpoint of a journal half that has reached its age limit, and allows failed jobs to be retried.
+    /// Runs the journal's timers. Schedules the fsync of the segments covered by a journal region that has reached its
+    /// age limit, and allows failed jobs to be retried.
     pub fn tick(&mut self, now: Monotonic) {
         for lap in &mut self.laps {
             if matches!(lap.stage, LapStage::Open(until) | LapStage::Refused(until) if until <= now) {
@@ -255,8 +265,8 @@ impl<D: Disk> SharedJournal<D> {
         }
     }
 
-    /// Returns the next job for another thread: a checkpoint, or creating the journal file. Call it only while no batch
-    /// of fsyncs is running.
+    /// Returns the journal's next job for another thread. The job either creates the journal file, or fsyncs the
+    /// segments that a full region covers (a checkpoint). Call this only while no batch of fsyncs is running.
     pub fn next_job(&mut self) -> Option<JournalJob<D>> {
         if !matches!(self.file, JournalFile::Wanted) {
             return self.next_checkpoint();
@@ -269,7 +279,8 @@ impl<D: Disk> SharedJournal<D> {
         Some(JournalJob { disk: self.disk.clone(), task })
     }
 
-    /// Like [`SharedJournal::next_job`], but returns only checkpoints.
+    /// Returns the next job that fsyncs the segments covered by a full journal region. Unlike
+    /// [`SharedJournal::next_job`], it never returns a job that creates the journal file.
     pub fn next_checkpoint(&mut self) -> Option<JournalJob<D>> {
         let JournalFile::Open(file) = &self.file else { return None };
         let lap = self.laps.iter_mut().find(|lap| lap.stage == LapStage::Ended)?;

@@ -52,23 +52,23 @@ pub struct Log<D: Disk> {
     /// The first entry of each term. Invariant: strictly ascending in term and index.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
-    /// The summaries stored in the footers of segments that were not scanned when the log was opened. Each stays until
-    /// the caller takes it.
+    /// The summaries from the footers of the segments that were not scanned when the log was opened. The caller takes
+    /// them to rebuild its state without reading those segments.
     pub(crate) summaries: VecDeque<SegmentSummary>,
     pub(crate) drafts: SummaryDrafts,
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
-    /// Set if a truncation or reset had no disk space for its new segment.
+    /// The segment that a truncation or reset still has to create, because there was no disk space for it.
     pub(crate) pending_segment: Option<Box<PendingSegment>>,
     /// A deletion of the oldest segments, which takes effect at the next confirmed fsync.
     pub(crate) pending_start: Option<PendingStart<D>>,
-    /// The result of recent trims, until the caller takes it.
+    /// The result of recent deletions of old segments, kept until the caller takes it.
     pub(crate) trim_report: Option<Box<TrimReport>>,
     /// The preallocation in progress on the last segment.
     pub(crate) filling: Option<Arc<FillProgress>>,
     /// The preallocated file of the next segment, if it exists.
     pub(crate) blank: Option<BlankFile>,
-    /// Whether another thread is creating or extending that file.
+    /// Whether another thread is creating or extending the file of the next segment.
     pub(crate) creating_blank: bool,
     recovery: Recovery,
     pub(crate) read_only: bool,
@@ -88,21 +88,22 @@ pub(crate) struct Durability<D: Disk> {
     pub(crate) marks: VecDeque<(Position, EntryId)>,
     /// The files written since their last confirmed fsync, each with its last written position.
     pub(crate) files: Vec<(Arc<D::File>, Position)>,
-    /// The directories with new names, kept until an fsync through the position is confirmed.
+    /// The directories in which files were created or renamed, each with the log position whose fsync must also fsync
+    /// that directory.
     pub(crate) dirs: Vec<(PathBuf, Position, DirHold)>,
-    /// The log position that the last requested fsync covers, and the mean number of bytes in about the last eight
-    /// fsyncs.
+    /// The log position that the last requested fsync covers.
     pub(crate) ticketed: Position,
+    /// The mean number of bytes per fsync, over about the last eight fsyncs.
     pub(crate) sync_bytes_mean: u64,
-    /// Obsolete segments, each with the log position at which its replacement's header ends. A segment's file is
-    /// deleted once that position is durable.
+    /// The obsolete segments whose files must stay until the segment that replaces them is durable. Each has the log
+    /// position at which that replacement's header ends.
     pub(crate) dead: Vec<(u64, Position)>,
     /// The number of times that [`Log::begin_sync`] has handed out fsyncs.
     pub(crate) tickets: u64,
     /// A copy of the bytes written since the last fsync was requested, for the shared journal. Kept only while the
     /// writes are small and contiguous.
     pub(crate) redo: Option<Box<Redo>>,
-    /// Whether the last confirmed writes were eligible for the shared journal. See [`crate::SyncPoint`].
+    /// Whether the last fsynced writes were small enough for the shared write-ahead journal. See [`crate::SyncPoint`].
     pub(crate) is_for_journal: bool,
 }
 
@@ -301,13 +302,14 @@ impl<D: Disk> Log<D> {
         file.sync_data()
     }
 
-    /// Returns the findings of recovery.
+    /// Returns what the scan of the log's files found when the log was opened, such as truncated bytes.
     #[must_use]
     pub fn recovery(&self) -> &Recovery {
         &self.recovery
     }
 
-    /// Takes the findings of recovery to free their memory. Afterwards [`Log::recovery`] lists no segments.
+    /// Takes the report of what was found when the log was opened, to free its memory. Afterwards [`Log::recovery`]
+    /// lists no segments.
     pub fn take_recovery(&mut self) -> Recovery {
         Recovery { segments: std::mem::take(&mut self.recovery.segments), ..self.recovery }
     }
@@ -540,8 +542,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Returns the byte position after the last entry. If a truncation is still waiting for its new segment, the
-    /// truncated entries still count.
+    /// Returns the byte position after the last entry. While a truncation waits for disk space to create its new
+    /// segment, this is still the position after the truncated entries.
     pub(crate) fn end_position(&self) -> Position {
         let owed = self.pending_segment.as_ref().map_or(Position::ZERO, |owed| owed.end);
         self.segments.last().map_or(Position::ZERO, Segment::end_position).max(owed)

@@ -122,9 +122,9 @@ static PAGES_LOST: AtomicU64 = AtomicU64::new(0);
 /// The address range of one map, readable by the signal handler, which must not lock or allocate.
 struct MapSlot {
     from: AtomicUsize,
-    /// The end address of the map, or 0 while this entry is unused.
+    /// The end address of the memory map, or 0 while this slot describes no map.
     up_to: AtomicUsize,
-    /// The number of pages that the map has lost.
+    /// The number of the map's pages that were unreadable when touched, and were replaced with zeros.
     lost: AtomicU64,
 }
 
@@ -151,7 +151,8 @@ impl MapSlot {
 
 static FIRST: Row = Row::new();
 
-/// The unused address range entries, and the last block of the list. `None` before the first map is created.
+/// The unused slots of the signal handler's table of memory maps, and the table's last block. `None` before the first
+/// map is created.
 static FREE: Mutex<Option<(Vec<&'static MapSlot>, &'static Row)>> = Mutex::new(None);
 
 /// Protects a map against lost pages, which occur if the file is shortened or an evicted page has a bad sector.
@@ -184,7 +185,7 @@ impl SigbusGuard {
         Ok(Self(place))
     }
 
-    /// Returns whether the map has lost no page so far.
+    /// Returns true if none of the map's pages has been found unreadable so far.
     fn is_whole(&self) -> bool {
         self.0.lost.load(Ordering::Acquire) == 0
     }

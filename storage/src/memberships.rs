@@ -33,8 +33,8 @@ impl Memberships {
         count.checked_sub(1).map(|nth| &self.entries[nth].1).or(self.start.as_ref())
     }
 
-    /// Adds a membership entry. Entry 1 holds the initial membership and is not kept, so that a group whose membership
-    /// never changes need not store it in each segment header.
+    /// Adds a membership entry. Skips entry 1, which only repeats the initial membership. Segment headers then need to
+    /// store a membership only after it has really changed.
     pub(crate) fn push(&mut self, index: Index, payload: Bytes) {
         if index > Index(1) {
             self.entries.reserve_exact(1);

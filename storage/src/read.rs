@@ -23,7 +23,8 @@ use raftline_proto::time::Timestamp;
 /// The result of a read by index: encoded entries as stored in the log.
 #[derive(Debug, Default)]
 pub struct EntriesRead {
-    /// Buffers of complete, contiguous entries: slices of segments, and entries generated for gaps.
+    /// The entries, complete and contiguous. Each buffer is a slice of a segment, or holds generated placeholders for
+    /// entries that compaction removed.
     pub parts: Vec<Bytes>,
     /// One past the last entry read.
     pub up_to: Index,
@@ -44,8 +45,8 @@ pub struct BatchesRead {
     pub failed: Option<ReadError>,
 }
 
-/// The maximum number of bytes of entries without records that a read skips after its first batch. The limit is needed
-/// because snapshot entries can be large.
+/// The maximum bytes of entries without records that a consumer's read skips once it has found its first batch. Without
+/// the limit, a fetch could read through large snapshot entries.
 pub(crate) const PASSED_OVER_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether the recipient of entries verifies their checksums itself.
@@ -84,8 +85,8 @@ impl<D: Disk> Log<D> {
         self.read_entries_for(Receiver::Checks, Source::Disk, from, up_to, bytes_max)
     }
 
-    /// Reads entries for `receiver`, or returns `None` if that would block on the disk. Entries that are not durable
-    /// yet were just written, so they count as cached whatever their size.
+    /// Reads entries for `receiver`, or returns `None` if that would block on the disk. Entries that are not fsynced
+    /// yet are assumed to be in the page cache whatever their size, because they were just written.
     pub fn read_entries_in_memory(
         &self,
         receiver: Receiver,
@@ -188,7 +189,8 @@ impl<D: Disk> Log<D> {
         self.cursor_from(nth, point).read_batches((from, up_to), bytes_max)
     }
 
-    /// Returns the segment and index point from which a walk reaches `offset`, or `None` if the log has no segment.
+    /// Returns the segment and the sparse index point from which reading forward reaches the record `offset`, or `None`
+    /// if the log has no segment.
     pub(crate) fn locate_offset(&self, offset: Offset) -> Result<Option<(usize, Option<Point>)>, ReadError> {
         if offset < self.start.1 {
             return Err(self.trimmed());
@@ -350,7 +352,8 @@ impl<D: Disk> EntryCursor<'_, D> {
 /// An iterator over a log's entries. It yields one placeholder for each entry that compaction removed.
 struct Replay<'a, D: Disk> {
     cursor: EntryCursor<'a, D>,
-    /// The gap being expanded. Its entries from `from` onwards, if any, come next.
+    /// The placeholder for compacted entries that the iterator is currently returning one entry at a time, starting at
+    /// index `from`.
     gap: Option<Gap>,
     from: Index,
 }
@@ -378,7 +381,8 @@ fn push_part(read: &mut EntriesRead, part: Option<Part>) {
     }
 }
 
-/// Appends one generated entry per index of `gap`, from the read's position until `up_to` or `bytes_max` is reached.
+/// Adds one placeholder entry to `read` for each compacted entry that `gap` replaces. Starts where `read` ends, and
+/// stops at `up_to` or `bytes_max`.
 fn push_gap(read: &mut EntriesRead, gap: &Gap, up_to: Index, bytes_max: u64) {
     let mut made = Vec::new();
     for header in gap.entries(read.up_to) {

@@ -33,8 +33,9 @@ pub struct ReadView<D: Disk> {
 }
 
 impl<D: Disk> ReadView<D> {
-    /// Like [`Log::read_batches`], with the same checks, but returns `None` if there are no batches or anything fails.
-    /// Files may have been removed or replaced meanwhile, so only the log itself can diagnose corruption.
+    /// Reads the batches with the same checks as [`Log::read_batches`], but returns `None` if there are none or
+    /// anything fails. A failure here does not prove corruption, because files may have been removed or replaced
+    /// meanwhile. Only a read of the log itself can tell.
     #[must_use]
     pub fn read(self) -> Option<BatchesRead> {
         let cursor = self.log.cursor_from(0, self.point);

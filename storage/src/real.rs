@@ -53,8 +53,9 @@ impl RealDisk {
         })
     }
 
-    /// Returns whether an old kernel slows down large sync rounds. The data directory has a dedicated file system, but
-    /// before Linux 5.8 `syncfs` does not report past errors, so each file is fsynced separately.
+    /// Returns whether an old kernel keeps the broker from fsyncing many files with one `syncfs`, although the data
+    /// directory has its own file system. Before Linux 5.8, `syncfs` does not report earlier write errors, so each file
+    /// is fsynced separately.
     #[must_use]
     pub fn kernel_is_too_old(&self) -> bool {
         self.kernel_is_too_old
@@ -167,7 +168,8 @@ pub struct RealFile {
     path: PathBuf,
     /// A map of the file at its last known length. Recreated when a read extends beyond it.
     map: Mutex<Option<Arc<Map>>>,
-    /// The range that covers all bytes ever handed out from the map. It must never be written again.
+    /// The start of the byte range that readers have ever received as slices of the memory map. That range must never
+    /// be written again.
     sliced_from: AtomicU64,
     sliced_up_to: AtomicU64,
     held: BytesInMemory,
@@ -378,15 +380,16 @@ enum Reservation {
     NotSupported,
 }
 
-/// The limit on the bytes that readers hold in copied buffers. Beyond it, reads return memory-mapped pages, which the
-/// kernel can reclaim. Touching a reclaimed page blocks on the disk, but the process does not run out of memory.
+/// The limit on the bytes that readers hold in heap copies of file data. Above it, reads return memory-mapped pages,
+/// which the kernel can reclaim. That keeps the process from running out of memory, although touching a reclaimed page
+/// blocks on the disk.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
 
 /// Linux takes at most this many parts in one `pwritev`.
 const PARTS_MAX: usize = 1024;
 
-/// The buffer for filling files with zeros. It is small because a larger write would get a larger page cache folio, and
-/// each later small write and fsync must walk all blocks of its folio.
+/// The buffer for filling files with zeros. It is small because Linux caches a larger write in a larger group of pages
+/// (a folio). That would slow down every later small write and fsync, which must process the whole folio.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Returns whether `syncfs` reports write-back errors, which it does since Linux 5.8.

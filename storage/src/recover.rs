@@ -40,7 +40,8 @@ pub struct Recovery {
     pub bytes_cut: u64,
     /// Whether invalid data followed the last entry: an incomplete write, or corrupt entries.
     pub torn: bool,
-    /// The bytes that were rewritten and fsynced because they were not known to be durable.
+    /// The number of bytes that were written again and fsynced when the log was opened, because they were not known to
+    /// be durable.
     pub bytes_settled: u64,
     /// Whether the directory holds segment files that were received from a leader but not installed
     /// ([`crate::ship::Staging`]).
@@ -54,7 +55,7 @@ pub struct SegmentReport {
     pub bytes: u64,
     /// The header, if it is valid.
     pub header: Option<SegmentHeader>,
-    /// The index and the file offset after the last valid entry.
+    /// The entry index and the file offset that follow the segment's last valid entry.
     pub end: Option<(Index, u64)>,
     /// The reason why the scan stopped. `EntryError::Empty` is the normal end.
     pub stop: Damage,
@@ -127,8 +128,8 @@ pub(crate) fn recover<D: Disk>(
     Ok(recovered)
 }
 
-/// Returns the highest segment number that a file covers; a compacted segment covers all those that it replaced. These
-/// numbers must not be reused, because recovery would discard the new file as already replaced.
+/// Returns the highest segment number that a file uses, which for a compacted file includes the numbers of all segments
+/// that it replaced. A new segment needs a higher number, or recovery would discard it as already replaced.
 fn last_sequence(scan: &Scan) -> u64 {
     scan.state.as_ref().map_or(scan.sequence, |scanned| scanned.header.last_sequence()).max(scan.sequence)
 }
@@ -146,7 +147,8 @@ fn report_of(scan: &Scan, path: &Path, live: bool) -> SegmentReport {
     }
 }
 
-/// Adds the next live segment, and truncates the previous one to where this one starts.
+/// Appends a scanned segment to the recovered log. Drops the previous segment's entries from the index at which this
+/// one starts.
 fn push_live<D: Disk>(
     disk: &D,
     path: &Path,

@@ -33,12 +33,13 @@ pub struct Repair<D: Disk> {
     hole: Range<u64>,
     /// The file offset for the next entry.
     at: u64,
-    /// How many bytes of the corrupt range may stay unfilled, because they held the headers of lost segments and not
-    /// entries.
+    /// How many bytes of the corrupt range need not be filled with entries, because they held the headers of lost
+    /// segment files.
     headers_bytes: u64,
-    /// The segment files without a valid header. The repaired segment takes over their entries.
+    /// The later segment files whose headers are corrupt. The repaired segment will hold their entries and replace
+    /// them.
     superseded: Vec<PathBuf>,
-    /// The file offset up to which the intact bytes after the corrupt range are kept.
+    /// The file offset up to which the repair keeps the intact bytes that follow the corrupt range.
     kept_up_to: u64,
 }
 
@@ -78,7 +79,8 @@ impl<D: Disk> Repair<D> {
             .map_err(|source| OpenError::Io { file: path, source })
     }
 
-    /// Locates the hole after the valid entries of a file of `len` bytes. `next` is the next valid segment header.
+    /// Determines the corrupt range that follows the valid entries in a segment file of `len` bytes. `next` is the next
+    /// valid segment header.
     fn hole_after(
         disk: D,
         path: &Path,
@@ -141,11 +143,12 @@ impl<D: Disk> Repair<D> {
         self.missing
     }
 
-    /// Applies the next entries, which must come from a replica that holds the last missing entry.
+    /// Writes the next missing entries into the corrupt range. They must come from a replica that holds the range's
+    /// last entry, which proves that they are the right ones.
     ///
     /// # Errors
-    /// After [`InstallError::Io`], the log is unchanged and the call may be retried. After [`InstallError::SyncFailed`],
-    /// stop the process.
+    /// After [`InstallError::Io`], the log is unchanged and the call may be retried. After
+    /// [`InstallError::SyncFailed`], stop the process.
     pub fn patch(&mut self, entries: &[u8]) -> Result<Patched, InstallError> {
         let Some(last) = self.check(entries) else { return Ok(Patched::Missing(self.missing)) };
         let aside = temporary_path(&self.path);
@@ -187,8 +190,8 @@ impl<D: Disk> Repair<D> {
         (last.index < self.missing.last.index || last == self.missing.last && fills).then_some(last)
     }
 
-    /// Copies the bytes around the hole. Omits the footer, so that the next open scans the whole file for further
-    /// corruption.
+    /// Copies the intact bytes before and after the corrupt range into the replacement file. Omits the footer, so that
+    /// the next startup scans the whole file for further corruption.
     fn copy_intact_parts(&self, aside: &Path) -> io::Result<()> {
         let (damaged, copy) = (self.disk.open(&self.path)?, create_replacing(&self.disk, aside)?);
         copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
@@ -204,8 +207,8 @@ impl<D: Disk> Repair<D> {
     }
 }
 
-/// Reads a range of entries from a log that is corrupt elsewhere. Returns `None` unless its ends are valid and in one
-/// file, and it fits in `bytes_max`.
+/// Reads a range of entries from a log that is corrupt elsewhere, to repair another replica. Returns `None` unless the
+/// range's first and last entries are valid and in the same file, and the range fits in `bytes_max`.
 ///
 /// # Errors
 /// Fails if the files cannot be read.
@@ -301,8 +304,8 @@ fn find_frame<F: DiskFile>(
     Ok(None)
 }
 
-/// Returns whether compaction changed the entry. Such an entry must not be used for a repair, because it may have lost
-/// the tombstone for a record that this log still has.
+/// Returns whether compaction changed the entry. Such an entry must not repair another log: it may lack a tombstone,
+/// and the repaired log would then bring back the deleted record.
 fn is_compacted(header: &EntryHeader, payload: &[u8]) -> bool {
     let lacks_records = |batch: BatchHeader| batch.record_count < batch.offset_count;
     header.kind == EntryKind::Gap

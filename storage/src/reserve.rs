@@ -72,8 +72,8 @@ impl SpaceDemand {
         }
     }
 
-    /// Returns the file length that a segment ending at `end` needs for those of the entries that it will hold. An
-    /// oversized entry gets a segment of its own.
+    /// Returns the file length that a segment needs for the new entries that will go into it, given that its entries
+    /// now end at `end`. An entry larger than `segment_bytes` gets a segment of its own.
     fn needs(self, end: u64, is_empty: bool, segment_bytes: u64) -> u64 {
         let cap = if is_empty {
             segment_bytes.max(end + self.largest + SLACK_BYTES)
@@ -92,7 +92,8 @@ pub enum SpaceStatus<D: Disk> {
     Allocating,
     /// The caller must run this allocation on a thread that may block.
     NeedsAllocation(Allocation<D>),
-    /// No allocation can start now. The write will report the cause.
+    /// No preallocation can be started now. The caller should write anyway, and the write reports the cause if it
+    /// fails.
     Unknown,
 }
 
@@ -151,7 +152,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns the first place where space is missing.
+    /// Returns which file lacks the disk space for these entries, the active segment's or the next one's, or `None` if
+    /// they fit.
     fn shortfall(&self, demand: SpaceDemand) -> Option<Shortfall> {
         let segment_bytes = self.options.segment_bytes;
         if let Some(active) = self.segments.last().filter(|_| !self.sealed) {

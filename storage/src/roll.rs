@@ -19,7 +19,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 impl<D: Disk> Log<D> {
-    /// Opens a new segment if the last one cannot take an entry of this size, time and placement.
+    /// Starts a new segment if the next entry does not fit into the last one, because of its size, its timestamp or its
+    /// kind.
     pub(crate) fn roll_if_needed(
         &mut self,
         bytes: u64,
@@ -158,8 +159,8 @@ impl<D: Disk> Log<D> {
         Ok(*self.blank.insert(blank))
     }
 
-    /// Picks the sequence and size of the next file, with space for `needed` bytes. The sequence is used up even if
-    /// creation fails, because the file may be left behind.
+    /// Picks the segment number and size of the next segment file, with space for `needed` bytes. The number is not
+    /// reused even if creating the file fails, because a partial file may remain.
     fn next_blank(&mut self, needed: u64) -> BlankFile {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
@@ -194,8 +195,8 @@ impl<D: Disk> Log<D> {
         Some(Allocation::new(AllocationWork::Grow { file, progress, made }))
     }
 
-    /// Chooses between zero-filling and only reserving disk space. Zero-filling pays off only for a log that often
-    /// fsyncs small writes to its own file, which a log that uses the shared journal seldom does.
+    /// Chooses whether preallocated space is filled with zeros or only reserved. Zeros pay off only if the log often
+    /// fsyncs small writes to its own file. A log whose small writes go through the shared journal seldom does.
     pub(crate) fn allocation_mode(&self) -> AllocationMode {
         if self.durability.is_for_journal || self.has_large_rounds() {
             AllocationMode::Reserved
@@ -217,9 +218,9 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns a job that creates the next segment's file in advance. Any log that has records or has rolled before
-    /// keeps one ready, because it may need a new segment at any time: when it fills up, when it is truncated, or when
-    /// a time limit seals many idle logs at once.
+    /// Returns a job that creates the next segment's file in advance. Every log that has records, or has had more than
+    /// one segment, keeps such a file ready. It may need the file at any time: when a segment fills up, when the log is
+    /// truncated, or when the segment time limit expires for many idle logs at once.
     fn file_wanted(&mut self) -> Option<Allocation<D>> {
         let busy_from = BUSY_FROM_BYTES.min(self.options.segment_bytes / 2);
         let active = self.segments.last()?;
@@ -302,8 +303,9 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Returns whether `time` is more than `segment_ms` after the segment's first timestamp. A decreasing timestamp never
-/// seals a segment. Each roll by time raises the first timestamp, so erratic timestamps do not create one segment each.
+/// Returns whether `time` is more than `segment_ms` after the segment's first timestamp, so that a new segment must
+/// start. An earlier `time` never starts one. Each segment started this way thus has a later first timestamp, so
+/// erratic timestamps cannot cause a new segment per batch.
 pub(crate) fn exceeds_segment_ms(first: Option<Timestamp>, time: Option<Timestamp>, segment_ms: i64) -> bool {
     match (first, time) {
         (Some(first), Some(time)) => time.get().saturating_sub(first.get()) > segment_ms,
@@ -357,13 +359,14 @@ pub(crate) fn grow<D: Disk>(
     Ok(())
 }
 
-/// The mean fsync size up to which zero-filling pays off. In measurements, zeros save about 100 µs on a 64 KiB fsync
-/// and 300 µs on a 1 MiB fsync, while filling costs about 900 µs per MiB.
+/// The mean number of bytes per fsync up to which preallocated space is worth filling with zeros. In measurements,
+/// zeros save about 100 µs on a 64 KiB fsync and 300 µs on a 1 MiB fsync, while filling costs about 900 µs per MiB.
 const SYNC_BYTES_WORTH_FILLING: u64 = 128 << 10;
 
 /// The size at which a log without records also gets its next segment file preallocated. Below it, an unused log has
 /// only one file.
 const BUSY_FROM_BYTES: u64 = 64 << 10;
 
-/// The directories to fsync for a new log: its own, `groups`, and the data directory, where `groups` may be new.
+/// The number of directories to fsync for a new log: the log's own, its parent `groups`, and the data directory,
+/// because `groups` may be new too.
 pub(crate) const NEW_LOG_DIRS: usize = 3;

@@ -24,8 +24,8 @@ pub struct Scrub<D: Disk> {
     place: ScrubPoint,
 }
 
-/// The scrubber's position within one group's log: the next entry to check, in the first file whose segment number is
-/// at least the stored one.
+/// The position of the checksum scan within one log: a segment number, and the file offset of the next entry to check.
+/// If that segment no longer exists, the scan continues with the next one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ScrubPoint {
     sequence: u64,

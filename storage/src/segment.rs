@@ -55,24 +55,25 @@ pub struct SegmentHeader {
     pub sequence: u64,
     /// Whether the segment starts the log or continues an earlier one.
     pub start: SegmentStart,
-    /// The entry before this segment's first entry. Earlier segments are valid up to it.
+    /// The entry before this segment's first entry. Any later entries in earlier segments were truncated.
     pub previous: EntryId,
     /// The offset of its first record.
     pub base_offset: Offset,
     /// The log position of the file's byte 0. Invariant: at or above every position of earlier segments.
     pub base_position: Position,
-    /// If the previous segment holds only a snapshot, the number of its entries through `previous`; otherwise 0. If
-    /// that snapshot becomes corrupt, a repair replaces this many entries with placeholders.
+    /// The number of entries in the previous segment if that segment holds only a snapshot, and otherwise 0. If the
+    /// snapshot becomes corrupt, a repair replaces this many entries with placeholders.
     pub snapshot_before: u32,
-    /// Whether a membership block follows the header, which is the case once the group's initial membership has
-    /// changed.
+    /// Whether the Raft membership is stored after the header. It is stored once the group's membership differs from
+    /// its initial one.
     pub has_membership: bool,
     /// The range that the segment covers, if it is a compacted replacement of other segments.
     pub compacted: Option<CompactedRange>,
 }
 
-/// The second header of a compacted segment, which describes the segments that it replaces. An ordinary segment is
-/// valid up to its first invalid entry, whereas a compacted one is corrupt unless it is complete.
+/// The additional header of a compacted segment, which describes the segments that it replaces. It lets recovery check
+/// that the file is complete. An ordinary segment may end at any entry, whereas an incomplete compacted segment is
+/// corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactedRange {
     /// The number of the last segment that this one replaces. It replaces all from its own number through this one.
@@ -81,12 +82,13 @@ pub struct CompactedRange {
     pub up_to: Index,
     /// The offset after its last record.
     pub next_offset: Offset,
-    /// The log position at which the replaced segments ended. The compacted segment usually has fewer bytes than the
-    /// positions that it covers.
+    /// The byte position in the log at which the replaced segments ended. Compaction keeps positions unchanged, so the
+    /// compacted file is usually smaller than its range of positions.
     pub end_position: Position,
     /// Where its entries end in the file.
     pub end: u64,
-    /// With this segment installed, the log is compacted through this entry; 0 if not at all.
+    /// The entry through which the log is compacted once this segment has replaced the originals, or 0 if nothing is
+    /// compacted.
     pub clean_through: Index,
     /// The offset below which the compaction removed tombstones.
     pub tombstones_before: Offset,
@@ -97,8 +99,9 @@ pub struct CompactedRange {
 pub enum SegmentStart {
     /// The segment continues after `previous`, which an earlier segment holds.
     Continues,
-    /// The log starts here, because it is new, was trimmed or was reset. Earlier segments are void. Trimming sets this
-    /// flag, which is the only change that a header ever sees.
+    /// The log starts with this segment, and any earlier segment files are obsolete. That is the case for a new log,
+    /// after a reset, and after retention deleted older segments. Retention sets this flag in place, which is the only
+    /// change ever made to a header.
     Begins,
 }
 
@@ -151,8 +154,9 @@ impl SegmentHeader {
         if self.compacted.is_some() { COMPACTED_HEADER_BYTES } else { SEGMENT_HEADER_BYTES }
     }
 
-    /// Returns the log position of file offset `at`. A compacted segment counts back from its end, which is exact for
-    /// the entries that were copied unchanged. Earlier bytes get some position within the segment's range.
+    /// Returns the byte position in the log that corresponds to the file offset `at`. For a compacted segment,
+    /// positions are counted back from the segment's end. They are exact for the final entries that compaction left
+    /// unchanged, and only approximate for earlier ones.
     #[must_use]
     pub fn position(&self, at: u64) -> Position {
         match self.compacted {
@@ -336,7 +340,8 @@ impl CompactedRange {
         })
     }
 
-    /// Returns whether the range ends at or after the start given by `header`.
+    /// Returns whether this compacted range is consistent with the segment's `header`: it must not end before the
+    /// segment starts.
     fn fits(&self, header: &SegmentHeader) -> bool {
         self.last_sequence >= header.sequence
             && self.up_to > header.previous.index
@@ -370,12 +375,12 @@ const SUFFIX: &str = ".segment";
 pub(crate) struct Segment {
     /// The header as stored on disk.
     pub(crate) header: SegmentHeader,
-    /// The index after the last entry that has not been truncated. For all but the last segment, this is the next one's
-    /// base index.
+    /// The index after the segment's last entry, not counting truncated entries. For all but the last segment, this is
+    /// the next segment's first index.
     pub(crate) up_to: Index,
-    /// The file offset after the last live entry.
+    /// The file offset after the segment's last entry, not counting truncated entries.
     pub(crate) end: u64,
-    /// The offset after the last live record.
+    /// The record offset after the segment's last record, not counting truncated entries.
     pub(crate) next_offset: Offset,
     /// The file offset after all bytes ever written, including truncated entries. Only zeros follow it. Invariant: `end
     /// <= written`.
@@ -383,7 +388,7 @@ pub(crate) struct Segment {
     /// The preallocated length of the file. Invariant: `written <= allocated`, unless a write failed.
     pub(crate) allocated: u64,
     pub(crate) index: SparseIndex,
-    /// The part of a compacted segment that is not compacted yet. An ordinary segment may be entirely uncompacted.
+    /// The part of this segment that is not compacted yet. It is tracked only for a file that compaction wrote.
     pub(crate) dirty: Dirty,
     /// Whether the segment holds a snapshot.
     pub(crate) is_snapshot: bool,
@@ -396,8 +401,8 @@ pub(crate) struct Segment {
 pub(crate) struct Dirty {
     /// The file offset where the uncompacted part starts. Unused in an ordinary segment.
     pub(crate) at: u64,
-    /// The first uncompacted entry with a timestamp, and that timestamp. For an ordinary segment, the sparse index
-    /// provides these.
+    /// The index and timestamp of the first uncompacted entry that has a timestamp. Unused in a segment that was never
+    /// compacted, whose sparse index has these values.
     pub(crate) time: Option<(Index, Timestamp)>,
 }
 
@@ -433,8 +438,8 @@ impl Segment {
         self.header.base_index()
     }
 
-    /// Returns whether this is a compacted segment that was later truncated, so that its header still covers the
-    /// truncated entries.
+    /// Returns whether this is a compacted segment whose last entries were later truncated. Its header then describes
+    /// more entries than the log still uses.
     pub(crate) fn ends_before_its_range(&self) -> bool {
         self.header.compacted.is_some_and(|range| self.end < range.end)
     }

@@ -50,7 +50,8 @@ impl SummaryBuilder {
         self.last = Some(entry);
     }
 
-    /// Returns the number of tracked producers plus the entries that are always kept.
+    /// Returns the number of items in the summary so far: one per idempotent producer, plus each entry that a summary
+    /// always keeps.
     pub(crate) fn count(&self) -> usize {
         self.producers.len() + self.kept.len()
     }

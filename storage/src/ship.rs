@@ -69,8 +69,9 @@ impl<D: Disk> Staging<D> {
         Self { disk, dir, group }
     }
 
-    /// Appends `chunk` if `at` is the next offset. Returns how many bytes of the segment are stored: all of them only
-    /// once they are verified and durable, and zero if verification failed.
+    /// Stores a received `chunk` of a segment file, if `at` is the offset where the stored bytes end. Returns how many
+    /// bytes of the segment are stored. The result is the full size only once the file is verified and durable, and
+    /// zero if verification failed.
     ///
     /// # Errors
     /// After [`InstallError::SyncFailed`], stop the process. Other errors may be retried.
@@ -114,8 +115,8 @@ impl<D: Disk> Staging<D> {
         Ok(segment.bytes)
     }
 
-    /// Replaces a closed log, which is durable up to `floor`, with the segments of a [`manifest`]. Returns the new
-    /// floor.
+    /// Replaces a log that is not in use with the received segment files listed in a [`manifest`]. `floor` is the
+    /// position up to which the old log is fsynced, and the result is that position for the new log.
     ///
     /// # Errors
     /// [`InstallError::Io`] if a segment is missing or the segments do not match `range`. The log is then unchanged.
@@ -177,7 +178,8 @@ impl<D: Disk> Staging<D> {
         }
     }
 
-    /// Scans a staged file. Returns `None` unless it is the expected segment and all checksums match.
+    /// Scans a segment file that was received from the leader. Returns `None` unless it is the expected segment and all
+    /// checksums match.
     fn verify(&self, file: &D::File, segment: SealedSegment) -> io::Result<Option<Scanned>> {
         let is_it =
             |header: &SegmentHeader| header.group == self.group && name(*header, segment.bytes) == segment;
@@ -212,7 +214,8 @@ pub fn manifest(segments: &[SealedSegment]) -> Bytes {
         .collect()
 }
 
-/// Parses the first index from a staged file's name. Returns `None` for other files.
+/// Parses the index of the first entry from the name of a segment file received from the leader. Returns `None` for
+/// other files.
 pub(crate) fn first_of(name: &str) -> Option<Index> {
     let (first, _) = name.strip_suffix(PARTIAL).or_else(|| name.strip_suffix(WHOLE))?.split_once('-')?;
     u64::from_str_radix(first, 16).ok().map(Index)
@@ -275,6 +278,6 @@ fn misfit() -> io::Error {
 
 const PARTIAL: &str = ".shipping";
 const WHOLE: &str = ".shipped";
-/// The number of bytes after which a segment file that is being received is fsynced, which bounds how long other logs'
-/// fsyncs are delayed.
+/// The number of received bytes after which a segment file that is being copied from the leader is fsynced. Frequent
+/// small fsyncs delay other logs' fsyncs less than one large one would.
 const SYNC_EVERY_BYTES: u64 = 2 << 20;

@@ -193,8 +193,8 @@ impl SimDisk {
         self.tree.lock().file(path)?.lock().damage(at, bytes)
     }
 
-    /// Corrupts a file's live bytes but not its durable ones, so that a power cut undoes it. Unsynced sectors are
-    /// spared. Returns whether the corruption was applied.
+    /// Corrupts the bytes that reads of a file see, but not the durable bytes, so that a power cut undoes the
+    /// corruption. Sectors that are not fsynced yet are never corrupted. Returns whether the corruption was applied.
     ///
     /// # Errors
     /// Fails if the file is missing.
@@ -404,7 +404,7 @@ impl DiskFile for SimFile {
         Ok(())
     }
 
-    /// Treats a fixed quarter of all ranges as uncached.
+    /// Reads like a cached file, except that a fixed quarter of all ranges count as uncached and return `None`.
     fn read_in_memory(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
         let is_cold = Rng::new(from.rotate_left(32) ^ up_to).next().is_multiple_of(4);
         (!is_cold).then(|| self.read(from, up_to)).transpose()

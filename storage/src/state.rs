@@ -25,29 +25,31 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The Raft state that is stored for a group outside its log.
+/// The Raft state that is stored for a group outside its log: its term and vote, a known commit index, and how far its
+/// log is fsynced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
     /// The term and vote, which must be durable before the replica sends messages that depend on them.
     pub hard_state: HardState,
-    /// An index known to be committed. May lag behind.
+    /// An index known to be committed. It may be lower than the real commit index.
     pub commit_hint: Index,
-    /// A byte position up to which the group's log is known to be fsynced. May lag behind.
+    /// A byte position up to which the group's log is known to be fsynced. More of the log may be fsynced by now.
     pub floor: Position,
 }
 
 impl GroupState {
-    /// The placeholder for a replica that lost its term and vote, until its peers report their terms. It cannot be
-    /// confused with a real state, because no replica is joining in term 0.
+    /// The term and vote that are stored for a replica whose real ones were lost, until a safe term is derived from its
+    /// peers. The value cannot be mistaken for a real state, because a replica never rejoins a group in term 0.
     pub const VOTES_UNKNOWN: HardState = HardState { term: Term::ZERO, voted_for: None, joining: true };
 }
 
-/// The value of [`StateFile::deletions_through`] after the state file was lost, when it is not even known in which
-/// groups this shard has voted. The next applied metadata index replaces it.
+/// A placeholder value of [`StateFile::deletions_through`], which is normally a metadata index. It means that the shard
+/// lost its file of Raft terms and votes, and does not know yet which Raft groups that file covered. The next metadata
+/// index that the shard applies replaces it.
 pub const GROUPS_UNKNOWN: Index = Index(u64::MAX);
 
-/// Returns the new metadata index through which group deletions are applied: it was `before`, and they have now been
-/// applied through `through`.
+/// Returns the new metadata index through which replica deletions have been applied. That is the higher of `before` and
+/// `through`, or `through` if `before` is the placeholder for a lost state file.
 fn deletions_after(before: Index, through: Index) -> Index {
     if before == GROUPS_UNKNOWN { through } else { before.max(through) }
 }
@@ -55,13 +57,16 @@ fn deletions_after(before: Index, through: Index) -> Index {
 /// The contents for a state file that is built from scratch instead of being read.
 #[derive(Clone, Debug, Default)]
 pub struct StateReplacement {
-    /// The group states. No term may be lower than one in which this node has voted or acknowledged entries.
+    /// The state of each Raft group. No group's term may be lower than a term in which this node has voted or
+    /// acknowledged entries in that group.
     pub groups: BTreeMap<GroupId, GroupState>,
-    /// The metadata index through which group deletions are applied. See [`StateFile::deletions_through`].
+    /// The index of the last metadata entry whose replica deletions this shard has applied. See
+    /// [`StateFile::deletions_through`].
     pub deletions_through: Index,
-    /// The generation of the previous state file, which counts how often it was opened.
+    /// How often the previous state file had been opened.
     pub generation: u64,
-    /// The number of records to report as ever written. See [`StateFile::recorded`].
+    /// The total number of records that the new file should report as ever written. Peers treat a decrease of this
+    /// number as a disk rollback. See [`StateFile::recorded`].
     pub recorded: u64,
 }
 
@@ -69,13 +74,16 @@ pub struct StateReplacement {
 /// vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LazyWrites {
-    /// Delays such changes until the group's next term or vote change, or a later flush.
+    /// Changed commit indexes and fsynced positions are not written now. They wait for the group's next change of term
+    /// or vote, or for a later flush.
     Hold,
-    /// Writes such changes now. Used about once a second under traffic, and when the shard becomes idle or stops.
+    /// Changed commit indexes and fsynced positions are written now. Used about once a second under traffic, and when
+    /// the shard becomes idle or stops.
     Flush,
 }
 
-/// The durable Raft state of all groups of one shard.
+/// The file that durably stores the terms, votes, commit indexes and fsynced log positions of all Raft groups of one
+/// shard.
 pub struct StateFile<D: Disk> {
     slot_file: SlotFile<D>,
     floors: Floors<D>,
@@ -84,8 +92,9 @@ pub struct StateFile<D: Disk> {
     due: BTreeSet<GroupId>,
     /// The groups whose known commit index or fsynced log position changed since the last write.
     lazily_due: BTreeSet<GroupId>,
-    /// The metadata index through which group deletions are applied, and whether it still has to be written.
+    /// The index of the last metadata entry whose replica deletions this shard has applied.
     deletions_through: Index,
+    /// Whether `deletions_through` still has to be written to the file.
     deletions_due: bool,
     /// The sequence number of the last record that holds a term and vote, or a group's removal.
     last_critical_record: u64,
@@ -95,12 +104,13 @@ pub struct StateFile<D: Disk> {
 /// The findings of opening a state file, for logging.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateRecovery {
-    /// Whether the file was missing. Either the data directory is new, or the saved votes are lost. The caller knows
-    /// which, and must refuse to start in the second case.
+    /// Whether the file was missing. Either the data directory is new, or the saved Raft votes are lost. The caller
+    /// must tell these cases apart, and refuse to start if the votes are lost.
     pub created: bool,
     /// The number of valid records read.
     pub records: u64,
-    /// The number of lost or torn records at the end, none of which had been acted on.
+    /// The number of incomplete records that were dropped from the end of the file. They were never confirmed as
+    /// fsynced, so no vote or acknowledgement depended on them.
     pub records_cut: u64,
 }
 
@@ -110,7 +120,8 @@ pub enum StateError {
     /// A file system operation failed.
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },
-    /// An fsynced record is corrupt. It may hold a vote, so this broker must not vote without it.
+    /// An fsynced record is corrupt. It may hold a Raft vote, so this broker could vote twice in one term if it ignored
+    /// the record.
     #[error(
         "{}: damaged at byte {at}, in a record that was fsynced: {reason}. The record may hold this broker's vote \
          in a Raft election, and without it the broker could vote twice. Start the broker while the other brokers \
@@ -153,8 +164,8 @@ pub enum StateError {
     },
 }
 
-/// The fsync that makes written hard states durable. Run it on any thread, and return it to [`StateFile::done`] on
-/// success.
+/// The fsync that makes the Raft terms and votes written so far durable. Run it on any thread, and return it to
+/// [`StateFile::done`] on success.
 pub struct StateTicket<D: Disk> {
     pub(crate) work: StateWork<D>,
     written: Written,
@@ -232,8 +243,8 @@ impl<D: Disk> StateFile<D> {
         })
     }
 
-    /// Durably replaces any existing state file with `replacement`. If the `floors` file has a log's fsynced position,
-    /// that position overrides the one in `replacement`.
+    /// Durably replaces any existing state file with `replacement`. The separate `floors` file, which records how far
+    /// each log was fsynced, overrides those positions in `replacement`.
     ///
     /// # Errors
     /// Any I/O error.
@@ -263,8 +274,9 @@ impl<D: Disk> StateFile<D> {
         .map(drop)
     }
 
-    /// Sets the minimum number of records at which the file is rewritten. A rewrite also requires four records per
-    /// group. For simulations that are too short to reach the default minimum.
+    /// Sets the minimum number of records at which the file is rewritten to drop outdated records. The file must also
+    /// have four records per Raft group. Simulations lower the minimum, because they are too short to reach the
+    /// default.
     #[must_use]
     pub fn rewritten_from(mut self, records: u64) -> Self {
         self.slot_file.slots_min = records;
@@ -279,7 +291,8 @@ impl<D: Disk> StateFile<D> {
         Self::inspect_all(disk, dir, shard).map(|(groups, _)| groups)
     }
 
-    /// Like `inspect`, but also returns [`StateFile::deletions_through`].
+    /// Reads the state of every Raft group without changing the file. Also returns [`StateFile::deletions_through`],
+    /// the metadata index through which replica deletions are applied.
     ///
     /// # Errors
     /// See [`StateError`].
@@ -304,7 +317,7 @@ impl<D: Disk> StateFile<D> {
         self.slot_file.records_synced()
     }
 
-    /// Returns the generation of the existing file, or `None` if there is none.
+    /// Returns how often the existing state file has been opened, or `None` if there is no file.
     ///
     /// # Errors
     /// See [`StateError`].
@@ -401,8 +414,9 @@ impl<D: Disk> StateFile<D> {
         self.floors.write(self.slot_file.known_synced())
     }
 
-    /// Removes a group's state with the next [`StateFile::begin_sync`]. `followed` is a metadata index that includes
-    /// the group's deletion, and is saved too. The group's directory may be removed only after both are durable.
+    /// Schedules the removal of a Raft group's state for the next [`StateFile::begin_sync`]. `followed` is the index of
+    /// a metadata version that includes the deletion; it is saved too, so that older metadata cannot recreate the
+    /// replica. The log's directory may be removed only after both are durable.
     pub fn remove(&mut self, group: GroupId, followed: Index) {
         if self.groups.remove(&group).is_some() {
             self.lazily_due.remove(&group);
@@ -412,21 +426,23 @@ impl<D: Disk> StateFile<D> {
         self.advance_deletions(followed);
     }
 
-    /// Prepares for a removed group to be recreated by metadata entry `through`. Earlier metadata is then outdated, and
-    /// the next [`StateFile::write_floors`] erases the fsynced position of the group's old log.
+    /// Prepares for metadata entry `through` to create a new replica of a Raft group that was removed from this shard.
+    /// Older metadata is ignored from now on. The next [`StateFile::write_floors`] erases the old log's fsynced
+    /// position, which the new log would not reach.
     pub fn prepare_recreate(&mut self, through: Index) {
         self.advance_deletions(through);
         self.floors.outdate();
     }
 
-    /// Marks the metadata before entry `through` as outdated. The index is written after the pending group states.
+    /// Records that metadata older than entry `through` must no longer create replicas on this shard. The index is
+    /// written to the file after the pending group states.
     pub fn advance_deletions(&mut self, through: Index) {
         let followed = deletions_after(self.deletions_through, through);
         self.deletions_due |= std::mem::replace(&mut self.deletions_through, followed) != followed;
     }
 
-    /// Returns the metadata index through which this shard has applied deletions. Older metadata must not open a group,
-    /// because the group and its files may since have been deleted.
+    /// Returns the index of the last metadata entry whose replica deletions this shard has applied. Older metadata must
+    /// not be used to start a replica, because that replica and its files may since have been deleted.
     #[must_use]
     pub fn deletions_through(&self) -> Index {
         self.deletions_through
@@ -495,9 +511,10 @@ impl<D: Disk> StateFile<D> {
         self.slot_file.end_rewrite()
     }
 
-    /// Returns whether the latest terms and votes are fsynced, but no later record in the file says so yet. Until one
-    /// does, their corruption would look like an incomplete write. Every record carries that information, so an empty
-    /// record is written only if there is nothing else to flush.
+    /// Returns whether the file needs another record to show that its latest terms and votes are fsynced. Each record
+    /// stores how far the file was fsynced when it was written. Without a later record, recovery would mistake a
+    /// corrupt vote for an incomplete write. Any record serves this purpose, so an empty one is written only if nothing
+    /// else is pending.
     fn mark_wanted(&self) -> bool {
         self.slot_file.is_synced(self.last_critical_record)
             && !self.slot_file.is_marked_synced(self.last_critical_record)
@@ -512,7 +529,8 @@ impl<D: Disk> StateFile<D> {
     }
 }
 
-/// Returns the record for `followed`, or `None` if no deletion was ever applied.
+/// Returns the record which says that replica deletions are applied through the metadata index `followed`. Returns
+/// `None` if no deletion was ever applied.
 fn deletions_record(followed: Index) -> Option<StateChange> {
     (followed > Index::ZERO).then_some(StateChange::DeletionsThrough(followed))
 }

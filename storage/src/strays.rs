@@ -7,9 +7,9 @@ use raftline_proto::ids::GroupId;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Durably moves strays to `<dir>.<name>.stray`, and returns their new paths. Nothing is deleted, because a stray may
-/// be the only copy of its records. If all segments belong to another group, the whole directory was mixed up, and they
-/// stay.
+/// Durably moves files that do not belong to this log out of its directory, to `<dir>.<name>.stray`, and returns their
+/// new paths. Nothing is deleted, because such a file may be the only copy of its records. If all segments belong to
+/// another Raft group, the whole directory was mixed up, and nothing is moved.
 ///
 /// # Errors
 /// Fails if a file cannot be read or renamed.

@@ -14,8 +14,9 @@ pub(crate) struct SummaryDrafts(Vec<Draft>);
 
 struct Draft {
     sequence: u64,
-    /// The byte range of the segment file that this partial summary covers.
+    /// The file offset at which this partial summary of the segment starts.
     from: u64,
+    /// The file offset at which this partial summary of the segment ends.
     up_to: u64,
     builder: SummaryBuilder,
 }
@@ -62,12 +63,13 @@ impl Draft {
     }
 }
 
-/// No summary is collected for this many bytes at the start of a segment, so that a small log spends no memory on one.
+/// The number of bytes at the start of a segment for which no footer summary is collected in memory, so that a small
+/// log spends no memory on one.
 const UNDRAFTED_BYTES: u64 = 256 << 10;
 
 /// A summary that is being collected is dropped when it holds this many producers and entries, which bounds its memory.
 const DRAFT_COUNT_MAX: usize = 256;
 
-/// The collected summary of a segment is dropped once the log is this many segments further. Writing that footer then
-/// rereads the segment.
+/// The number of recent segments whose footer summaries are kept in memory. Writing the footer of an older segment
+/// rereads that segment.
 const DRAFTS_MAX: u64 = 32;

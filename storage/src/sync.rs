@@ -29,15 +29,16 @@ pub(crate) struct Evictable<D: Disk> {
     pub(crate) up_to: u64,
 }
 
-/// The point through which a set of fsyncs makes a log durable. Later points of the same log compare greater.
+/// The point in a log's history up to which a set of fsyncs makes the log durable. Later points of the same log compare
+/// greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SyncPoint {
     /// The position through which all writes are covered.
     pub(crate) position: Position,
-    /// The sequence number of this fsync request. It orders changes that do not move the log's end, which any later
-    /// request covers.
+    /// The sequence number of this fsync request. It shows whether the fsync covers a change that does not move the
+    /// log's end, such as a header update.
     pub(crate) ticket: u64,
-    /// Whether the shared journal made these writes durable, or would have if it had had space.
+    /// Whether the shared write-ahead journal made these writes durable, or would have done so if it had not been full.
     pub(crate) is_for_journal: bool,
 }
 
@@ -214,9 +215,9 @@ pub(crate) fn sync_files<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[Path
     at_once.flatten().unwrap_or_else(|| sync_each(disk, files, dirs))
 }
 
-/// The number of steps in which a large set of files is fsynced, with parallel write-back within each step. Fsyncing
-/// one file at a time takes more than twice as long. Writing all back at once would stall concurrent fsyncs until the
-/// whole set is done.
+/// The number of steps in which a large set of files is fsynced. Within each step, the files are written to disk in
+/// parallel. Fsyncing one file at a time takes more than twice as long, whereas writing all files at once would stall
+/// concurrent fsyncs until the whole set is done.
 const SYNC_STEPS: usize = 16;
 
 fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {

@@ -18,22 +18,24 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::vec;
 
-/// A segment that becomes the log's first once the header flag that marks it as such is durable.
+/// A segment that is about to become the log's first, because retention is deleting the earlier ones. The change takes
+/// effect once the flag in its header is durable.
 pub(crate) struct PendingStart<D: Disk> {
     pub(crate) sequence: u64,
     /// The index of its first entry.
     pub(crate) first: Index,
     pub(crate) file: Arc<D::File>,
-    /// The number of the last fsync request before the flag was written. Only a later request makes the flag durable.
+    /// The sequence number of the last fsync that was requested before the segment was flagged as the log's start. Only
+    /// a later fsync makes the flag durable.
     pub(crate) after: u64,
 }
 
-/// The effect of one or more completed trims.
+/// The combined effect of one or more completed deletions of a log's oldest segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimReport {
-    /// The old start: the entry before the first entry, and the first offset.
+    /// The log's start before the deletion: the id of the entry before its first entry, and its first record offset.
     pub before: (EntryId, Offset),
-    /// The new start, in the same form.
+    /// The log's start after the deletion: the id of the entry before its first entry, and its first record offset.
     pub start: (EntryId, Offset),
     /// The number of bytes removed.
     pub bytes: u64,
@@ -167,7 +169,8 @@ impl<D: Disk> Log<D> {
         count.min(self.segments.len().saturating_sub(1))
     }
 
-    /// Like [`Log::offset_at`], but ignores records below `from`.
+    /// Returns the offset and timestamp of the first record at or after a timestamp, like [`Log::offset_at`], but
+    /// ignores records below `from`.
     ///
     /// # Errors
     /// Fails if the log cannot be read.
@@ -189,7 +192,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Like [`Log::newest`], but ignores records below `from`.
+    /// Returns the offset and timestamp of the record with the highest timestamp, like [`Log::newest`], but ignores
+    /// records below `from`.
     ///
     /// # Errors
     /// Fails if the log cannot be read.
@@ -213,8 +217,9 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Like [`Log::end_of_term`], but also returns `None` if the term ends below `from`. Replicas remove segments at
-    /// different times, and must still give the same answer about deleted records.
+    /// Returns the end offset of a term like [`Log::end_of_term`], but returns `None` if the term ends below the log
+    /// start offset `from`. All replicas thus give the same answer about deleted records, although they remove segment
+    /// files at different times.
     ///
     /// # Errors
     /// Fails if the log cannot be read.

@@ -11,7 +11,7 @@ use std::io;
 
 /// A segment that a truncation or reset could not create, for lack of disk space or descriptors.
 pub(crate) struct PendingSegment {
-    /// The sequences of the segments that it will replace.
+    /// The numbers of the obsolete segments that the new segment will replace.
     pub(crate) dead: Vec<u64>,
     /// The log position after all bytes written to the segments that will be replaced.
     pub(crate) written: Position,
@@ -129,8 +129,9 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Keeps the first `keep` segments and postpones creating the next one. The other files stay until then, so a
-    /// restart undoes the truncation. That is safe, because nothing has been acknowledged since.
+    /// Truncates the log in memory to its first `keep` segments, when the segment that should follow them cannot be
+    /// created yet. The other files stay until it is, so a restart meanwhile undoes the truncation. That is safe,
+    /// because no entry has been acknowledged since.
     fn defer_segment(&mut self, keep: usize, anew: bool) {
         self.stop_filling();
         let (written, end) = (self.written_position(), self.end_position());
@@ -160,7 +161,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Drops the trimmed terms, and moves the start of the first remaining term to the log's first entry.
+    /// Updates the list of terms after old segments were deleted. Drops the terms that have no entries left, and makes
+    /// the first remaining term start at the log's first entry.
     pub(crate) fn move_first_term(&mut self) {
         let first_index = self.start.0.index.next();
         let gone = self.terms.partition_point(|start| start.index <= first_index).saturating_sub(1);

@@ -29,12 +29,13 @@ pub(crate) struct BufferedEntry {
 /// A constraint on an entry's position within a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryPlace {
-    /// Any position outside a snapshot's segment.
+    /// The entry may go into any segment, except one that is reserved for a snapshot.
     Anywhere,
-    /// The entry must precede all records of its segment, because it may allow all earlier records to be deleted.
+    /// The entry must precede all records of its segment. It is a command that may allow all earlier records to be
+    /// deleted, and only whole segments can be deleted.
     BeforeRecords,
-    /// The entry must be in a segment that holds only a snapshot. Earlier segments can then be deleted, and a corrupt
-    /// snapshot can be replaced.
+    /// The entry is part of a snapshot, and must be in a segment that holds nothing else. That allows deleting all
+    /// segments before the snapshot, and replacing the snapshot if it becomes corrupt.
     Snapshot {
         /// Whether this is the snapshot's first part, which starts a new segment.
         begins: bool,
@@ -62,7 +63,8 @@ impl BufferedEntry {
 }
 
 impl EntryPlace {
-    /// Returns the entry's constraint. `payload` may be just the first part of its payload.
+    /// Returns the constraint on where in a segment this entry may be written. `payload` need only be the start of the
+    /// entry's payload.
     fn of(header: &EntryHeader, payload: &[u8]) -> Self {
         match header.kind {
             EntryKind::Command if Command::stands_before_records(payload, header.base_offset) => {
@@ -112,8 +114,9 @@ impl WriteBuffer {
         self.entries.front().map(|entry| (entry.header.entry_bytes(), entry.time_max, entry.place))
     }
 
-    /// Returns the longest prefix, at least one entry, that fits in `bytes_max` and within `segment_ms` of
-    /// `time_first`, and may be placed in a segment that starts at `base_offset`.
+    /// Returns the longest prefix of the buffered entries that can be written to one segment, and at least one entry.
+    /// The prefix fits in `bytes_max`, its timestamps are within `segment_ms` of `time_first`, and its entries may be
+    /// placed in a segment that starts at `base_offset`.
     pub(crate) fn run(
         &self,
         bytes_max: u64,

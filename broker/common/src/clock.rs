@@ -45,8 +45,8 @@ impl Clock {
         Now { monotonic: self.monotonic(), wall: Self::wall() }
     }
 
-    /// Resets the reported wall time from the system clock. `ahead_of_right` is the number of milliseconds by which the
-    /// system clock is known to run ahead, and is subtracted.
+    /// Makes the wall time that this clock returns match the system clock again. If the system clock is known to be
+    /// `ahead_of_right` milliseconds fast, that error is subtracted.
     pub fn sync_to_system(&self, ahead_of_right: i64) {
         let ahead = Self::wall_micros().saturating_sub(micros(self.monotonic()));
         self.ahead.store(ahead.saturating_sub(ahead_of_right.saturating_mul(1000)), Ordering::Relaxed);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// Roughly the longest time that entries stay in the shared write-ahead journal before their own segment files are
-/// fsynced. Those files must stay open until then, so this is well below `IDLE_LOG_INTERVAL`, after which idle files
-/// are closed.
+/// Roughly the longest time that entries are durable only in the shared write-ahead journal, before their own segment
+/// files are fsynced. Those files must stay open until that fsync. This time is therefore well below
+/// `IDLE_LOG_INTERVAL`, after which an idle log closes its files.
 pub const LAP_AGE: Duration = Duration::from_secs(10);
 
 /// The limit on bytes that were read for consumers and peers but not yet written to their sockets. Above the limit, a

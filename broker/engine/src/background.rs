@@ -1,4 +1,5 @@
-//! Disk work that runs beside the shards: fsyncs, preallocating, scrubbing, deleting and probing.
+//! Disk work that runs on separate threads so that it cannot block request handling: fsyncs, preallocating space,
+//! verifying checksums, deleting files and checking that the disk responds.
 
 pub mod clock_file;
 pub(crate) mod disk_probe;

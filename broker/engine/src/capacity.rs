@@ -17,8 +17,8 @@ pub struct Capacity {
 /// A resource that replicas consume, with the amount available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// File descriptors (`ulimit -n`). Half of them, at most 8,192, are set aside for other uses. A replica holds one
-    /// while it is being written.
+    /// The limit on file descriptors (`ulimit -n`). A replica uses one descriptor while it is being written. Half of
+    /// the limit, at most 8,192, is set aside for other uses.
     Descriptors(u64),
     /// Memory maps (`vm.max_map_count`), of which 1,024 are set aside. A replica holds one while it is being read.
     Maps(u64),
@@ -48,11 +48,11 @@ pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     Ok(capacity_for(descriptors, maps, disk.f_blocks.saturating_mul(disk.f_frsize)))
 }
 
-/// The connection limit of each API. The defaults take just over half of the file descriptors that are not set aside
-/// for replicas, so that clients alone can never exhaust them.
+/// The connection limit of each API. By default, connections may use just over half of the file descriptors that are
+/// not set aside for replicas. Clients alone can therefore never use up all descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connections {
-    /// The limit for peers, native clients and the CLI.
+    /// The connection limit of the gRPC listener, which serves other brokers, native clients and the CLI.
     pub grpc: usize,
     /// The limit for all Kafka listeners together.
     pub kafka: usize,
@@ -91,8 +91,9 @@ impl Connections {
         Self { grpc: cap(wanted.grpc), kafka: cap(wanted.kafka), http: cap(wanted.http) }
     }
 
-    /// Raises the limits to slightly above the `requested` values. A new connection then hits `--max-connections` and
-    /// is refused, instead of evicting an idle connection.
+    /// Raises these connection limits to slightly above the `requested` values of `--max-connections`. The configured
+    /// limit is then reached first and refuses a new connection, whereas reaching this limit would close an idle
+    /// connection.
     fn raised_to(self, requested: &RequestedConnections) -> Self {
         let raise = |default: usize, listeners: &[Option<u32>], spare: usize| {
             let limited: usize = listeners.iter().flatten().map(|count| *count as usize).sum();
@@ -141,7 +142,8 @@ const PEER_CONNECTIONS: usize = 1024;
 /// The memory maps that are set aside for libraries, stacks and the allocator.
 const RESERVED_MAPS: u64 = 1024;
 
-/// The disk space counted per replica: several times its first segment allocation, directory and state file entry.
+/// The disk space that each replica is assumed to need. It is several times the size of an empty replica's first
+/// segment, directory and saved Raft state.
 const REPLICA_BYTES_MIN: u64 = 64 << 10;
 
 #[cfg(test)]

@@ -64,15 +64,15 @@ pub struct EngineOptions {
     pub shards: Vec<ShardConfig>,
     /// The maximum number of fsync threads.
     pub sync_threads: usize,
-    /// The generation of each shard's state file (its Raft terms and votes), as recorded in the data directory's
-    /// identity file. The state files must match; see [`shard_dirs::check_promised`].
+    /// For each shard, how often its file of Raft terms and votes has been opened, according to the data directory's
+    /// identity file. A file with a lower count is an old copy; see [`shard_dirs::check_promised`].
     pub promised: Vec<u64>,
     /// Whether to accept Raft state files that were copied from another data directory.
     pub copies: CopyPolicy,
     /// Set if the wall clock jumped since a broker last ran on this directory.
     pub clock_doubt: Option<ClockDoubt>,
-    /// The shared count of records fsynced to the shards' state files (Raft terms and votes). It reveals a data
-    /// directory that was rolled back.
+    /// The total number of records that the shards have fsynced to their files of Raft terms and votes. A decrease
+    /// reveals that the data directory was rolled back.
     pub recorded: Recorded,
     /// The disk space to keep free. `None` selects [`default_reserve`].
     pub reserve_bytes: Option<u64>,
@@ -81,10 +81,10 @@ pub struct EngineOptions {
 /// The reason why an engine failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// A shard's terms and votes cannot be read, so this broker must not vote.
+    /// A shard's file of Raft terms and votes cannot be read, so this broker must not take part in elections.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The state files on disk (Raft terms and votes) do not match the shards that are to start.
+    /// The files of Raft terms and votes on disk do not match the shards that are about to start.
     #[error(transparent)]
     ShardDirs(#[from] ShardDirsError),
     /// A thread failed to start, or the disk's size could not be read.
@@ -318,15 +318,15 @@ impl Engine {
         &self.view
     }
 
-    /// Returns the generation number of each shard's state file, which the caller must record in the data directory's
-    /// identity file.
+    /// Returns how often each shard's file of Raft terms and votes has been opened. The caller must save these counts
+    /// in the data directory's identity file, so that an old copy is detected later.
     #[must_use]
     pub fn generations(&self) -> &[u64] {
         &self.generations
     }
 
-    /// Returns the total number of fsynced records in the shards' state files (Raft terms and votes) when they were
-    /// opened.
+    /// Returns how many records had ever been fsynced to the shards' files of Raft terms and votes when this engine
+    /// started.
     #[must_use]
     pub const fn recorded(&self) -> u64 {
         self.recorded
@@ -338,8 +338,9 @@ impl Engine {
         self.reserve_bytes
     }
 
-    /// Transfers leaderships and rejects new writes, until this broker leads no group or `at_most` has passed. Returns
-    /// true if every shard finished. The sockets must stay open meanwhile.
+    /// Prepares for shutdown: rejects new writes and transfers leaderships, until this broker leads no Raft group or
+    /// `at_most` has passed. Returns true if every shard finished in time. The caller must keep the broker's
+    /// connections open meanwhile.
     pub async fn drain(&mut self, at_most: Duration) -> bool {
         let shards = self.shards.count();
         self.heartbeat().send(HeartbeatEvent::Draining);

@@ -15,16 +15,15 @@ pub const INBOX_QUEUED_MAX: usize = INBOX_SLOTS - 64;
 /// available for peers' messages.
 pub const INBOX_QUEUED_BY_CLIENTS_MAX: usize = INBOX_QUEUED_MAX * 3 / 4;
 
-/// The number of batches and peer messages in a shard's inbox at which producers must wait. Without this limit the
-/// backlog would feed itself: each batch causes several peer messages, and a leader resends the messages that wait too
-/// long.
+/// Producers must wait once a shard's inbox holds this many batches and peer messages. Without this limit a backlog
+/// would keep growing: each batch causes several peer messages, and a leader resends the messages that wait too long.
 pub const INBOX_BACKLOG_MAX: usize = 2 * TURN_EVENTS_MAX;
 
 /// The maximum payload bytes in a shard's inbox. A larger payload is admitted alone.
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 
-/// A socket's reader normally wakes a shard once, after it has queued all messages that have arrived. Above this many
-/// queued payload bytes, it wakes the shard immediately.
+/// The number of queued payload bytes above which a socket's reader wakes the shard's thread immediately. Below it, the
+/// reader first queues all messages that have arrived, and then wakes the thread once.
 pub const DEFERRED_WAKE_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum events that a shard handles in one iteration of its event loop. This bounds how long writes and sends
@@ -35,19 +34,20 @@ pub const TURN_EVENTS_MAX: usize = 128;
 /// lost wake-up.
 pub const PARK_MAX: Duration = Duration::from_secs(1);
 
-/// Each shard has two threads. This is how often the idle thread wakes while the other may be blocked in an fsync, so
-/// the shard's timers fire at most this late.
+/// The longest sleep of a shard's standby thread. A shard has two threads, and the standby runs the timers if the other
+/// thread is blocked in an fsync. Timers therefore fire at most this late.
 pub const STANDBY_MAX: Duration = Duration::from_millis(20);
 
-/// After this many sleeps without an fsync, a shard counts as idle and its threads may sleep longer than `STANDBY_MAX`.
+/// A shard counts as idle once its threads have gone to sleep this many times with no fsync in between. They may then
+/// sleep longer than `STANDBY_MAX`.
 pub const STANDBY_SLEEPS: u32 = 16;
 
 /// A shard thread writes Kafka produce responses to their sockets itself if one iteration of its event loop yields at
 /// most this many.
 pub const INLINE_REPLIES_MAX: usize = 2;
 
-/// The longest that a message which only announces a new commit index, or the reply to it, waits to be sent together
-/// with another message to the same peer.
+/// The longest delay of a non-urgent Raft message, which waits to share a socket write with another message to the same
+/// peer. Announcements of a new commit index and their replies are non-urgent.
 pub const UNHURRIED_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The nice value of a shard thread that no longer serves requests. It then gets about a tenth of a contended core.
@@ -63,14 +63,16 @@ pub const FREE_PAUSE_FACTOR: u32 = 9;
 /// space.
 pub const FREE_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Deleted files are freed without pauses once the free disk space is less than this above the disk reserve.
+/// The free disk space, above the amount that the broker must keep free, below which deleted files are freed without
+/// pauses.
 pub const FREE_HEADROOM_BYTES_MIN: u64 = 1 << 30;
 
-/// A deleted file that has waited this long is freed without pauses. This bounds the queue.
+/// The waiting time after which a deleted file's disk space is freed without pauses. This keeps the queue of deleted
+/// files from growing without bound.
 pub const FREE_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// How long the freeing of a deleted file waits for its remaining users to close it. The shard's write-ahead journal
-/// may hold a segment open until its next checkpoint.
+/// How long the broker waits for a deleted file to be closed elsewhere before it frees the file's space. The wait must
+/// cover the write-ahead journal, which may keep a segment open until it has fsynced that segment.
 pub const FREE_IN_USE_WAIT_MAX: Duration = LAP_AGE.saturating_mul(2);
 
 /// The number of threads that write and rename files.
@@ -97,8 +99,8 @@ pub const DISK_RESERVE_BYTES: u64 = 256 << 20;
 /// The maximum KiB of uncommitted batches, over all produce streams of the process.
 pub const PRODUCE_KIBIBYTES_MAX: usize = 128 << 10;
 
-/// The minimum of the produce window (the limit on produced bytes that wait for a majority): one batch of the default
-/// maximum size.
+/// The lowest value of the adaptive limit on produced bytes that are not committed yet (the produce window). It fits
+/// one batch of the default maximum size.
 pub const WINDOW_BYTES_MIN: u64 = 1 << 20;
 
 /// The initial size of the produce window, the limit on produced bytes that wait for a majority.
@@ -108,40 +110,44 @@ pub const WINDOW_BYTES_FIRST: u64 = 8 << 20;
 /// for uncommitted batches.
 pub const WINDOW_BYTES_MAX: u64 = (PRODUCE_KIBIBYTES_MAX as u64) << 10;
 
-/// The limit on uncommitted produced bytes shrinks when a batch of fsyncs takes longer than this plus twice the fastest
-/// batch. This is far below the 2 s after which a disk counts as hung.
+/// The target duration of a batch of fsyncs. If a batch takes longer than this value plus twice the duration of the
+/// fastest batch, the broker lowers its limit on uncommitted produced bytes. The value is far below the 2 s after which
+/// a disk counts as hung.
 pub const ROUND_TARGET: Duration = Duration::from_millis(100);
 
-/// The value that replaces `ROUND_TARGET` while a light connection, one with few bytes in flight, is producing.
+/// The shorter target duration of a batch of fsyncs. It replaces `ROUND_TARGET` while a connection with few bytes in
+/// flight is producing, to keep that producer's latency low.
 pub const ROUND_TARGET_LIGHT: Duration = Duration::from_millis(4);
 
-/// A batch of fsyncs counts as large if it covers at least this many bytes. Admitting fewer produced bytes would not
-/// make a smaller batch faster.
+/// The number of bytes from which a batch of fsyncs counts as large. Only a large batch gets faster when the broker
+/// accepts fewer produced bytes.
 pub const LARGE_ROUND_BYTES: u64 = 256 << 10;
 
-/// If the limit on uncommitted produced bytes is reached and none complete for this long, the limit grows. It does not
-/// grow while a large batch of fsyncs is in flight, since the disk is then the cause.
+/// If the limit on uncommitted produced bytes is reached and no produce request completes for this long, the broker
+/// raises the limit. It does not do so while a large batch of fsyncs is running, because the disk is then the cause of
+/// the delay.
 pub const WINDOW_STALL: Duration = Duration::from_millis(20);
 
-/// A connection counts as light, and is exempt from the produce window, if its produced bytes in flight have not
-/// exceeded this within `FLOW_MEMORY`.
+/// A connection is exempt from the broker's limit on uncommitted produced bytes if it has had at most this many bytes
+/// in flight during the last `FLOW_MEMORY`.
 pub const LIGHT_BYTES_MAX: u64 = 64 << 10;
 
-/// How long a connection's peak bytes in flight are remembered. It also counts as producing for this long after a
-/// request.
+/// How long the broker remembers a connection's peak of produced bytes in flight. A connection also counts as an active
+/// producer for this long after its last produce request.
 pub const FLOW_MEMORY: Duration = Duration::from_secs(1);
 
 /// The number of threads for large or uncached log reads.
 pub const READ_THREADS: usize = 4;
 
-/// The bytes that the scrubber reads in each `SCRUB_INTERVAL`: 2.5 MiB per second.
+/// The bytes that the background checksum scan normally reads in each `SCRUB_INTERVAL`: 2.5 MiB per second.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
 
-/// The bytes that the scrubber reads in each `SCRUB_INTERVAL` during its first pass, and for the first
-/// `SCRUB_FAST_BYTES` of later passes: 40 MiB per second.
+/// The bytes that the background checksum scan reads in each `SCRUB_INTERVAL` at its fast rate: 40 MiB per second. That
+/// rate applies to the whole first scan, and to the first `SCRUB_FAST_BYTES` of each later scan.
 pub const SCRUB_FAST_STEP_BYTES: u64 = 4 << 20;
 
-/// The bytes that are scrubbed at the fast rate in each pass after the first: 1 GiB of records with their headers.
+/// The bytes that each checksum scan after the first reads at the fast rate before it slows down. The value covers 1
+/// GiB of records with their headers.
 pub const SCRUB_FAST_BYTES: u64 = 1152 << 20;
 
 /// The maximum files that the scrubber opens in each interval.
@@ -153,12 +159,12 @@ pub const SCRUB_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a broker checks that its log files still exist.
 pub const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// With many logs, the check that log files still exist runs less often: every this long times the number of logs, if
-/// that exceeds `LISTING_INTERVAL`.
+/// The time per log between two checks that the log files still exist. The checks run every `LISTING_INTERVAL`, or
+/// every this value times the number of logs if that is longer.
 pub const LISTING_PAUSE_PER_LOG: Duration = Duration::from_millis(10);
 
-/// The minimum time between the starts of two scrub passes. The pause after a pass is four times as long as the pass
-/// ran at the slow rate.
+/// The minimum time between the starts of two checksum scans of all logs. After a long scan, the pause is four times
+/// the time that the scan spent reading at its slow rate.
 pub const SCRUB_PERIOD_MIN: Duration = Duration::from_secs(40);
 
 /// The longest pause between scrub passes.
@@ -178,8 +184,8 @@ pub const METADATA_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Further connections are closed. A low descriptor limit lowers it, and `--max-connections` raises it (`capacity.rs`).
 pub const CONNECTIONS_MAX: usize = 2048;
 
-/// How often the disk is probed while nothing is being fsynced. A hung disk is probed within two intervals, and
-/// detected 2 s later.
+/// How often the broker writes to a test file to detect a hung disk, while nothing else is being fsynced. A test write
+/// starts within two intervals of a hang, and the hang is detected 2 s later.
 pub const DISK_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum events queued for the heartbeat thread.

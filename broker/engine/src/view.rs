@@ -32,14 +32,16 @@ use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::{Condition, ControllerCommand, CopyCheck, LivenessChange};
 use tokio::sync::watch;
 
-/// The broker's state as its shards last published it. It may lag slightly behind them, and makes no decisions.
+/// The broker's state, such as metadata, leaders and peer liveness, as its shards last published it. It may be slightly
+/// out of date, and is only used to inform the rest of the broker.
 #[derive(Debug)]
 pub struct NodeView {
     image: ArcSwap<MetadataImage>,
     changes: watch::Sender<u64>,
     /// True once this broker's metadata is recent enough to serve clients. Set once, soon after startup.
     is_current: watch::Sender<bool>,
-    /// True once this broker's metadata has caught up since startup. See [`NodeView::may_lack_topics`].
+    /// True once this broker has applied all metadata that was committed before its start. See
+    /// [`NodeView::may_lack_topics`].
     has_all_topics: AtomicBool,
     /// True if the metadata has contained a client quota at any time since startup.
     has_quotas: AtomicBool,
@@ -47,10 +49,10 @@ pub struct NodeView {
     pub were_metadata_damaged: AtomicBool,
     leaderships: RwLock<Leaderships>,
     failures: RwLock<HashMap<GroupId, String>>,
-    /// The logs of the replicas that have lost their votes and wait for other brokers' terms before they open. `None`
-    /// stands for a corrupt log.
+    /// The log bounds of each replica that is offline because its saved term and vote were lost. `None` means that the
+    /// log is corrupt.
     pub waiting_logs: RwLock<BTreeMap<GroupId, Option<WaitingLog>>>,
-    /// The replicas that each peer last reported as closed (offline).
+    /// For each peer, the Raft groups whose replica it last reported as offline.
     closed_elsewhere: RwLock<BTreeMap<NodeId, BTreeSet<GroupId>>>,
     /// The applied metadata index that each peer last reported.
     applied_elsewhere: RwLock<BTreeMap<NodeId, Index>>,
@@ -69,9 +71,10 @@ pub struct NodeView {
     pub window: Arc<ProduceWindow>,
     /// The counters of dropped peer messages.
     pub drops: Drops,
-    /// The commands that local partitions want the controller to execute.
+    /// The queue of commands that this broker's partitions need to send to the controller.
     pub reports: Reports<ControllerCommand>,
-    /// The requests of partitions led here to verify their remaining replicas before the replication factor is lowered.
+    /// The queue of requests to verify the checksums of a partition's remaining replicas. A partition's leader makes
+    /// such a request before the replication factor is lowered.
     pub copy_checks: Reports<CopyCheck>,
     /// The reason to distrust this broker's wall clock, while there is one.
     clock_doubt: Mutex<Option<ClockDoubt>>,
@@ -90,8 +93,8 @@ pub struct Alarms {
     pub last: VecDeque<(GroupId, String)>,
     /// The number of alarms of each kind.
     pub kinds: BTreeMap<&'static str, u64>,
-    /// The last group whose damaged log tail was fetched again from the leader. Such a repair needs no operator, so it
-    /// is counted in `kinds` but not in `count`.
+    /// The last Raft group whose log had a corrupt end that was fetched again from the leader. Such a repair needs no
+    /// operator, so `kinds` counts it but `count` does not.
     pub repaired_tail: Option<GroupId>,
 }
 
@@ -181,14 +184,15 @@ impl NodeView {
         self.leaderships.read().in_sync(group).map(<[NodeId]>::to_vec)
     }
 
-    /// Returns true if the peer has reported its replica of the group as closed.
+    /// Returns true if the peer has reported that its replica of the Raft group is offline.
     #[must_use]
     pub fn is_closed_on(&self, node: NodeId, group: GroupId) -> bool {
         self.closed_elsewhere.read().get(&node).is_some_and(|groups| groups.contains(&group))
     }
 
-    /// Waits at most `wait` until every reachable broker serves the metadata through `index`. This includes a broker
-    /// whose metadata replica is closed, since it gets the metadata from other brokers.
+    /// Waits at most `wait` until every reachable broker serves the metadata through `index` to its clients. It also
+    /// waits for a broker whose own metadata replica is offline, because that broker fetches the metadata from its
+    /// peers.
     pub(crate) async fn applied_everywhere(&self, index: Index, wait: Duration) {
         let mut changes = self.changes();
         let lacks =
@@ -221,12 +225,13 @@ impl NodeView {
         self.changed();
     }
 
-    /// Returns true if this broker's metadata replica is closed, and so receives no more changes.
+    /// Returns true if this broker's replica of the metadata is offline, so that it receives no more changes through
+    /// Raft.
     pub fn is_metadata_frozen(&self) -> bool {
         self.failures.read().contains_key(&GroupId::COORDINATOR)
     }
 
-    /// Returns the groups whose local replicas are closed.
+    /// Returns the Raft groups whose replica on this broker is offline after a failure.
     pub fn closed(&self) -> Vec<GroupId> {
         self.failures.read().keys().copied().collect()
     }
@@ -236,8 +241,8 @@ impl NodeView {
         self.leaderships.read()
     }
 
-    /// Waits briefly until each partition of these topics has had a known leader, or its topic is deleted. A partition
-    /// for which this wait has timed out is never awaited again, because it may stay leaderless for a long time.
+    /// Waits briefly until each partition of these topics has had a known leader, or its topic is deleted. If the wait
+    /// times out for a partition, later calls skip that partition, because it may stay leaderless for a long time.
     pub async fn first_leaders(&self, topics: &[Arc<TopicImage>]) {
         let groups = |topic: &TopicImage| -> Vec<GroupId> {
             topic.partitions.iter().map(|partition| partition.group).collect()
@@ -260,8 +265,9 @@ impl NodeView {
         *self.changes.borrow()
     }
 
-    /// Records a peer's statement of who leads a group, and returns true if it is new. Wakes no waiter: the caller
-    /// calls [`NodeView::changed`] once per batch of statements, which may hold thousands.
+    /// Records the leader that a peer reports for a Raft group, and returns true if the information is new. Wakes no
+    /// waiting task: a peer may send thousands of reports at once, so the caller calls [`NodeView::changed`] once after
+    /// all of them.
     pub fn record_announcement(&self, group: GroupId, news: LeaderAnnouncement, from: NodeId) -> bool {
         let mut leaderships = self.leaderships.write();
         if !leaderships.record_announcement(group, news, from) {
@@ -276,19 +282,20 @@ impl NodeView {
         true
     }
 
-    /// Handles a peer's claim that this broker leads a group. If the claim is outdated, a correction is broadcast.
+    /// Handles a peer's message that names this broker as the leader of a Raft group. If this broker no longer leads
+    /// the group, it tells all peers so.
     pub fn deny_stale_leadership(&self, group: GroupId, news: LeaderAnnouncement) {
         self.leaderships.write().deny_stale_leadership(group, news);
         self.changed();
     }
 
-    /// Records the complete list of a peer's closed replicas.
+    /// Records the complete list of the replicas that are offline on a peer.
     pub fn set_peer_closed(&self, node: NodeId, groups: Vec<GroupId>) {
         self.closed_elsewhere.write().insert(node, groups.into_iter().collect());
         self.changed();
     }
 
-    /// Returns the reachable peers, each with a connection epoch that changes whenever the peer returns.
+    /// Returns the reachable peers, each with a number that changes whenever that peer reconnects or restarts.
     pub(crate) fn peer_epochs(&self) -> BTreeMap<NodeId, u64> {
         let peers = self.peers.read();
         let up = peers.iter().filter_map(|(node, state)| match state {
@@ -401,7 +408,7 @@ impl NodeView {
         }
     }
 
-    /// Returns the reason why a group's replica is closed, if it is.
+    /// Returns the reason why this broker's replica of the Raft group is offline, or `None` if it has not failed.
     #[must_use]
     pub fn failure(&self, group: GroupId) -> Option<String> {
         self.failures.read().get(&group).cloned()
@@ -419,8 +426,8 @@ impl NodeView {
         self.peer_epochs().into_keys().collect()
     }
 
-    /// Returns how long the peer has been unreachable, or zero if it is up. The time counts from `started` at the
-    /// earliest, also for a peer that was never seen.
+    /// Returns how long the peer has been unreachable, or zero if it is up. Time before `started` is not counted, so a
+    /// peer that was never seen has been unreachable since `started`.
     pub fn silence(&self, node: NodeId, started: Monotonic, now: Monotonic) -> Duration {
         match self.peers.read().get(&node) {
             Some(Reachability::Up { .. }) => Duration::ZERO,
@@ -466,7 +473,8 @@ impl NodeView {
         self.changed();
     }
 
-    /// Records that the shard has closed its replica and sends no more updates for it.
+    /// Records that this broker's replica of the Raft group has gone offline, and why. No further updates arrive for
+    /// that replica.
     pub fn set_closed(&self, group: GroupId, reason: String) {
         self.leaderships.write().close_own(group);
         self.set_failed(group, reason);
@@ -511,14 +519,14 @@ fn unnamed(group: GroupId) -> String {
     }
 }
 
-/// How long a slow fsync or rejected connections continue to be reported.
+/// How long the broker's status keeps reporting a slow fsync or rejected connections after they happened.
 pub const TROUBLE_KEPT: Duration = Duration::from_secs(60);
 
 /// How long a new group may take to elect its first leader before it counts as leaderless.
 const FIRST_LEADER_WAIT: Duration = Duration::from_secs(2);
 
-/// The leaders that peers announce are remembered for at least this many groups, however few partitions the cluster
-/// has.
+/// The minimum number of Raft groups for which this broker remembers the leader that peers have reported, however few
+/// partitions the cluster has.
 const ANNOUNCED_KEPT_MIN: usize = 1024;
 
 #[cfg(test)]

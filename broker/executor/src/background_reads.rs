@@ -24,7 +24,8 @@ use crate::payload::{OutReply, Payload};
 /// A background read of a group's log, and its recipient.
 #[derive(PartialEq)]
 pub(crate) enum BackgroundRead {
-    /// Entries for a follower. Raft requests no more for that follower until this read is answered.
+    /// A read of entries to send to a follower. Raft requests no more entries for that follower until this read has
+    /// finished.
     Replicate(Replicate),
     Range {
         to: NodeId,
@@ -120,7 +121,8 @@ impl BackgroundRead {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Queues a read for a reader thread. The recipient is answered when the read returns.
+    /// Queues a read of the log for a reader thread. The client or peer that needs the data is answered when the read
+    /// finishes.
     pub(crate) fn defer(
         &mut self,
         group: GroupId,

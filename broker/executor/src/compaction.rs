@@ -21,7 +21,7 @@ use crate::payload::Payload;
 pub(crate) struct Compactions<D: Disk> {
     waiting: VecDeque<(GroupId, types::CompactionRule)>,
     running: Option<Running<D>>,
-    /// The next segment of the running compaction that must be renamed into place.
+    /// The next compacted segment file that must be renamed to replace the original segments.
     placement: Option<SegmentInstall<D>>,
 }
 
@@ -34,7 +34,7 @@ struct Running<D: Disk> {
     output: Option<Compacted<D>>,
     /// True while one of the new segments is being renamed into place.
     placing: bool,
-    /// A deletion of old segments that waits until the compacted segment has been renamed into place.
+    /// A deletion of old segments that is postponed until a compacted segment file has replaced the originals.
     trim: Option<Trim>,
 }
 

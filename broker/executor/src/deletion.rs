@@ -10,17 +10,17 @@ use raftline_storage::Disk;
 use super::{Environment, Executor};
 use crate::payload::Payload;
 
-/// The Raft groups that are being deleted from this broker, sorted into the stages of deletion.
+/// The replicas that are being deleted from this broker, grouped by how far their deletion has progressed.
 #[derive(Default)]
 pub(crate) struct Deletions {
-    /// Groups whose deletion has not been written to the state file.
+    /// The Raft groups whose saved term and vote have not been removed from the state file yet.
     unrecorded: Vec<GroupId>,
-    /// Groups whose deletion is written to the state file, and becomes durable when the running batch of fsyncs
-    /// completes.
+    /// The Raft groups whose removal is written to the file of terms and votes, and becomes durable when the running
+    /// fsync completes.
     syncing: Vec<GroupId>,
     /// Groups whose deletion is durable, so that their directories may be renamed for background removal.
     to_rename: Vec<GroupId>,
-    /// Every unfinished deletion: the groups above, and those whose directories are being renamed.
+    /// The progress of every replica deletion that has not finished, at whatever stage.
     unfinished: BTreeMap<GroupId, DeletionProgress>,
 }
 
@@ -32,7 +32,8 @@ struct DeletionProgress {
     is_renamed: bool,
     /// The number of background jobs that are still running for the group.
     jobs: usize,
-    /// The configuration of the group's next replica on this broker, if one is already waiting to be opened.
+    /// The log configuration of a new replica of the same Raft group, if one must be created as soon as this deletion
+    /// finishes.
     opens_again: Option<LogConfig>,
 }
 
@@ -41,8 +42,8 @@ impl Deletions {
         self.unrecorded.len() + self.unfinished.len()
     }
 
-    /// Returns true if the directory still belongs to the group's previous replica. The new log is then opened once
-    /// that directory is gone.
+    /// Returns true if the group's directory still belongs to an earlier replica that is being deleted. In that case,
+    /// opening the new log is postponed until the directory is gone.
     pub(crate) fn postpones_open(&mut self, group: GroupId, config: LogConfig) -> bool {
         let Some(departure) = self.unfinished.get_mut(&group) else { return false };
         departure.opens_again = Some(config);
@@ -55,7 +56,7 @@ impl Deletions {
         }
     }
 
-    /// Records that the batch of fsyncs that is now starting will make every deletion so far durable.
+    /// Records that a batch of fsyncs is starting, which will make all replica deletions so far durable.
     pub(crate) fn round_begun(&mut self) {
         self.syncing.append(&mut self.unrecorded);
     }
@@ -65,7 +66,8 @@ impl Deletions {
         self.to_rename.append(&mut self.syncing);
     }
 
-    /// Allows the deleted groups' directories to be renamed without waiting for an fsync of the state file.
+    /// Lets the directories of deleted replicas be renamed for removal immediately, without waiting until the deletions
+    /// are fsynced.
     pub(crate) fn skip_round(&mut self) {
         self.to_rename.append(&mut self.unrecorded);
     }
@@ -85,17 +87,17 @@ impl Deletions {
         }
     }
 
-    /// Records that a disk space preallocation has finished for a group that is being deleted. Returns false if the
-    /// group is not being deleted.
+    /// Accounts for a finished disk space preallocation if its replica is being deleted. Returns false if the replica
+    /// is not being deleted.
     pub(crate) fn absorb_allocation(&mut self, group: GroupId) -> bool {
         let Some(departure) = self.unfinished.get_mut(&group) else { return false };
         departure.jobs = departure.jobs.saturating_sub(1);
         true
     }
 
-    /// Records that a job that opens the log has finished for a group that is being deleted. Returns false if the group
-    /// is not being deleted. The job may have recreated the directory after it was renamed away, so the rename is
-    /// repeated.
+    /// Accounts for a finished job that opened a log, if its replica is being deleted. Returns false if the replica is
+    /// not being deleted. The job may have recreated the log's directory, so the directory is scheduled for removal
+    /// again.
     pub(crate) fn absorb_open(&mut self, group: GroupId) -> bool {
         let Some(departure) = self.unfinished.get_mut(&group) else { return false };
         departure.jobs = departure.jobs.saturating_sub(1);
@@ -107,8 +109,9 @@ impl Deletions {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Closes a deleted group. [`Executor::start_file_work`] renames its directory only after the state file has recorded the
-    /// deletion. Otherwise a restart in between would expect a log with durable data, and find none.
+    /// Starts deleting a replica, and closes its log. [`Executor::start_file_work`] removes the log's directory only
+    /// after the deletion is durable in the file of Raft state. Otherwise a broker that restarted in between would
+    /// expect a log with fsynced data, and find none.
     pub(crate) fn delete(&mut self, group: GroupId, followed: Index) {
         self.state.remove(group, followed);
         self.vote_recovery.groups.remove(&group);
@@ -128,8 +131,8 @@ impl<D: Disk> Executor<D> {
         self.deletions.unrecorded.push(group);
     }
 
-    /// Finishes each deletion whose directory is gone and whose jobs have ended, and opens any new replica of the same
-    /// group that waited for it.
+    /// Finishes each replica deletion whose directory is gone and whose background jobs have ended. If a new replica of
+    /// the same Raft group was waiting for the deletion, opens its log.
     pub(crate) fn finish_deletions(
         &mut self,
         outside: &mut impl Environment<D>,

@@ -19,8 +19,8 @@ use super::trash::Trash;
 use crate::fetch_budget::FetchShare;
 use crate::payload::{OutReply, Payload, PeerMessage, SendOutcome};
 
-/// The environment of an executor: threads and sockets in production, an event queue in the simulator. No method
-/// blocks.
+/// The interface through which the executor (a shard's I/O layer) sends messages and starts background jobs. Production
+/// implements it with threads and sockets, and the simulator with an event queue. No method blocks.
 pub trait Environment<D: Disk> {
     /// Hands a message to the transport.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
@@ -43,8 +43,8 @@ pub trait Environment<D: Disk> {
     /// [`super::Executor::sync_done`]. At most one batch runs at a time.
     fn start_sync(&mut self, round: SyncRound<D>);
 
-    /// Returns true if the shared write-ahead journal may be created. That is safe once no older Raftline version,
-    /// which would ignore the journal, can start on this disk again.
+    /// Returns true if the shared write-ahead journal may be created. Older Raftline versions ignore the journal and
+    /// would lose its entries, so it is allowed only once they can no longer start on this data directory.
     fn may_journal(&self) -> bool;
 
     /// Runs [`OpenJob::run`] on another thread, and passes the result to [`super::Executor::log_opened`]. An
@@ -99,7 +99,7 @@ pub trait Environment<D: Disk> {
     /// Reports a violated invariant to the operator.
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm);
 
-    /// Reports to the operator that a group's storage failed and its replica is closed.
+    /// Reports to the operator that a replica has been taken offline after a storage error.
     fn group_failed(&mut self, group: GroupId, reason: &str);
 
     /// Reports that a replica's log lost data, and is eligible for automatic repair. Called before
@@ -112,16 +112,16 @@ pub trait Environment<D: Disk> {
     /// Reports that a log which failed to open is readable now, and that its replica is about to be opened.
     fn group_reopened(&mut self, _group: GroupId) {}
 
-    /// Reports that a replica whose saved term and vote were lost may safely rejoin its group, and is about to be
-    /// opened.
+    /// Reports that a replica whose saved term and vote were lost may safely rejoin its Raft group, and is about to
+    /// start.
     fn group_readmitted(&mut self, _group: GroupId) {}
 
     /// Reports that a log was replaced by segment files copied from the leader, which hold the entries through the
     /// given index.
     fn segments_installed(&mut self, _group: GroupId, _through: Index) {}
 
-    /// Reports that the shard has closed a replica, after [`Environment::group_failed`] or for a fault that the shard found
-    /// itself. Clients and peers are informed from this call.
+    /// Reports that the shard has taken a replica offline, either after [`Environment::group_failed`] or for a fault
+    /// that the shard found itself. This call makes the failure visible to clients and peers.
     fn replica_closed(&mut self, _group: GroupId, _reason: &str) {}
 
     /// Reports the in-sync replicas of a group that this broker leads, for metadata responses.
@@ -134,8 +134,8 @@ pub trait Environment<D: Disk> {
     fn report(&mut self, command: ControllerCommand);
 
     /// Starts a checksum scan of the replicas that will remain after a partition's replication factor is lowered, and
-    /// later submits the result as [`Event::CopiesVerified`]. An environment without other brokers returns that event
-    /// at once.
+    /// later submits the result as [`Event::CopiesVerified`]. An implementation that has no other brokers to ask
+    /// returns that event immediately.
     fn verify_copies(&mut self, check: CopyCheck) -> Option<Event<Payload>> {
         Some(Event::CopiesVerified { group: check.group, assignment: check.assignment })
     }

@@ -14,8 +14,8 @@ pub struct FetchBudget {
 
 #[derive(Debug, Default)]
 struct FoundBytes {
-    /// The number of bytes read for each partition, keyed by the partition's position in the request. Invariant: the
-    /// sum without the last partition is below the budget.
+    /// The number of bytes read for each partition, keyed by the partition's position in the fetch request. Invariant:
+    /// all partitions but the last add up to less than the response's size limit.
     by_place: BTreeMap<usize, u64>,
     sum: u64,
 }

@@ -50,7 +50,8 @@ pub(crate) struct PendingFetches {
     /// Fetches that must stop waiting for more data, because their clients asked for an immediate response in this
     /// iteration of the event loop.
     completed: BTreeSet<RequestId>,
-    /// Fetches that started before this replica was last elected.
+    /// The running fetches that started before this replica's latest election as leader, so that their high watermark
+    /// may be stale.
     outdated: BTreeSet<RequestId>,
 }
 
@@ -75,9 +76,9 @@ impl PendingFetches {
         }
     }
 
-    /// Marks the fetches that `events` asks to answer immediately. The shard does not track a fetch while a reader
-    /// thread serves it. Without the mark, a read that finds too little data would wait for more, although its client
-    /// has stopped waiting.
+    /// Marks the running fetches whose clients, according to `events`, now want an immediate response. The shard cannot
+    /// do this itself, because it does not track a fetch while a reader thread serves it. Without the mark, a fetch
+    /// that finds too little data would go on waiting for more.
     pub(crate) fn note_completed(&mut self, events: &[Event<Payload>]) {
         self.completed.clear();
         self.outdated.retain(|request| self.reads.contains_key(request));
@@ -166,8 +167,8 @@ impl<D: Disk> Executor<D> {
         self.disk.bytes_held()
     }
 
-    /// Returns the byte limit of a read. While slow clients hold too much fetched data, every fetch gets a single
-    /// batch.
+    /// Returns the byte limit for one partition's read. While too much fetched data is waiting in memory for slow
+    /// clients, the limit allows only one batch.
     fn bytes_max(&self, read: &LogRead) -> u64 {
         if self.is_much_held() { read.fetch.bytes_max.min(1) } else { read.fetch.bytes_max }
     }

@@ -119,7 +119,7 @@ impl<D: Disk> FileWork<D> {
 pub(crate) struct FileQueue {
     /// True while a [`FileWork`] is running.
     is_busy: bool,
-    /// Logs that may have a sealed segment without a footer.
+    /// The logs that may have a sealed segment whose footer (its index and summary) is not written yet.
     footers_due: BTreeSet<GroupId>,
     footer_from_bytes: u64,
 }
@@ -159,8 +159,9 @@ impl<D: Disk> Executor<D> {
         self
     }
 
-    /// Starts the next background file operations, and passes obsolete files on for deletion. Call this only while no
-    /// batch of fsyncs is running, because such a batch may still need a directory under its old name.
+    /// Starts the next background file operations, and hands obsolete files to the thread that deletes them. Call this
+    /// only while no fsyncs are running: the operations may rename a directory that a running fsync still has to find
+    /// by its old name.
     pub(crate) fn start_file_work(
         &mut self,
         outside: &mut impl Environment<D>,

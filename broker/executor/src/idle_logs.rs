@@ -14,10 +14,11 @@ use crate::limits;
 /// The recently used logs, which may have open files.
 #[derive(Debug)]
 pub(crate) struct IdleTracker {
-    /// The limit on the files that the logs in `active` keep open. The logs in `previously_active` may keep the same
-    /// number open in addition.
+    /// The maximum number of files that the logs in `active` may keep open. The logs in `previously_active` have a
+    /// separate allowance of the same size.
     files_max: usize,
-    /// The number of active logs at which their open files are counted again.
+    /// The length of `active` at which the logs may have reached their limit of open files, so that the files must be
+    /// counted again.
     active_max: usize,
     /// Logs used since the last check, each listed once.
     active: Vec<GroupId>,
@@ -29,7 +30,7 @@ pub(crate) struct IdleTracker {
     is_crowded: bool,
     /// The time of the last periodic count of open files.
     counted: Option<Monotonic>,
-    /// The number of logs closed since `take_became_idle` last returned true.
+    /// The number of idle logs whose files were closed since `take_became_idle` last returned true.
     closed: usize,
     became_idle: bool,
 }
@@ -73,8 +74,8 @@ impl<D: Disk> OpenLogs<D> {
         Some(open)
     }
 
-    /// Counts the open files of the active logs. At the limit, first reduces each active log to one file, and then
-    /// closes the least recently used logs.
+    /// Counts the open files of the recently used logs. If they are at the limit, closes all but one file of each log.
+    /// If that is not enough, also closes the files of the least recently used logs.
     fn count_files(&mut self) {
         let files = |logs: &Self| {
             let open = |group: &GroupId| logs.groups.get(group).map_or(0, |open| open.log.files_open());

@@ -39,8 +39,8 @@ pub fn open_journal<D: Disk>(
 }
 
 impl<D: Disk> Executor<D> {
-    /// Sets the size and the age at which the journal is checkpointed and switches to its other half. For short
-    /// simulations that write little.
+    /// Sets the size and the age at which the write-ahead journal's records are checkpointed (fsynced in their
+    /// segments). Short simulations use this, because they write too little to reach the defaults.
     #[must_use]
     pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
         self.journal.limits = LapLimits { bytes, age, ..self.journal.limits };

@@ -173,7 +173,8 @@ impl<D: Disk> Executor<D> {
         self
     }
 
-    /// Sets the number of records at which the state file is rewritten. See [`StateFile::rewritten_from`].
+    /// Sets the number of records at which the file of Raft terms and votes is rewritten to drop outdated records. See
+    /// [`StateFile::rewritten_from`].
     #[must_use]
     pub fn with_state_rewrite_from(self, records: u64) -> Self {
         Self { state: self.state.rewritten_from(records), ..self }
@@ -262,15 +263,16 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Returns the metadata index below which metadata is outdated and must not open a replica. It is the highest index
-    /// of any [`Effect::Delete`] or [`Effect::Followed`], including those from before a restart.
+    /// Returns the index of the oldest metadata version that may still create replicas on this shard. Older metadata
+    /// could bring back a deleted replica. The value is the highest index of any [`Effect::Delete`] or
+    /// [`Effect::Followed`], including those from before a restart.
     #[must_use]
     pub fn followed(&self) -> Index {
         self.state.deletions_through()
     }
 
-    /// Returns how many times the shard's state file has been opened. The identity file stores this number, so that an
-    /// old copy of the state file is detected.
+    /// Returns how many times the shard's file of Raft terms and votes has been opened. The data directory's identity
+    /// file also stores this count, so a lower count reveals an old copy of the file.
     #[must_use]
     pub fn state_generation(&self) -> u64 {
         self.state.generation()
@@ -288,7 +290,8 @@ impl<D: Disk> Executor<D> {
             + self.garbage.waiting()
     }
 
-    /// Returns the number of durable records ever written to the state file. See [`StateFile::recorded`].
+    /// Returns how many records have ever been fsynced to the shard's file of Raft terms and votes. See
+    /// [`StateFile::recorded`].
     #[must_use]
     pub fn recorded(&self) -> u64 {
         self.state.recorded()
@@ -326,8 +329,8 @@ impl<D: Disk> Executor<D> {
         std::mem::take(&mut self.shortages.missing)
     }
 
-    /// Returns true once after many logs have become idle and fewer remain active. The caller should then release
-    /// memory.
+    /// Returns true if many logs have become idle since this method last returned true, and fewer logs than that remain
+    /// active. The caller should then return free memory to the kernel.
     pub fn take_became_idle(&mut self) -> bool {
         self.logs.take_became_idle()
     }
@@ -467,7 +470,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Closes a group's log until it is repaired or the broker restarts, and reports the reason.
+    /// Takes a group's log out of use until it is repaired or the broker restarts, and reports the reason.
     fn fail(
         &mut self,
         group: GroupId,
@@ -486,8 +489,9 @@ impl<D: Disk> Executor<D> {
         answers.push(Event::Failed { group, cause, reason });
     }
 
-    /// Records how far each log is known to be fsynced (its durable floor). Call this before acknowledging data that
-    /// has just become durable, so that recovery never mistakes corruption of that data for an incomplete write.
+    /// Saves the position up to which each log is known to be fsynced. Call this before acknowledging data that has
+    /// just become durable. Otherwise, if that data were corrupted, recovery would mistake it for an incomplete write
+    /// and truncate it.
     fn write_floors(&mut self) {
         if let Err(error) = self.state.write_floors() {
             tracing::debug!(%error, "failed to record how far each log is fsynced; retrying at the next flush");

@@ -3,14 +3,15 @@
 pub(crate) use raftline_common::limits::{LAP_AGE, READ_BYTES_HELD_MAX};
 use std::time::Duration;
 
-/// The maximum entries in one `Replay` event while a group opens.
+/// The maximum number of entries in one `Replay` event, which passes a log's stored entries to the shard when a replica
+/// starts.
 pub const REPLAY_ENTRIES_MAX: usize = 4096;
 
 /// The maximum payload bytes read for one `Replay` event.
 pub const REPLAY_BYTES_MAX: u64 = 8 << 20;
 
-/// The size of one half of a shard's write-ahead journal. The halves are filled alternately, and startup replays at
-/// most both.
+/// The size of each of the two regions of a shard's write-ahead journal file. The regions are filled alternately, so
+/// startup replays at most twice this size.
 pub const LAP_BYTES: u64 = 16 << 20;
 
 /// The longest delay before changes to a log's fsynced position and known commit index are written to the state file.
@@ -36,7 +37,8 @@ pub const FILES_COUNT_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before retrying a log that failed to open for lack of a descriptor.
 pub const SHORTAGE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The minimum time between warnings that the process lacks descriptors, or disk space for its votes.
+/// The minimum time between two warnings that the process has run out of file descriptors, or of disk space for saving
+/// Raft votes.
 pub const SHORTAGE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The maximum memory for a compaction's key map. More keys need more passes over the log.
@@ -46,12 +48,12 @@ pub const COMPACTION_MEMORY_BYTES: u64 = 16 << 20;
 /// same size. Each read holds one file open, and up to four while it runs.
 pub const BACKGROUND_READS_MAX: usize = 8;
 
-/// The maximum size of the entries in one message with which another replica repairs a corrupt range. A single entry
-/// may be larger.
+/// The maximum size of the entries that one message carries to repair a corrupt range of another replica's log. A
+/// single entry may exceed it.
 pub const REPAIR_BYTES_MAX: u64 = 4 << 20;
 
-/// The smallest sealed segment that gets a footer, the index that lets startup skip scanning it. A smaller segment is
-/// scanned in a single read anyway.
+/// The minimum size of a sealed segment that gets a footer, which is an index that lets startup skip scanning the
+/// segment. A smaller segment needs none, because scanning it takes a single read.
 pub const FOOTER_FROM_BYTES: u64 = 256 << 10;
 
 /// The minimum total size of sealed segments for copying them to an empty replica as files. For less data, ordinary
@@ -64,7 +66,7 @@ pub const SHIPPED_SEGMENTS_MAX: usize = 100_000;
 /// The maximum number of received segment file chunks, each of up to 256 KiB, that wait to be written by one shard.
 pub const CHUNKS_WAITING_MAX: usize = 256;
 
-/// The timeout of a group coordinator's append, after which the coordinator restarts.
+/// The timeout for a consumer group coordinator's append to its log. If it expires, that coordinator restarts.
 pub const GROUP_APPEND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The number of bytes that a group coordinator reads from its log at once while it loads its state.

@@ -22,18 +22,20 @@ use crate::payload::Payload;
 /// The logs that are being opened, and the ones that wait for another attempt.
 #[derive(Default)]
 pub(crate) struct Openings {
-    /// Logs that may have lost their last entries, because the shared journal ended in an incomplete write. They are
-    /// treated as having a torn tail when they are opened.
+    /// The logs that may have lost their last entries, because the shared write-ahead journal ended in an incomplete
+    /// write. When such a log is opened, it is treated as if its own last write had been incomplete.
     torn: BTreeSet<GroupId>,
-    /// Groups whose open job is running or awaits a retry, with their latest configuration.
+    /// The Raft groups whose log is being opened by a background job or waits for another attempt, each with its latest
+    /// log configuration.
     being_opened: BTreeMap<GroupId, LogConfig>,
     /// Groups whose logs are open but not fully replayed, with the next entry to replay.
     replaying: VecDeque<(GroupId, Index)>,
-    /// Groups that are retried at `retry_at`, after a descriptor shortage or another I/O error.
+    /// The Raft groups whose log failed to open, for lack of file descriptors or with another I/O error. Opening is
+    /// retried at `retry_at`.
     retries: Vec<GroupId>,
     retry_at: Option<Monotonic>,
-    /// The groups to retry whose log failed to open for a reason other than a lack of file descriptors. Their replicas
-    /// stay closed until a retry succeeds.
+    /// The Raft groups whose log failed to open for a reason other than a lack of file descriptors. Their replicas stay
+    /// offline until a retry succeeds.
     unopened: BTreeSet<GroupId>,
 }
 
@@ -221,8 +223,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Replays a bounded number of entries of the logs that are being opened. The bound keeps a log of many gigabytes
-    /// from being loaded into memory at once.
+    /// Passes a bounded number of stored entries from the newly opened logs to the shard, which rebuilds its state from
+    /// them. The bound keeps a log of many gigabytes from being loaded into memory at once.
     pub(crate) fn replay_some(
         &mut self,
         now: Monotonic,
@@ -372,8 +374,8 @@ impl<D: Disk> OpenJob<D> {
     }
 }
 
-/// The maximum number of corrupt parts that one log discards at startup. A log has two snapshots, and three ranges of
-/// entries before, between and after them.
+/// The maximum number of corrupt parts that one log may discard at startup because a snapshot makes them redundant. A
+/// log consists of two snapshots and the three ranges of entries around them.
 const MENDED_MAX: usize = 4;
 
 /// The result of an [`OpenJob`], to pass to [`Executor::log_opened`].
@@ -390,7 +392,8 @@ struct ReplayBudget {
 }
 
 impl ReplayBudget {
-    /// Decodes one entry and charges it to the budget.
+    /// Decodes one entry, and subtracts it from the entries and bytes that may still be replayed in this iteration of
+    /// the event loop.
     fn decode(&mut self, header: EntryHeader, payload: &[u8]) -> Result<EntryInfo, ReplayError> {
         self.entries = self.entries.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(payload.len() as u64);

@@ -20,7 +20,8 @@ use std::collections::BTreeMap;
 /// A function that builds an event once its request id is known.
 pub type EventBuilder = Box<dyn FnOnce(RequestId) -> Event<Payload> + Send>;
 
-/// Converts a runtime's request into an event for the log of `group`, which this broker leads in `term`.
+/// Converts a state machine's request for a log operation into a shard event for `group`, which this broker leads in
+/// `term`.
 ///
 /// # Errors
 /// Fails if the records do not fit into a valid batch. Pass the error to [`Runtime::appended`].

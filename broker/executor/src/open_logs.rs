@@ -48,7 +48,8 @@ pub(crate) struct OpenLog<D: Disk> {
     pub(crate) full: bool,
     /// The reason for the latest deletion of old records.
     pub(crate) trim_reason: Option<TrimReason>,
-    /// True while disk space is being preallocated ahead of need, with no entries waiting for it.
+    /// True while a background job preallocates disk space for future appends, and no entries are waiting for that
+    /// space.
     pub(crate) allocating: bool,
     /// The number of running preallocations of any kind.
     pub(crate) allocations: usize,
@@ -87,7 +88,7 @@ impl<D: Disk> OpenLogs<D> {
         self.groups.insert(group, Box::new(open));
     }
 
-    /// Closes the log, if it is open, and returns the number of its allocations that are still in flight.
+    /// Closes the log, if it is open. Returns the number of its disk space preallocations that are still running.
     pub(crate) fn close(&mut self, group: GroupId) -> usize {
         self.groups.remove(&group).map_or(0, |open| open.allocations)
     }
@@ -227,8 +228,8 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Reports the failed appends to the shard ahead of all other results. If the shard saw another result first, it
-    /// could append more entries after those that were never written.
+    /// Puts the reports of failed appends in front of all other results for the shard. If the shard handled another
+    /// result first, it could append new entries after entries that were never written.
     pub(crate) fn report_failed_appends(&mut self, answers: &mut Vec<Event<Payload>>) {
         for group in std::mem::take(&mut self.refused) {
             if let Some(open) = self.groups.get_mut(&group) {
@@ -276,8 +277,9 @@ impl<D: Disk> OpenLogs<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Truncates or resets a log. This happens even if an append has just failed, because the shard already assumes the
-    /// new end of the log. The `AppendFailed` event that follows then reports where the log really ends.
+    /// Truncates a log, or discards it and restarts it at a new index. This is done even if an append has just failed,
+    /// because the shard already assumes the log's new end. The `AppendFailed` event that follows tells the shard where
+    /// the log really ends.
     pub(crate) fn truncate_or_reset(
         &mut self,
         group: GroupId,

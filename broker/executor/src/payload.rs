@@ -30,7 +30,7 @@ impl Payload {
 /// A message to another broker.
 #[derive(Clone, Debug)]
 pub struct PeerMessage {
-    /// The group that the message concerns, or [`GroupId::COORDINATOR`] for a node-level message.
+    /// The Raft group that the message concerns, or [`GroupId::COORDINATOR`] if the message concerns the whole broker.
     pub group: GroupId,
     /// The content of the message.
     pub body: PeerBody,
@@ -51,7 +51,7 @@ pub struct LeaderAnnouncement {
 pub enum PeerBody {
     /// A broker's heartbeat. The transport adds this process's boot id.
     Alive(HeartbeatPayload),
-    /// The sender's knowledge of the group's leader.
+    /// The leader of the Raft group, as far as the sender knows.
     Leads(LeaderAnnouncement),
     /// The complete list of the sender's replicas that are offline after a storage error.
     Closed {
@@ -100,11 +100,11 @@ pub trait PeerSender: Send + 'static {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
     /// Queues a message that is sent with the next one on its connection, or at `due` at the latest.
     fn send_by(&mut self, due: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome;
-    /// Releases the delayed messages that are due by `now`, for the next flush.
+    /// Marks the delayed messages whose deadline is at or before `now` as ready, so that the next flush sends them.
     fn flush_unhurried(&mut self, now: Monotonic);
     /// Returns when the first delayed message is due.
     fn deadline(&self) -> Option<Monotonic>;
-    /// Sends the queued messages at the end of a turn. Never blocks.
+    /// Sends the queued messages, at the end of an iteration of the shard's event loop. Never blocks.
     fn flush(&mut self);
 }
 

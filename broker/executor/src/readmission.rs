@@ -21,29 +21,31 @@ pub const VOTES_LOST: &str = "its votes were lost: the file that stores this bro
      the other replicas have reported their Raft terms: start those brokers, or see `raftline partition \
      recover`";
 
-/// The factor from which a rebuilt state file gets a record count above any that peers have seen. A real count is
-/// always below this factor times the higher of the file's generation and the directory's next start number.
+/// The multiplier for the record count of a rebuilt file of Raft terms and votes. Peers treat a lower count than they
+/// have seen as a disk rollback, so the rebuilt file needs a count above any real one. It gets this value times the
+/// broker's start count or the file's open count, whichever is higher.
 pub(crate) const RECORDED_STEP: u64 = 1 << 40;
 
-/// The terms and log ends that other brokers have reported since this broker stopped. They are used to rebuild this
-/// broker's lost terms and votes.
+/// The Raft terms and last log entries that other brokers have reported to a broker that lost its saved terms and
+/// votes. That broker derives safe terms from them. All reports are from after it stopped.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// The reported terms, by group and broker.
     terms: BTreeMap<GroupId, BTreeMap<NodeId, Term>>,
-    /// The other voter of each reported replica whose group has exactly two voters.
+    /// For each reported replica whose Raft group has exactly two voters, the other voter.
     partners: BTreeMap<(GroupId, NodeId), NodeId>,
     voteless: BTreeSet<(GroupId, NodeId)>,
     ends: BTreeMap<(GroupId, NodeId), EntryId>,
-    /// The voters according to each leader, by group and by that leader's term.
+    /// The membership that each reporting leader uses, keyed by Raft group and that leader's term.
     led: BTreeMap<(GroupId, Term), Membership>,
 }
 
-/// One broker's answer in a [`Survey`]: the terms and log ends of its replicas.
+/// One broker's contribution to a [`Survey`]: the Raft terms and last log entries of its replicas, for a peer that lost
+/// its saved terms and votes.
 #[derive(Debug, Default)]
 pub struct ReplicaTerms {
     pub terms: Vec<(GroupId, Term)>,
-    /// The other voter of each group whose only voters are this broker and one other.
+    /// The Raft groups in which the reporting broker is one of only two voters, each with the other voter.
     pub partners: Vec<(GroupId, NodeId)>,
     /// The groups in which the reporting broker has lost its saved term and vote too.
     pub voteless: Vec<GroupId>,
@@ -51,8 +53,8 @@ pub struct ReplicaTerms {
     pub ends: Vec<(GroupId, EntryId)>,
     /// The voters of each group that this broker leads.
     pub led: Vec<(GroupId, Membership)>,
-    /// The groups for which this broker reports a term but cannot vote, because its replica is closed or has lost its
-    /// votes.
+    /// The Raft groups for which the reporting broker knows a term but cannot vote, because its replica is offline or
+    /// has lost its saved vote.
     pub abstaining: Vec<GroupId>,
 }
 
@@ -99,8 +101,9 @@ impl Survey {
         }
     }
 
-    /// Returns a broker that must still report its term before the replica on `own`, which lost its votes, may rejoin.
-    /// The metadata group needs only its leader's term, because a majority has confirmed that term.
+    /// Returns a broker that must still report its Raft term before the replica on `own`, which lost its saved term and
+    /// vote, may rejoin the partition. Returns `None` if enough brokers have reported. For the metadata group the
+    /// leader's term is enough, because a majority has confirmed it.
     #[must_use]
     pub fn awaited(&self, partition: &PartitionRecord, own: NodeId) -> Option<NodeId> {
         let spared = match partition.replicas.len() {
@@ -119,15 +122,16 @@ impl Survey {
         self.silent(partition, own).nth(spared)
     }
 
-    /// Returns true if the reports prove that no term after the highest reported one had a leader; see
-    /// [`Survey::is_led_without`]. They prove nothing after an unsafe recovery, because the reporting majority may
-    /// consist of the replicas that the recovery abandoned.
+    /// Returns true if the terms that other brokers reported prove that no higher term has had a leader; see
+    /// [`Survey::is_led_without`]. Always false after an unsafe recovery, because the reports may come from replicas
+    /// that the recovery abandoned.
     fn has_sound_majority(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         partition.recovery().is_none() && self.is_led_without(partition.group, own)
     }
 
-    /// Returns true if the highest reported term has a leader, and a majority of that leader's voters, not counting
-    /// `absent`, is in that term. No later term can then have had a leader, so this leader holds all committed entries.
+    /// Returns true if the highest term that other brokers reported has a leader, and a majority of that leader's
+    /// voters is in the same term without counting `absent`. No later term can then have had a leader, so this leader
+    /// holds all committed entries.
     #[must_use]
     pub fn is_led_without(&self, group: GroupId, absent: NodeId) -> bool {
         let term = self.highest(group);
@@ -149,7 +153,8 @@ impl Survey {
         others.all(|node| self.ends.get(&(partition.group, *node)).is_some_and(|end| *end <= last))
     }
 
-    /// Returns true if waiting is pointless, because every broker that reported no term has lost its votes too.
+    /// Returns true if no more Raft terms will be reported for the partition, because every replica that has not
+    /// reported one has lost its saved term and vote too.
     fn is_wait_hopeless(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         self.silent(partition, own).all(|node| self.voteless.contains(&(partition.group, node)))
     }
@@ -168,8 +173,8 @@ impl Survey {
     }
 }
 
-/// The rebuilt Raft states of a shard's replicas, after their terms and votes were lost. A replica for which too few
-/// other brokers have reported their terms has [`GroupState::VOTES_UNKNOWN`].
+/// The rebuilt Raft state of a shard's replicas, after their saved terms and votes were lost. A replica gets the
+/// placeholder [`GroupState::VOTES_UNKNOWN`] if too few other brokers have reported their terms to derive a safe one.
 #[derive(Clone, Debug)]
 pub struct Readmitted {
     pub groups: BTreeMap<GroupId, GroupState>,
@@ -178,15 +183,15 @@ pub struct Readmitted {
 }
 
 impl Readmitted {
-    /// Returns the state to use before any other broker has reported its terms, in which the shard opens no replica.
-    /// Not valid for shard 0, which holds the metadata group.
+    /// Returns an empty result, with which a shard starts no replica. It is used until other brokers have reported
+    /// their Raft terms. Not valid for shard 0, which must run the metadata group.
     #[must_use]
     pub const fn nothing() -> Self {
         Self { groups: BTreeMap::new(), followed: GROUPS_UNKNOWN }
     }
 
-    /// Durably replaces a shard's state file with these rebuilt states. The file's `generation` and the number of
-    /// `starts` come from the data directory's identity file.
+    /// Durably replaces a shard's file of Raft terms and votes with the rebuilt state. `generation` (how often that
+    /// file was opened) and `starts` (how often the broker has started) come from the data directory's identity file.
     ///
     /// # Errors
     /// Returns the disk's I/O error. The call may be repeated.
@@ -216,18 +221,18 @@ impl Readmitted {
     }
 }
 
-/// The information that a shard must still recover from other brokers after losing its state file of terms and votes.
+/// The information that a shard must still recover from other brokers after losing its file of Raft terms and votes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unknown {
     /// The shard does not even know in which Raft groups it has voted.
     Groups,
-    /// The shard knows its groups, but not its terms in the groups listed here.
+    /// The shard knows which Raft groups it has replicas of, but does not know its term in the listed groups.
     Terms(BTreeSet<GroupId>),
 }
 
 impl Unknown {
-    /// Determines from a shard's state file which lost information is still missing, or returns `None` if none is. The
-    /// shard must not be running.
+    /// Reads a shard's file of Raft terms and votes, and returns the information that is still missing from it after an
+    /// earlier loss. Returns `None` if the file is complete. The shard must not be running.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
@@ -250,7 +255,8 @@ impl Unknown {
     }
 }
 
-/// The metadata and the peers' terms that a broker has collected in order to rebuild its lost terms and votes.
+/// The inputs from which a broker rebuilds its Raft terms and votes after losing their file: the cluster metadata, and
+/// the terms that its peers have reported.
 pub struct Readmission<'a> {
     pub node: NodeId,
     pub shards: u32,
@@ -260,7 +266,8 @@ pub struct Readmission<'a> {
 }
 
 impl Readmission<'_> {
-    /// Computes the initial states of one shard's replicas. Reads their logs, which must not be open.
+    /// Computes a safe Raft state for each of a shard's replicas, to replace the lost terms and votes. Reads the
+    /// replicas' logs, which must not be in use.
     #[must_use]
     pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
         let Self { node, image, survey, shards } = *self;
@@ -287,7 +294,8 @@ impl Readmission<'_> {
         Readmitted { groups, followed: image.applied }
     }
 
-    /// Computes the initial state of this broker's replica of a partition, whose log is in `dir`.
+    /// Computes a safe Raft state for this broker's replica of a partition, to replace its lost term and vote. The
+    /// replica's log is in `dir`.
     fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
         let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
         let lacks_terms = self.survey.awaited(partition, own).is_some();
@@ -328,8 +336,8 @@ impl Readmission<'_> {
     }
 }
 
-/// The extent of a log whose replica is offline because its term and vote were lost. An operator may have to recover
-/// the partition from this log.
+/// The bounds of a log whose replica is offline because its saved term and vote were lost. They are reported because an
+/// operator may have to recover the partition from this log.
 #[derive(Clone, Debug)]
 pub struct WaitingLog {
     pub last: EntryId,
@@ -337,8 +345,8 @@ pub struct WaitingLog {
 }
 
 impl WaitingLog {
-    /// Reads the whole log, which must not be open. `floor` is the position up to which the log was known to be
-    /// fsynced. Returns `None` if opening the log would fail: it ends below `floor`, or it ends in invalid data and
+    /// Scans a log that is not in use, and returns its bounds. `floor` is the position up to which the log was known to
+    /// be fsynced. Returns `None` if the log cannot be trusted: it ends below `floor`, or it ends in invalid data and
     /// `floor` is unknown.
     #[must_use]
     pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId, floor: Option<Position>) -> Option<Self> {
@@ -356,9 +364,10 @@ pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<Grou
     StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
 }
 
-/// Returns the logs that end before the fsynced position (floor) in the state file, and so have lost data. This matters
-/// when only the separate floors file is lost. The state file's other floors are not returned: they may be outdated, so
-/// corruption above them would be mistaken for an incomplete write.
+/// Returns the logs that have lost data, because they end before the fsynced position that the state file records for
+/// them. This check is for the case that the `floors` file, which has the latest fsynced positions, is lost. Positions
+/// of other logs are not returned: they may be too low, so that corruption above them would be mistaken for an
+/// incomplete write.
 fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId, Position)> {
     let told = floors_of(disk, data_dir, shard);
     let states =
@@ -378,9 +387,9 @@ fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
     image.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
-/// Returns the fsynced position (floor) to assume for a replica that votes immediately, in case the real position is
-/// lost. Corruption cannot then be distinguished from an incomplete write, so recovery must truncate nothing. Returns
-/// `None` for an empty log.
+/// Returns the position up to which a log is assumed to be fsynced when the real position is lost and the replica will
+/// vote immediately. The result keeps recovery from truncating anything, because an unreadable end could be corrupt
+/// acknowledged data. Returns `None` for an empty log.
 fn cautious_floor<D: Disk>(log: &Log<D>) -> Option<Position> {
     let is_used = log.recovery().segments.iter().any(|segment| !segment.blank);
     // An intact log gets a zero floor: its end may be only in the page cache, and opening fsyncs only the data above
@@ -402,7 +411,8 @@ fn has_unreadable_tail<D: Disk>(log: &Log<D>) -> bool {
 mod tests {
     use super::*;
 
-    /// Returns the broker that node 1 waits for, with a partition on nodes 1 to `replicas`.
+    /// Returns the broker whose Raft term node 1 must still learn after losing its saved votes. The partition has
+    /// replicas on nodes 1 to `replicas`, and the nodes in `answering` have reported their terms.
     fn awaited(replicas: u32, answering: &[u32]) -> Option<u32> {
         let partition = PartitionRecord {
             group: GroupId(1),

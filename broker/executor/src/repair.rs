@@ -21,7 +21,7 @@ pub(crate) struct Repairs<D: Disk> {
     damaged: BTreeMap<GroupId, DamagedLog<D>>,
 }
 
-/// A log that was closed because it lost data, or because segment files copied from the leader are replacing it.
+/// A log that is out of use because it lost data, or because segment files copied from the leader are replacing it.
 pub(crate) struct DamagedLog<D: Disk> {
     /// The number of the log's preallocations that are still running.
     allocations: usize,
@@ -194,8 +194,9 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Returns the next repair job. Call this only while no batch of fsyncs is running. A repair waits until the
-    /// group's term and vote are durable, because reopening the log tells Raft that they are.
+    /// Returns the next job that repairs a log. Call this only while no batch of fsyncs is running. A log is skipped
+    /// until its group's term and vote are fsynced, because Raft assumes that they are durable when the repaired log is
+    /// reopened.
     pub(crate) fn next_repair(&mut self) -> Option<RepairJob<D>> {
         let ready = self.repairs.damaged.iter().filter(|(group, damaged)| {
             let is_quiet = damaged.allocations == 0 && !self.compactions.is_compacting(**group);

@@ -16,7 +16,7 @@ use super::background_reads::BackgroundRead;
 use super::{Environment, Executor};
 use crate::payload::{OutReply, Payload, PeerBody, PeerMessage, SendOutcome};
 
-/// The fields of an [`raftline_shard::types::Effect::Replicate`].
+/// A request to send log entries to a follower, with the fields of an [`raftline_shard::types::Effect::Replicate`].
 #[derive(PartialEq)]
 pub(crate) struct Replicate {
     pub(crate) group: GroupId,
@@ -42,7 +42,7 @@ impl Replicate {
     }
 }
 
-/// The fields of an [`raftline_shard::types::Effect::FindOffset`].
+/// A request to find a record's offset in a log, with the fields of an [`raftline_shard::types::Effect::FindOffset`].
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct OffsetSearch {
     pub(crate) request: RequestId,
@@ -158,9 +158,9 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Sends a Raft message that carries no entries, after writing the group's buffered entries. The order matters: a
-    /// follower's reply reports entries as received as soon as they arrive, and the leader may acknowledge a produce on
-    /// that basis.
+    /// Writes the group's buffered entries to the log, and then sends a Raft message that carries no entries. The write
+    /// must come first: a follower's reply may report those entries as received, and the leader may then acknowledge
+    /// them to the producer.
     pub(crate) fn send_message(
         &mut self,
         group: GroupId,
@@ -181,8 +181,8 @@ impl<D: Disk> Executor<D> {
         let _ = send(outside, urgency, to, PeerMessage { group, body });
     }
 
-    /// Checks a position at which the background checksum scan found no valid entry, and closes the log if it is
-    /// corrupt there. Returns true if the log is open and intact at that position.
+    /// Checks a position at which the background checksum scan found no valid entry, and takes the replica offline if
+    /// its log is corrupt there. Returns true if the log is in use and intact at that position.
     pub fn examine(
         &mut self,
         suspect: Suspect,
@@ -201,7 +201,7 @@ impl<D: Disk> Executor<D> {
         self.logs.groups.contains_key(&group)
     }
 
-    /// Closes every log that has a file missing from `listing`.
+    /// Takes offline every replica whose log has a segment file missing from the directory `listing`.
     pub fn check_listed(
         &mut self,
         listing: &SegmentListing,
@@ -217,8 +217,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Handles a read error. A log that has lost data is closed, with its replica. If the replica was the leader, an
-    /// intact replica takes over and serves the data.
+    /// Handles an error from reading a log. If the log has lost data, its replica is taken offline. If that replica was
+    /// the leader, an intact replica takes over and serves the data.
     pub(crate) fn read_failed(
         &mut self,
         group: GroupId,

@@ -14,13 +14,13 @@ use raftline_storage::{Disk, GROUPS_UNKNOWN, StateError, StateFile, StateReplace
 use std::io;
 use std::path::Path;
 
-/// A change of a data directory's number of shards. `settle` must have run on the directory first, and no shard may be
-/// running.
+/// A job that redistributes a data directory's Raft state over a different number of shards. Call `settle` on the
+/// directory first to finish any interrupted change. No shard may be running.
 pub struct Resharding<'a, D> {
     pub disk: &'a D,
     pub data_dir: &'a Path,
     pub owner: Incarnation,
-    /// For each shard, the generation of its state file according to the identity file. See
+    /// For each shard, how often its file of Raft terms and votes has been opened, according to the identity file. See
     /// [`shard_dirs::check_promised`].
     pub promised: &'a [u64],
     pub copies: CopyPolicy,
@@ -30,7 +30,7 @@ pub struct Resharding<'a, D> {
 #[derive(Default)]
 struct OldShards {
     state: StateReplacement,
-    /// True if a journal may have lost acknowledged entries.
+    /// True if a write-ahead journal of the old shards may have lost acknowledged entries.
     is_torn: bool,
 }
 
@@ -107,7 +107,8 @@ impl<D: Disk> Resharding<'_, D> {
         Ok(OldShards { state, is_torn })
     }
 
-    /// Durably writes the new state files, and returns their generations, which exceed all old ones.
+    /// Durably writes each new shard's file of Raft terms and votes. Returns the files' generation numbers, which are
+    /// higher than those of all old files.
     fn stage(&self, OldShards { state, is_torn }: &OldShards, shards: u32) -> Result<Vec<u64>, StateError> {
         let stage_one = |shard| {
             let dir = staged_dir(self.data_dir, shard, shards);
@@ -130,8 +131,9 @@ impl<D: Disk> Resharding<'_, D> {
     }
 }
 
-/// Finishes an interrupted change to the shard count that the identity file records in `promised`, and removes
-/// directories that were prepared for any other count. Runs first at every startup, and needs no free disk space.
+/// Cleans up after an interrupted change of the shard count. Finishes the change if the identity file has recorded it
+/// (`promised` has one element per shard), and removes directories that were prepared for any other count. Runs first
+/// at every startup, and needs no free disk space.
 ///
 /// # Errors
 /// Returns the disk's I/O error. The call may be repeated.

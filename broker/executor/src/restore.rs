@@ -38,7 +38,8 @@ pub struct Restore {
     pub partitions: Vec<RestoredPartition>,
     /// Whether the best copy of the metadata log is truncated, so that topics, configs or schemas may be missing.
     pub is_metadata_truncated: bool,
-    /// Like [`BestLog::corrupt_copies`], for the metadata log.
+    /// The nodes whose backup of the metadata log is corrupt, as [`BestLog::corrupt_copies`] lists them for a
+    /// partition.
     pub corrupt_metadata_copies: Vec<NodeId>,
     image: MetadataImage,
 }
@@ -59,7 +60,8 @@ pub struct BestLog {
     pub offsets: Range<Offset>,
     /// Whether the log is truncated, because it is corrupt or was copied while being written.
     pub is_truncated: bool,
-    /// The nodes whose copies are corrupt, and may have held more than this one.
+    /// The nodes whose backup of this log is corrupt. Such a backup may once have held more entries than the chosen
+    /// one.
     pub corrupt_copies: Vec<NodeId>,
     last: EntryId,
     end: Position,
@@ -78,12 +80,12 @@ pub enum RestoreError {
     #[error("{} belongs to a different cluster than the directories listed before it, or to the same broker as one of \
      them: list exactly one copy of each broker of one cluster", .0.display())]
     MismatchedDirectory(PathBuf),
-    /// No copy has the metadata that maps logs to partitions.
+    /// None of the backups has readable cluster metadata, which is needed to map logs to partitions.
     #[error(
         "no directory has a readable copy of the metadata: run `raftline log verify DIR` to find the cause"
     )]
     NoMetadata,
-    /// A copy's journal is unreadable, has a newer format, or belongs to another directory.
+    /// A backup's write-ahead journal is unreadable, has a newer format, or belongs to another data directory.
     #[error("failed to read the write-ahead journals in {}, which hold that broker's most recent records: {error}", directory.display())]
     Journal { directory: PathBuf, error: io::Error },
     /// The output already exists. A restore never overwrites anything.
@@ -298,7 +300,8 @@ fn commit(
     Ok(GroupState { hard_state, commit_hint: log.last().index, floor: log.durable_position() })
 }
 
-/// Places a partition on the new cluster. It keeps its brokers, and other brokers replace the missing ones.
+/// Chooses a partition's replicas in the restored cluster. The partition keeps its previous brokers where they exist,
+/// and other brokers replace the missing ones.
 fn placed(old: &PartitionRecord, nodes: &BTreeMap<NodeId, u32>, source: Option<&BestLog>) -> PartitionRecord {
     let mut replicas: Vec<NodeId> = old.wanted().chain(old.awaited()).collect();
     let count = replicas.len();

@@ -30,22 +30,22 @@ pub enum ShardDirsError {
         /// The number of shards to start.
         configured: usize,
     },
-    /// A vote is stored in a shard that does not own its group.
+    /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
         "{file} holds an election vote of Raft group {group}, which belongs to another shard (partition thread): \
          this file and the identity file were written with different --shards values. Restore the newer version of \
          both"
     )]
     Misplaced { file: PathBuf, group: GroupId },
-    /// A shard's state file, with its votes, is missing.
+    /// A shard's file of Raft terms and votes is missing.
     #[error(
         "{file} is missing. It stores how this broker voted in Raft elections, and without it the broker could \
          vote twice in one election: restore the file. If it is lost, start the broker while the other brokers \
          form a majority, and it rebuilds the file with their help"
     )]
     Missing { file: PathBuf },
-    /// A shard's state file is missing, and so are all logs. This may be the wrong directory, so the broker does not
-    /// try to rebuild its votes from its peers.
+    /// A shard's file of Raft terms and votes is missing, and so are all logs. The broker may have been given the wrong
+    /// directory, so it does not try to rebuild the file from its peers.
     #[error(
         "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
          contents. If they are lost, run `raftline cluster replace NODE`. Only if that succeeds, empty the \
@@ -70,7 +70,8 @@ pub enum ShardDirsError {
          made, and was never started since, the copy can be adopted"
     )]
     Copied { file: PathBuf },
-    /// A state file is an old copy: it has been opened fewer times than the identity file records.
+    /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
+    /// records.
     #[error(
         "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It lacks \
          this broker's recent Raft election votes, so the broker could vote twice in one election: put the right \
@@ -80,7 +81,7 @@ pub enum ShardDirsError {
     Older {
         file: PathBuf,
         found: u64,
-        /// The number of times that the state file was opened, according to the identity file.
+        /// How many times the file of Raft terms and votes has been opened, according to the identity file.
         promised: u64,
     },
     /// A state file cannot be read.
@@ -91,10 +92,12 @@ pub enum ShardDirsError {
     Io(#[from] io::Error),
 }
 
-/// Checks that every state file listed in the identity file exists and is not an old copy. `promised` holds each file's
-/// generation when it was last opened. Without this check, deleting `groups` and `shard-0` but keeping the identity
-/// file would let a broker vote again with no memory of its earlier votes. The floors files, which record how far each
-/// log was fsynced, must also exist, because they reveal missing or outdated logs.
+/// Checks that each shard's file of Raft terms and votes exists and is not an old copy. `promised` comes from the
+/// identity file, and says how often each of those files has been opened.
+///
+/// Without this check, a broker whose `groups` and `shard-0` directories were deleted would vote again with no memory
+/// of its earlier votes. The `floors` files must also exist: they record how far each log was fsynced, and so reveal
+/// missing or outdated logs.
 ///
 /// # Errors
 /// See [`ShardDirsError`].
@@ -178,7 +181,7 @@ pub fn is_staged(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> 
     list(disk, &staged_dir(data_dir, shard, shards)).map(|names| !names.is_empty())
 }
 
-/// Returns the number of shards whose state files the identity records.
+/// Returns the number of shards according to the identity file, from which `promised` has one element per shard.
 #[must_use]
 pub fn count(promised: &[u64]) -> u32 {
     u32::try_from(promised.len()).unwrap_or(u32::MAX)

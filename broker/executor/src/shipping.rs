@@ -1,5 +1,5 @@
-//! Segment shipping: copies sealed segment files to an empty replica. The sender reads chunks on a reader thread, and
-//! the receiver stores them as part of its background file operations.
+//! Copies sealed segment files from a leader to an empty replica, which is called segment shipping. The sender reads
+//! the files in chunks on a reader thread. The receiver writes the chunks as part of its background file operations.
 
 use std::collections::BTreeSet;
 
@@ -116,8 +116,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Discards the segment files that were received for a log but not installed. They can never be installed once the
-    /// log accepts entries through Raft.
+    /// Discards the segment files that a replica received from its leader but has not added to its log. They become
+    /// useless once the log accepts entries through ordinary Raft replication.
     pub(crate) fn discard_staged(&mut self, group: GroupId) {
         if self.shipments.staged.remove(&group) {
             self.queue_staging(group, None);

@@ -45,7 +45,7 @@ impl<D: Disk> Shortages<D> {
         self.warnings.admit(now).is_some()
     }
 
-    /// Releases the spare descriptor for the next `open`.
+    /// Closes the file that reserves a spare descriptor, so that the next `open` can use that descriptor.
     pub(crate) fn give_spare(&mut self) {
         self.spare = None;
     }

@@ -46,7 +46,8 @@ enum Preallocation {
     /// No preallocation is running. The next iteration of the event loop checks again.
     NotStarted,
     UnderWay,
-    /// The preallocation failed. The waiting events proceed anyway, so that their failing write reports the cause.
+    /// The disk space preallocation failed. The waiting entries are written anyway, so that the write fails and reports
+    /// the cause.
     Failed,
 }
 
@@ -109,8 +110,8 @@ impl SpaceWait {
         }
     }
 
-    /// Lets the entries proceed if they fit into preallocated space, or if no space can be allocated now. Otherwise
-    /// starts a preallocation and returns its state.
+    /// Decides whether entries may be written now. They may if they fit into preallocated disk space, or if no space
+    /// can be preallocated at the moment. Otherwise starts a preallocation and returns its state.
     fn let_in<D: Disk>(
         &mut self,
         group: GroupId,
@@ -194,8 +195,8 @@ impl<D: Disk> Executor<D> {
     }
 }
 
-/// Returns the group that an event may append to, and the space that it needs. The demand is empty for an event that
-/// appends nothing but must not overtake an append.
+/// Returns the Raft group that an event may append to, and the disk space that its entries need. The space is zero for
+/// an event that appends nothing but must stay in order behind waiting appends.
 fn space_needed(
     event: &Event<Payload>,
     appends: impl Fn(&ProduceRequest) -> bool,

@@ -24,8 +24,8 @@ pub struct SyncRound<D: Disk> {
 }
 
 impl<D: Disk> SyncRound<D> {
-    /// Returns the number of files to fsync: the journal, the state file, and one for each log that the journal does
-    /// not cover.
+    /// Returns the number of files in this batch of fsyncs. That counts the write-ahead journal, the file of Raft terms
+    /// and votes, and each log whose writes are not in the journal.
     #[must_use]
     pub fn files(&self) -> u64 {
         self.logs.len() as u64 - self.journaled()
@@ -87,16 +87,16 @@ pub(crate) struct SyncRounds {
 enum SyncState {
     Idle,
     InFlight,
-    /// An fsync failed, and no further effect is performed.
+    /// An fsync has failed, so the shard performs no more I/O.
     Failed,
 }
 
-/// Whether any log's fsynced position or known commit index has changed since these values were last written to the
-/// state file.
+/// Whether the saved Raft state is behind on values that are written lazily: each log's fsynced position and known
+/// commit index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LazyState {
     Clean,
-    /// The first unwritten change happened in this iteration of the event loop.
+    /// A value has changed in this iteration of the event loop, and the timer for saving it has not started yet.
     Changed,
     ChangedSince(Monotonic),
 }
@@ -233,7 +233,8 @@ impl<D: Disk> Executor<D> {
         self.write_floors();
     }
 
-    /// Writes the pending state file records, and returns the fsync that will make them durable.
+    /// Writes the pending records to the file of Raft terms and votes, and returns the fsync that will make them
+    /// durable.
     fn begin_state(&mut self, now: Monotonic, lazy: LazyWrites) -> Option<StateTicket<D>> {
         match self.state.begin_sync(lazy) {
             // All records stay pending, so their votes are withheld until disk space or a descriptor is available.

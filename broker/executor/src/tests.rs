@@ -390,7 +390,8 @@ fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
 }
 
-/// Creating or renaming a file may wait seconds for the file system's journal during large deletions.
+/// The shard's thread must not create or rename files, because those calls can block for seconds while the file system
+/// processes large deletions.
 #[test]
 fn growing_log_creates_and_renames_no_files_on_the_shard_thread() {
     let mut machine = Machine::new();
@@ -413,7 +414,7 @@ fn growing_log_creates_and_renames_no_files_on_the_shard_thread() {
     assert_eq!(after.open(GROUP).0.len() as u64, machine.next.0.0 - 1);
 }
 
-/// A rename also waits for the file system's journal, and an unlink frees the file's extents.
+/// Renaming or unlinking a file can block in the file system, so the shard's thread must do neither.
 #[test]
 fn deleted_group_is_removed_off_the_shard_thread() {
     let mut machine = Machine::new();

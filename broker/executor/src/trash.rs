@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use raftline_storage::{Disk, Log};
 
-/// A file or directory for [`super::Environment::free`]. No other work waits for it to be freed.
+/// A deleted file or directory whose disk space [`super::Environment::free`] must still free. No other work waits for
+/// that.
 pub enum Trash<D: Disk> {
     /// A directory or file that was renamed to mark it for deletion. A directory's rename is already durable; a file's
     /// may not be.

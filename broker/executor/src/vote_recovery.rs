@@ -1,5 +1,5 @@
-//! Keeps each replica that lost its votes closed until enough other brokers have reported their terms
-//! (docs/decisions/0024).
+//! Keeps a replica offline after its saved term and vote were lost, until enough other brokers have reported their
+//! terms to derive a safe one (docs/decisions/0024).
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use super::{Environment, Executor};
 use crate::payload::Payload;
 use crate::readmission::{Readmitted, VOTES_LOST};
 
-/// The replicas of a shard that lost their term and vote. Each stays closed until that state has been rebuilt from its
-/// peers' terms and is durable.
+/// The replicas of a shard whose saved term and vote were lost. Each stays offline until a safe term has been derived
+/// from its peers' terms and fsynced.
 #[derive(Debug)]
 pub(crate) struct VoteRecovery {
-    /// The groups that wait for their peers' terms. The value is true once the shard has been told that the replica is
-    /// closed.
+    /// The Raft groups whose replica waits for other brokers to report their terms. The value is true once the shard
+    /// has been told that the replica is offline.
     pub(crate) groups: BTreeMap<GroupId, bool>,
-    /// The index of the metadata from which the rebuilt list of groups was taken. It is reported to the shard once that
-    /// list is durable in the state file.
+    /// The index of the metadata version that supplied the list of this shard's Raft groups after that list was lost.
+    /// The shard is given this index once the rebuilt list is fsynced.
     followed: Option<Index>,
 }
 
@@ -31,8 +31,8 @@ impl VoteRecovery {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Writes the hard states that were derived from the other brokers' terms. Known hard states are kept, so a
-    /// repeated call is harmless.
+    /// Saves the rebuilt term and vote of each replica that had lost them. A replica whose term and vote are already
+    /// known keeps them, so a repeated call is harmless.
     pub fn readmit(&mut self, Readmitted { mut groups, followed }: Readmitted) {
         if self.state.deletions_through() == GROUPS_UNKNOWN {
             self.state.advance_deletions(followed);
@@ -55,7 +55,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Closes the replica and returns true if it has lost its votes.
+    /// Returns true if the replica's saved term and vote are lost, and in that case reports the replica as offline.
     pub(crate) fn refuses_voteless(
         &mut self,
         group: GroupId,
@@ -68,8 +68,9 @@ impl<D: Disk> Executor<D> {
         true
     }
 
-    /// Lets the replicas open whose rebuilt term and vote are now durable. They could not open earlier, because opening
-    /// a log tells Raft that its term and vote are durable.
+    /// Starts the replicas that were offline because their saved term and vote were lost, once the rebuilt values are
+    /// fsynced. Starting earlier would be unsafe, because Raft assumes that the term and vote it starts with are
+    /// durable.
     pub(crate) fn release_readmitted(
         &mut self,
         outside: &mut impl Environment<D>,

@@ -12,8 +12,8 @@ use raftline_storage::{Disk, DiskFile, RealDisk};
 use std::io;
 use std::path::Path;
 
-/// The full size of the ballast, the file that reserves disk space for startup. Startup needs it to write new state
-/// files beside the old ones, at 64 bytes per group plus a page or two.
+/// The full size of the ballast, a placeholder file that reserves disk space for startup. Startup needs that space to
+/// rewrite the files of Raft terms and votes, which take 64 bytes per Raft group plus a page or two.
 pub const BALLAST_BYTES: u64 = 8 << 20;
 
 /// The smallest space reserve (ballast file) that is worth keeping.
@@ -71,9 +71,9 @@ pub fn reserve(directory: &Path) -> io::Result<()> {
     if kept.is_err() && free.f_bfree > free.f_bavail { reserve_from_root_blocks(directory) } else { kept }
 }
 
-/// Creates the ballast file from the blocks that the file system reserves for root. A broker that runs as root fills
-/// those blocks too, so any freed space is among them, and the file system does not report it as free. The function
-/// allocates twice the size first, to prove that as much again stays free.
+/// Creates the ballast file (the disk space reserved for startup) when the file system reports no free space. A broker
+/// that runs as root can also use the blocks reserved for root, which are never reported as free. The function first
+/// allocates twice the ballast's size, to check that the same amount will remain free.
 fn reserve_from_root_blocks(directory: &Path) -> io::Result<()> {
     let mut bytes = BALLAST_BYTES;
     while let Err(error) = reserve_bytes(directory, bytes * 2) {

@@ -117,8 +117,8 @@ pub enum IdentityError {
         directory.display()
     )]
     Copied { directory: PathBuf },
-    /// A peer rejected the directory as an old copy. The rejection is recorded permanently, because each startup raises
-    /// the directory's start count, so repeated attempts would eventually make it look current.
+    /// A peer has rejected this data directory as an old copy. The rejection is saved permanently. Otherwise repeated
+    /// restarts would raise the directory's start count until peers took it for the current one.
     #[error(
         "the data directory {} was refused by a peer earlier, so no broker may start on it: {message}",
         directory.display()
@@ -138,7 +138,7 @@ pub enum IdentityError {
     )]
     Overwritten {
         directory: PathBuf,
-        /// The state of the marker file: "a copy" or "missing".
+        /// The condition of the file that detects a rollback of the directory: "a copy" or "missing".
         what: &'static str,
     },
     /// Some of the directory's files were replaced in place by older versions.
@@ -150,9 +150,10 @@ pub enum IdentityError {
     )]
     RolledBack {
         directory: PathBuf,
-        /// The number of state file records written in this directory, as the previous process saved it.
+        /// The number of Raft state records ever written in this directory, according to the previous broker process.
         known: u64,
-        /// The number of records that the state files now report as written.
+        /// The number of Raft state records ever written in this directory, according to the files that hold those
+        /// records now.
         found: u64,
     },
     /// The directory created a new cluster, although this broker is a member of an existing one.

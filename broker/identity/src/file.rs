@@ -59,8 +59,8 @@ pub(crate) struct IdentityRecord {
     pub(crate) members: BTreeSet<NodeId>,
     /// The brokers that were removed from the cluster.
     pub(crate) gone: BTreeSet<NodeId>,
-    /// The metadata index of the last change that replaced or removed a broker's disk. Older metadata must not undo
-    /// that change.
+    /// The index of the last metadata entry that replaced or removed a broker's data directory. Older metadata is
+    /// ignored, so that it cannot undo that change.
     pub(crate) disks_through: Index,
     /// The last registered addresses of brokers, where they differ from the configured ones.
     pub(crate) addresses: BTreeMap<NodeId, String>,
@@ -69,10 +69,12 @@ pub(crate) struct IdentityRecord {
     pub(crate) starts: u64,
     /// The message of a peer that rejected this directory as an old copy.
     pub(crate) refused: Option<String>,
-    /// For each shard, the generation of its state file, which counts how often the file was opened.
+    /// For each shard, how often its file of Raft terms and votes has been opened. A file with a lower count is an old
+    /// copy.
     pub(crate) shards: Vec<u64>,
-    /// The number of state file records at the first startup since a peer last accepted this node's handshake. Peers
-    /// are told this number until one accepts the node again, which resets it to `None`.
+    /// The number of Raft state records that this directory had at its first startup since a peer last accepted its
+    /// handshake. Handshakes report this number instead of the current one, so that a rolled-back disk cannot hide the
+    /// rollback by writing more records. Reset to `None` when a peer accepts the handshake.
     pub(crate) alone_with: Option<u64>,
     /// Whether the file `recorded`, which detects a rollback of the directory, must exist.
     pub(crate) has_rollback_marker: bool,
@@ -398,9 +400,10 @@ const CORRECTED_BYTES_MAX: usize = 128 << 10;
 /// The newest format. All earlier formats can be read.
 const FORMAT: u32 = 6;
 
-/// The file format written by one of the cluster's initial brokers, as long as no broker has been added, replaced or
-/// removed.
+/// The identity file format that one of the cluster's initial brokers writes, as long as no broker has been added,
+/// replaced or removed.
 const FORMAT_OF_FOUNDERS: u32 = 5;
 
-/// The format that is written until the cluster's upgrade is finalized. The previous release can read it.
+/// The identity file format that is written while the cluster is at feature level 1, so that the previous release can
+/// still read it.
 const FORMAT_OF_LEVEL_1: u32 = 4;

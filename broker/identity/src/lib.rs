@@ -39,12 +39,12 @@ use std::sync::OnceLock;
 #[derive(Debug)]
 pub struct Identity {
     directory: PathBuf,
-    /// This lock is never held during disk I/O.
+    /// The contents of the identity file. This lock is never held during disk I/O.
     facts: Mutex<IdentityRecord>,
-    /// The highest number of fsynced state file records that each peer has reported.
+    /// The most fsynced Raft state records that each peer has reported. A lower count later reveals a disk rollback.
     heard: Mutex<BTreeMap<NodeId, u64>>,
     recorded: Recorded,
-    /// The number of fsynced state file records that the previous process saved.
+    /// The number of Raft state records that this directory had fsynced, according to the previous broker process.
     saved_count: u64,
     /// The configured initial brokers. They become permanent once this node has joined the cluster.
     members: OnceLock<BTreeSet<NodeId>>,
@@ -54,16 +54,16 @@ pub struct Identity {
     formatted: bool,
 }
 
-/// The result of comparing a peer's disk with the one on record.
+/// The result of comparing a peer's data directory with the one that this broker has on record for that node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerDiskStatus {
-    /// The peer has the disk that is on record for it.
+    /// The peer has the data directory that is on record for it.
     Known,
-    /// The first disk seen under this node id. It is now recorded durably.
+    /// No data directory was on record for this node id. The peer's directory has now been recorded durably.
     First,
-    /// A different disk than the known one.
+    /// The peer has a different data directory than the one on record.
     Other { known: Incarnation },
-    /// The known disk, rolled back to an earlier state.
+    /// The peer has the data directory that is on record, but the directory was rolled back to an earlier state.
     RolledBack(Rollback),
 }
 
@@ -72,7 +72,7 @@ pub enum PeerDiskStatus {
 pub enum CopyPolicy {
     /// Reject the copy: the node may have acknowledged more writes since it was copied.
     Refused,
-    /// Accept the copy once: the operator asserts that no broker has run on the original since.
+    /// Accept the copy once: the operator asserts that no broker has run on the original since it was copied.
     Adopted,
 }
 
@@ -163,8 +163,8 @@ impl Identity {
         })
     }
 
-    /// Unlocks the directory for another process. Later writes fail; a connection that outlives the shutdown can only
-    /// read.
+    /// Unlocks the data directory for another process. Later attempts to write the identity file fail, so a connection
+    /// that outlives the shutdown can only read.
     pub fn release(&self) {
         self.lock.lock().take();
     }
@@ -191,13 +191,13 @@ impl Identity {
         self.facts.lock().incarnation
     }
 
-    /// Returns the number of starts on this directory, including this one.
+    /// Returns how many times a broker has started on this directory, including this time.
     #[must_use]
     pub fn starts(&self) -> u64 {
         self.facts.lock().starts
     }
 
-    /// Returns the counter of durable state file records, which the shards increase.
+    /// Returns the count of fsynced Raft state records. Shards increase it; peers use it to detect a disk rollback.
     #[must_use]
     pub const fn recorded(&self) -> &Recorded {
         &self.recorded
@@ -217,8 +217,8 @@ impl Identity {
         StartStamp { number: facts.starts, boot, recorded }
     }
 
-    /// Durably notes that a peer has accepted this node, so that all records count from now on. Call it before sending
-    /// that peer anything else. Blocks on the disk the first time.
+    /// Durably records that a peer has accepted this broker's handshake, so that later handshakes report the current
+    /// count of Raft state records. Call it before sending that peer anything else. Blocks on the disk the first time.
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
@@ -230,8 +230,8 @@ impl Identity {
         self.update(&lock, |facts| facts.alone_with = None)
     }
 
-    /// Returns the generation of each shard's state file when it was last opened. Empty if none was opened yet, or only
-    /// by a version that did not save the generations.
+    /// Returns how often each shard's file of Raft terms and votes has been opened. Empty if no broker has opened those
+    /// files yet, or only a version that did not save the counts.
     #[must_use]
     pub fn shards(&self) -> Vec<u64> {
         self.facts.lock().shards.clone()
@@ -257,10 +257,11 @@ impl Identity {
         file::read(directory)?.map(|found| (found.facts.node, found.facts.cluster_id)).ok_or_else(missing)
     }
 
-    /// Durably saves the generations of the state files that were just opened, and their total record count.
+    /// Durably saves how often each shard's file of Raft terms and votes has been opened, and the total number of
+    /// records ever written to those files.
     ///
     /// # Errors
-    /// [`IdentityError::RolledBack`] if the count is lower than the previous process saved, or an I/O error.
+    /// [`IdentityError::RolledBack`] if the total is lower than the previous process saved, or an I/O error.
     pub fn save_shard_generations(&self, generations: Vec<u64>, recorded: u64) -> Result<(), IdentityError> {
         if recorded < self.saved_count {
             let directory = self.directory.clone();
@@ -352,8 +353,9 @@ impl Identity {
         !known.is_empty() && *self.members.get_or_init(|| known.clone()) == known
     }
 
-    /// Sets the initial brokers of the cluster that this broker joins. `joined` is set if its node id was in the
-    /// cluster before. That is saved durably, so that every later start knows it.
+    /// Sets the initial brokers of the cluster that this broker joins. If this node id was in the cluster before,
+    /// `joined` is the position of the metadata log at which it rejoins. That position is saved durably for later
+    /// starts.
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
@@ -370,8 +372,9 @@ impl Identity {
         self.facts.lock().joined
     }
 
-    /// Records `disk` as the node's current disk, or with `None` its removal, as of the metadata entry `through`. Never
-    /// overrides later metadata. Returns whether an existing record changed, and blocks on the disk if so.
+    /// Records the id of a peer's current data directory, or that the peer was removed if `disk` is `None`. `through`
+    /// is the metadata entry that says so; a change from later metadata is never overwritten. Returns whether an
+    /// existing record changed, and blocks on the disk if so.
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
@@ -408,7 +411,7 @@ impl Identity {
         Ok(true)
     }
 
-    /// Returns the brokers' registered addresses that differ from the configured ones, for a start without metadata.
+    /// Returns the registered broker addresses that differ from the configured ones, for use before metadata loads.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.facts.lock().addresses.clone()
     }
@@ -454,8 +457,8 @@ impl Identity {
         self.update(&self.lock.lock(), |facts| (facts.feature_level, facts.members) = (level, members))
     }
 
-    /// Compares a peer's disk and start with those on record. Saves them durably, blocking on the disk, if they are the
-    /// first or newer.
+    /// Compares a peer's data directory id and startup counters with those on record, to detect a replaced or
+    /// rolled-back disk. If the peer is new or has restarted, saves its values durably, which blocks on the disk.
     ///
     /// # Errors
     /// Fails if the identity file cannot be written. The peer is then not recorded.
@@ -491,8 +494,8 @@ impl Identity {
         Ok(if known.is_none() { PeerDiskStatus::First } else { PeerDiskStatus::Known })
     }
 
-    /// Notes how many state file records a peer has fsynced. The count stays in memory until
-    /// [`Identity::save_peer_counts`].
+    /// Notes how many Raft state records a peer reports as fsynced, so that a later rollback of its disk can be
+    /// detected. The count stays in memory until [`Identity::save_peer_counts`].
     pub fn heard(&self, peer: NodeId, incarnation: Incarnation, recorded: u64) {
         if self.peer(peer) != Some(incarnation) {
             // The peer's disk was replaced while this message was in flight.
@@ -571,8 +574,8 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
     }
 }
 
-/// Rejects a directory that has broker data but no identity file. Formatting it would give its replicas a new
-/// incarnation.
+/// Rejects a directory that has broker data but no identity file. Formatting would assign a new directory id to the
+/// existing replicas.
 fn refuse_foreign_data(directory: &Path) -> Result<(), IdentityError> {
     let entries = std::fs::read_dir(directory).map_err(|error| io_error("list", directory, error))?;
     for entry in entries {

@@ -14,8 +14,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-/// The state of the file that detects a rollback of the data directory, as the previous process left it. The file holds
-/// the number of state file records written.
+/// The condition in which the previous process left the file that detects a rollback of the data directory. That file
+/// holds the number of Raft state records ever written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RollbackMarker {
     /// The file does not exist.
@@ -53,7 +53,8 @@ pub(crate) fn read(directory: &Path, is_certain: bool) -> Result<RollbackMarker,
     Ok(if is_own { RollbackMarker::Own(recorded) } else { RollbackMarker::Copied(recorded) })
 }
 
-/// Replaces the marker with a new file.
+/// Writes `recorded` to a new file that replaces the rollback marker, the file that detects a rollback of the data
+/// directory.
 pub(crate) fn write(directory: &Path, recorded: u64, is_synced: bool) -> io::Result<()> {
     let aside = directory.join(format!("{NAME}.new"));
     let mut file = File::create(&aside)?;
@@ -66,7 +67,8 @@ pub(crate) fn write(directory: &Path, recorded: u64, is_synced: bool) -> io::Res
 }
 
 impl Identity {
-    /// Writes the current record count to the marker.
+    /// Writes the current number of fsynced Raft state records to the file that detects a rollback of the data
+    /// directory.
     ///
     /// # Errors
     /// Fails on an I/O error.

@@ -16,8 +16,7 @@ pub struct StartStamp {
     /// The number of starts on the directory, including this one.
     pub number: u64,
     pub boot: BootId,
-    /// The number of records that the shards have durably written to their state files since the directory was
-    /// formatted.
+    /// The number of records fsynced to the files of Raft terms and votes since the directory was formatted.
     pub recorded: u64,
 }
 
@@ -31,7 +30,7 @@ pub enum Rollback {
         /// The start number reported now.
         found: u64,
     },
-    /// The peer reports fewer fsynced state file records than before.
+    /// The peer reports fewer fsynced Raft state records (terms, votes and log positions) than it did before.
     Recorded {
         /// The highest count reported so far.
         known: u64,
@@ -41,7 +40,8 @@ pub enum Rollback {
 }
 
 impl StartStamp {
-    /// Checks that this start can come from the same directory as the earlier start `last`.
+    /// Checks that the counters of this startup are consistent with those of `last`, an earlier startup on the same
+    /// data directory.
     ///
     /// # Errors
     /// Returns the evidence that the directory was rolled back.
@@ -60,7 +60,8 @@ impl StartStamp {
     }
 }
 
-/// The number of records that this directory's shards have fsynced to their state files. Cheap to clone.
+/// The number of records ever fsynced to this directory's files of Raft terms and votes. Peers use it to detect a disk
+/// rollback. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded(Arc<AtomicU64>);
 

@@ -262,7 +262,7 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
     next.save_shard_generations(vec![2], 812).unwrap();
 }
 
-/// `cp` onto existing files preserves their inodes and creation times.
+/// `cp` onto existing files keeps their inodes and creation times, so those values alone do not reveal the copy.
 #[test]
 fn an_overwritten_or_missing_rollback_marker_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
@@ -315,7 +315,8 @@ fn a_rollback_marker_of_the_previous_version_is_accepted() {
     claim(directory.path()).unwrap();
 }
 
-/// With different initial brokers, a different majority could overrule the cluster's earlier decisions.
+/// The list of initial brokers must not change. Otherwise a different majority could overrule the cluster's earlier
+/// decisions.
 #[test]
 fn initial_brokers_are_fixed_once_the_directory_has_joined() {
     let directory = tempfile::tempdir().unwrap();

@@ -47,8 +47,9 @@ pub struct PeerService {
     clock: Clock,
     controller: LocalController,
     stop: CancellationToken,
-    /// The cancellation token of each peer's current bulk and control connection. A new connection ends the previous
-    /// one of its kind, which the peer has abandoned.
+    /// A cancellation token for each peer's current connection of each kind: log entries (bulk), or votes and
+    /// heartbeats (control). A new connection cancels the previous one of its kind, because the peer has abandoned that
+    /// one.
     streams: Arc<Mutex<BTreeMap<(NodeId, ConnectionClass), CancellationToken>>>,
     /// The rate limit for logging refusals.
     refused: Arc<KeyedLogLimit>,
@@ -397,8 +398,8 @@ async fn receive(
     }
 }
 
-/// Checks that a batch names the same sender's and receiver's disk ids as the handshake did. Votes and acknowledgements
-/// are valid only between those two disks.
+/// Checks that a batch of messages carries the same sender and receiver data directory ids as the handshake did. Votes
+/// and acknowledgements are valid only between those two data directories.
 fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> Result<(), String> {
     let ours = service.shared.local.identity.incarnation();
     let pair = (Incarnation(batch.from_incarnation), Incarnation(batch.to_incarnation));

@@ -26,7 +26,7 @@ pub(crate) enum Inbound {
     Heartbeat { boot: BootId, sign: HeartbeatPayload },
     /// The leader of a group, as far as the sender knows.
     Leads { group: GroupId, news: LeaderAnnouncement },
-    /// The complete list of the sender's closed (offline) replicas.
+    /// The complete list of the Raft groups whose replica is offline on the sender.
     Closed { groups: Vec<GroupId> },
     /// The sender has applied the metadata up to and including this entry, and serves it to clients.
     Applied { index: Index },
@@ -65,7 +65,8 @@ pub(crate) enum Malformed {
 }
 
 impl Malformed {
-    /// Returns what must be dropped or closed because of this error. A bad entry never affects other groups.
+    /// Returns how much this error affects: only the message, one replica, or the whole connection. A bad entry never
+    /// affects other Raft groups.
     pub(crate) const fn impact(&self) -> Impact {
         match *self {
             Self::NoBody { .. }
@@ -78,13 +79,14 @@ impl Malformed {
     }
 }
 
-/// What is dropped or closed because of a malformed message.
+/// The consequence of receiving a malformed message from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Impact {
-    /// The message is dropped, as if the network had lost it. The sender verified the entries when it read them, and
-    /// rereads them when no reply arrives.
+    /// The message is dropped, as if the network had lost it. Its entries were intact when the sender read them, and
+    /// the sender resends them when no reply arrives.
     Message,
-    /// This node's replica of the group is closed, because its log would have to hold an entry that it cannot decode.
+    /// This broker's replica of the Raft group is taken offline, because its log would have to hold an entry that this
+    /// version cannot decode.
     Replica(GroupId),
     /// The connection is closed, because the sender violates the protocol.
     Connection,

@@ -85,7 +85,8 @@ enum AddressState {
     ClosedPort,
     /// A process accepts connections, but sends no valid reply.
     Listener,
-    /// A process closed the Raft connection, or replied in another protocol. It may be an older broker.
+    /// The process at the address closed the connection, or replied in a protocol other than the one between brokers.
+    /// It may be an older broker.
     NoFrames,
 }
 
@@ -253,7 +254,8 @@ impl Dialler {
         Ok(Link { guard, line, remote: met, frames_remote: remote })
     }
 
-    /// Reports a failure to the heartbeat thread, the log and the peer's status. Also handles a rejection of this node.
+    /// Reports a failed connection to the heartbeat thread, logs it, and stores it in the peer's status. If the peer
+    /// rejected this broker's identity, also records that rejection.
     fn report(&mut self, ended: &LinkFailure) {
         let (text, told) = match ended {
             LinkFailure::NotReached { error, found: AddressState::ClosedPort } => {
@@ -352,7 +354,7 @@ struct Link {
 }
 
 impl Link {
-    /// Opens the send queue, now that the handshake has established the peer's disk id.
+    /// Lets the send queue accept messages, now that the handshake has identified the peer and its data directory.
     fn open(&self, remote: Remote) {
         let _ = self.frames_remote.set(remote);
         self.guard.queue.open(self.guard.connection);
@@ -380,7 +382,8 @@ impl Drop for QueueGuard {
     }
 }
 
-/// The stream of frames that a connection sends: the hello, then batches from its queue.
+/// The stream of frames that a connection sends: the handshake request, followed by batches of messages from its send
+/// queue.
 struct Frames {
     hello: Option<Hello>,
     shared: Arc<SharedPeers>,

@@ -59,7 +59,7 @@ impl From<Status> for NoAnswer {
 #[derive(Debug, Default)]
 pub struct CoordinatedGroups {
     pub groups: Vec<GroupListing>,
-    /// The partitions of the internal topic that hold those groups.
+    /// The partitions of the consumer offsets topic that hold the listed consumer groups.
     pub partitions: Vec<u32>,
 }
 
@@ -193,10 +193,7 @@ impl RemoteBroker {
         })
     }
 
-    /// Returns the high watermarks of partitions, omitting those without an open replica on that broker.
-    ///
-    /// # Errors
-    /// Fails if there is no response.
+    /// Returns the high watermarks of partitions. Omits the partitions that have no running replica on that broker.
     pub async fn read_ends(self, partitions: &[GroupId]) -> Result<Vec<(GroupId, Offset)>, Status> {
         let groups = partitions.iter().map(|group| group.0).collect();
         let request = pb::ReadEndsRequest { cluster_name: self.cluster_name, groups };

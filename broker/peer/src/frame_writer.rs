@@ -13,8 +13,9 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use tokio::io::AsyncWrite;
 use tokio_stream::Stream;
 
-/// The writer that moves frames from a send queue to a socket. It is the queue's [`Waker`], so the queueing thread can
-/// write at once; a socket that becomes writable wakes the connection's task.
+/// The writer that moves frames from a send queue to a socket. It acts as the queue's [`Waker`], so a thread that
+/// queues a message can write it immediately. If the socket is full, the connection's task continues once the socket is
+/// writable.
 pub(crate) struct FrameWriter {
     queue: Arc<PeerQueue>,
     writing: Mutex<WriterState>,
@@ -96,8 +97,8 @@ impl Wake for FrameWriter {
 }
 
 impl WriterState {
-    /// Writes the buffered bytes, and only then takes the next frame. A slow socket thus leaves the rest in the bounded
-    /// queue.
+    /// Writes all buffered bytes before it takes the next frame from the send queue. With a slow socket, the backlog
+    /// thus stays in that queue, whose size is bounded.
     fn poll_step(&mut self, of_stream: &Waker, of_queue: &Waker) -> Poll<io::Result<()>> {
         ready!(self.outgoing.poll_write(&mut self.to, &mut Context::from_waker(of_stream)))?;
         let frame = ready!(self.frames.as_mut().poll_next(&mut Context::from_waker(of_queue)));

@@ -69,8 +69,8 @@ impl Local {
         }
     }
 
-    /// Checks a caller's handshake request. If the caller has a new disk id or has restarted, blocks until that is
-    /// recorded durably.
+    /// Checks a caller's handshake request. If the caller is new or has restarted, blocks until its data directory id
+    /// and startup counters are saved durably.
     pub(crate) fn check_hello(&self, hello: &Hello) -> Result<Remote, Refusal> {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = negotiate_version(&theirs) else {
@@ -214,8 +214,8 @@ impl Local {
         Refusal { reason: reason.into(), message }
     }
 
-    /// Checks the handshake reply of the node that was dialled, and records its disk id as `check_hello` does for a
-    /// caller.
+    /// Checks the handshake reply of the broker that was dialled, and saves that broker's data directory id and startup
+    /// counters.
     pub(crate) fn check_welcome(&self, dialled: NodeId, welcome: &Welcome) -> Result<Remote, String> {
         let node = NodeId(welcome.node);
         let found = Incarnation(welcome.incarnation);
@@ -345,7 +345,8 @@ mod tests {
         (directory, Local { identity: Arc::new(identity), boot: BootId(u64::from(node)), members })
     }
 
-    /// Returns the refusal that node 1 (disk 0xa1, cluster `c`) gives to a modified hello of node 2 (disk 0xa2).
+    /// Returns the refusal with which node 1 answers a handshake request from node 2 after `change` has modified it.
+    /// The cluster is `c`, and the nodes' data directory ids are 0xa1 and 0xa2.
     fn refusal(change: impl FnOnce(&mut Hello)) -> (RefusalReason, String) {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);

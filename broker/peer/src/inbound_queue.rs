@@ -36,8 +36,9 @@ impl<'a> InboundQueue<'a> {
         (Self { shards, class, permits: places, waiting }, handing_over)
     }
 
-    /// Delivers an event to its shard. Votes and replies keep their order, and block the caller only if this queue is
-    /// full as well as the inbox. Log entries wait for the inbox, which applies backpressure to their sender.
+    /// Delivers a peer's message to its shard. If the shard's inbox is full, votes and replies wait in this queue in
+    /// order, and the caller blocks only once this queue is full too. Log entries bypass this queue and block the
+    /// caller, which slows down their sender.
     ///
     /// # Errors
     /// [`Busy`] if the process is stopping.

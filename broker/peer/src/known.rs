@@ -17,7 +17,7 @@ type Map = BTreeMap<NodeId, Arc<KnownPeer>>;
 pub(crate) struct KnownPeers {
     own: NodeId,
     peers: ArcSwap<Map>,
-    /// The node id and disk id of each broker that was removed from the cluster.
+    /// The node id and data directory id of each broker that was removed from the cluster.
     removed: ArcSwap<BTreeSet<(NodeId, Incarnation)>>,
 }
 
@@ -120,12 +120,12 @@ impl KnownPeers {
         }
     }
 
-    /// Replaces the set of removed brokers, each given by its node id and disk id.
+    /// Replaces the set of removed brokers, each given by its node id and data directory id.
     pub(crate) fn set_removed(&self, removed: &Arc<BTreeSet<(NodeId, Incarnation)>>) {
         self.removed.store(Arc::clone(removed));
     }
 
-    /// Returns whether the node was removed from the cluster while it had this disk id.
+    /// Returns whether the node was removed from the cluster while it had the data directory with this id.
     pub(crate) fn was_removed(&self, node: NodeId, disk: Incarnation) -> bool {
         self.removed.load().contains(&(node, disk))
     }

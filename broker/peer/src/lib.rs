@@ -78,8 +78,8 @@ struct SharedPeers {
 #[derive(Clone, Debug)]
 struct Rejection {
     message: String,
-    /// Whether this node's data directory is an outdated copy. The rejection is then final, even if a peer with older
-    /// knowledge accepts the node.
+    /// Whether the peer found this broker's data directory to be an outdated copy. Such a rejection is final, even if
+    /// another peer with less recent records accepts this broker.
     is_old_copy: bool,
 }
 
@@ -210,8 +210,8 @@ impl Peers {
         self.shared.known.all().values().map(|peer| peer.queues.dropped()).sum()
     }
 
-    /// Returns the peers whose hosts refuse connections. Unlike a merely unreachable peer, such a peer certainly leads
-    /// nothing.
+    /// Returns the peers whose hosts refuse connections, which shows that their process has stopped. Such a peer
+    /// certainly leads no partition, whereas a peer that is merely unreachable still might.
     #[must_use]
     pub fn stopped_peers(&self) -> BTreeSet<NodeId> {
         let known = self.shared.known.all();
@@ -326,8 +326,8 @@ impl SharedPeers {
         None
     }
 
-    /// Durably records each broker's current disk id and address, which must happen before messages from a new disk are
-    /// accepted. Returns whether that succeeded.
+    /// Durably records each broker's current data directory id and address from the metadata. Messages from a broker
+    /// with a replaced disk are accepted only after that. Returns whether the write succeeded.
     async fn save_broker_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
         let own = (self.local.identity.node(), self.local.identity.incarnation());
         self.known.set_removed(&image.removed);

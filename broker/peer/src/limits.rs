@@ -42,15 +42,15 @@ pub const PEER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A peer connection that is silent for this long is closed, because the network may have dropped it.
 pub const PEER_PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Like `PEER_PING_TIMEOUT`, for the connection that carries log entries. A slow link must deliver all data in flight,
-/// about 10 MiB, within this time.
+/// The silence after which the peer connection that carries log entries is closed. It is longer than
+/// `PEER_PING_TIMEOUT`, because a slow link must deliver all data in flight, about 10 MiB, within this time.
 pub const PEER_BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often an idle peer connection is pinged.
 pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A connection from an unknown node makes this broker ask its peers for newer metadata. This is the minimum time
-/// between such requests, and also the timeout of each.
+/// The minimum time between two requests for newer metadata, which this broker sends to its peers when an unknown node
+/// connects. It is also the timeout of each request.
 pub const PEER_METADATA_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node stops if a peer rejects its identity and no other peer accepts it within this time.

@@ -19,16 +19,17 @@ use std::time::Duration;
 /// The two kinds of peer connection. They are separate so that a vote never waits behind megabytes of entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionClass {
-    /// The connection for appends and log resets. They stay in order, because a new commit index that arrived before
-    /// its entries would be rejected.
+    /// The connection for Raft appends and log resets. Appends without entries use it too, because a new commit index
+    /// that overtook its entries would be rejected.
     Bulk,
-    /// Votes, replies and heartbeats.
+    /// The connection for votes, replies and heartbeats.
     Control,
 }
 
 impl ConnectionClass {
-    /// Returns the ping timeout. It is longer on the bulk connection, where a ping waits behind all data in flight. A
-    /// dead host is still detected early, because the control connection's timeout closes both connections.
+    /// Returns how long a connection of this kind may be silent. The timeout is longer on the connection for log
+    /// entries, where a ping waits behind all data in flight. A dead host is still detected early, because a timeout on
+    /// the heartbeat connection closes both.
     pub(crate) const fn ping_timeout(self) -> Duration {
         match self {
             Self::Bulk => PEER_BULK_PING_TIMEOUT,
@@ -58,7 +59,7 @@ impl ConnectionClass {
     }
 }
 
-/// A peer's bulk and control queues.
+/// A peer's two send queues: one for log entries (bulk), and one for votes, replies and heartbeats (control).
 #[derive(Debug)]
 pub(crate) struct PeerQueues {
     bulk: Arc<PeerQueue>,
@@ -212,7 +213,8 @@ fn weight(message: &PeerMessage) -> u64 {
     message.entry_bytes() + PEER_MESSAGE_OVERHEAD_BYTES
 }
 
-/// A queue whose capacity grew beyond this in a burst is deallocated when it becomes empty.
+/// The largest capacity that an empty send queue keeps. A queue that grew beyond it in a burst releases its memory once
+/// it is empty.
 const QUEUE_KEPT: usize = 1024;
 
 /// One shard thread's handle to the send queues of all peers.
@@ -221,8 +223,8 @@ pub struct Outbox {
     peers: Arc<KnownPeers>,
     /// The queues that received a message in this iteration of the shard's event loop.
     touched: Vec<QueueKey>,
-    /// The queues that hold only messages which may wait to be sent with a later message, each with the deadline of its
-    /// oldest message.
+    /// The send queues that hold only non-urgent messages, which wait to be sent with a later message. Each queue has
+    /// the deadline of its oldest message.
     waiting: BTreeMap<QueueKey, Monotonic>,
 }
 

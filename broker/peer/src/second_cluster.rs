@@ -10,8 +10,8 @@ use raftline_proto::peer::Hello;
 use std::time::Duration;
 
 impl SharedPeers {
-    /// Stops this broker if a refused `hello` shows that it has taken the place of a member of another cluster. In that
-    /// case it blocks while it marks the data directory.
+    /// Stops this broker if a refused handshake request shows that it created a new cluster by mistake, while its node
+    /// id belongs to an existing cluster. In that case it blocks while it marks the data directory as unusable.
     pub(crate) fn stop_if_second_cluster(&self, hello: &Hello, uptime: Duration) {
         let identity = &self.local.identity;
         let (node, expected) = (identity.node(), Incarnation(hello.to_incarnation));
@@ -39,6 +39,6 @@ impl SharedPeers {
     }
 }
 
-/// A broker with peers stops in favour of an existing cluster only during this time after it has formatted its data
-/// directory.
+/// How long after formatting its data directory a broker with configured peers may still stop itself, on finding that
+/// its node id belongs to an existing cluster.
 const NEW_CLUSTER_AGE_MAX: Duration = Duration::from_secs(60);

@@ -218,8 +218,9 @@ async fn read_some(
     }
 }
 
-/// A measure of how long the peer has been silent: 0 unless the reader is waiting for bytes, and otherwise 1 plus the
-/// timer ticks since it began to wait. Time in which a full inbox blocks the reader does not count against the peer.
+/// A counter of how long the peer has been silent. It is 0 while the reader is not waiting for bytes, and otherwise 1
+/// plus the timer ticks since the wait began. Time in which a full inbox blocks the reader thus does not count toward
+/// the peer's timeout.
 #[derive(Debug, Default)]
 struct Silence(AtomicU32);
 

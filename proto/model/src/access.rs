@@ -138,7 +138,7 @@ pub struct QuotaEntity {
 /// One part of a [`QuotaEntity`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityName {
-    /// The default entity, whose quota applies separately to each user, client id or IP address that has none of its
+    /// The default entity. Its quota applies separately to each user, client id or IP address that has no quota of its
     /// own.
     Default,
     Named(Arc<str>),

@@ -157,7 +157,8 @@ name! {
 }
 
 name! {
-    /// A schema's id within its context, from 1. It prefixes the records serialized with that schema.
+    /// A schema's id, from 1. It is unique within the schema's context (a namespace of the schema registry), and
+    /// prefixes the records serialized with that schema.
     SchemaId, u32, "{}"
 }
 
@@ -199,15 +200,17 @@ pub struct HardState {
     pub term: Term,
     /// The candidate that this replica voted for in that term.
     pub voted_for: Option<NodeId>,
-    /// True if the replica left the group, lost its state and rejoined. It neither votes nor campaigns until it holds the
-    /// entries committed in earlier terms, including its own removal. Otherwise peers could mistake it for its former self.
+    /// True if this replica was removed from the Raft group, lost its data and votes, and was added again. It must not
+    /// vote or campaign until it has the entries committed in earlier terms, including the entry that removed it.
+    /// Otherwise peers could count it as the old replica, which held data that this one lacks.
     pub joining: bool,
 }
 
-/// A range of entries. Any replica that holds `last` holds the same entries (Raft §5.3).
+/// A range of log entries, identified by its last entry. Every replica that holds that entry has the same entries in
+/// the range (Raft §5.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryRange {
-    /// The entry before the first.
+    /// The entry that precedes the first entry of the range.
     pub previous: EntryId,
     pub last: EntryId,
 }
@@ -234,8 +237,8 @@ pub struct Membership {
     /// The previous voters during joint consensus, otherwise empty. Every decision also needs a majority of them. Sorted,
     /// with the same limit as `voters`.
     pub outgoing: alloc::vec::Vec<NodeId>,
-    /// The number of the replica assignment that this membership implements. The controller increments it with every
-    /// reassignment, so it never decreases.
+    /// The version number of the desired replica set that this membership was created for. The controller increments it
+    /// with every reassignment, so it never decreases.
     pub wish: u64,
     /// The witnesses: nodes that, while they are members, store no records and never lead. Sorted, and at most
     /// `VOTERS_MAX`. Requires feature level 7.

@@ -73,8 +73,8 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
     Some(format!("{}=#{digits}", keyword.unwrap_or(&oid)))
 }
 
-/// Decodes a string value without loss. Java 17 reads every string type as UTF-8 and replaces invalid bytes, which gives different
-/// subjects the same name. Java 25 decodes `BMPString` and `TeletexString` correctly.
+/// Decodes a certificate's string value without loss, as Java 25 does. Java 17 reads `BMPString` and `TeletexString` as
+/// UTF-8 and replaces invalid bytes, which can give different subjects the same name.
 fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
     let bytes = attribute.value.value();
     let utf8 = str::from_utf8(bytes).ok().map(str::to_owned);

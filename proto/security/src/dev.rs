@@ -23,7 +23,7 @@ use std::time::Duration;
 pub struct Authority {
     directory: PathBuf,
     issuer: CertifiedIssuer<'static, KeyPair>,
-    /// The parameters that all its certificates share.
+    /// The certificate parameters that all certificates of this authority share.
     template: CertificateParams,
 }
 

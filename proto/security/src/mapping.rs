@@ -15,7 +15,7 @@ pub struct PrincipalRules {
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// Uses the subject unchanged.
+    /// The rule `DEFAULT`, which uses the whole subject as the user name.
     Default,
     Replace(Box<Replacement>),
 }

@@ -151,7 +151,8 @@ mod tests {
 
     type Answers = mpsc::Sender<io::Result<Vec<SocketAddr>>>;
 
-    /// Each look-up reports its name, and then blocks until the test answers. `fast` is answered at once.
+    /// Returns a resolver whose look-ups report their host name to the test, and then block until the test answers. The
+    /// name `fast` resolves immediately.
     fn scripted() -> (Resolver, mpsc::Receiver<String>, Answers) {
         let ((asked, questions), (answers, answered)) = (mpsc::channel(), mpsc::channel());
         let answered = Mutex::new(answered);

@@ -80,7 +80,8 @@ pub fn line_at(bytes: &[u8], position: usize) -> usize {
     bytes[..position].split(|byte| *byte == b'\n').count()
 }
 
-/// Describes a JSON syntax error. serde_json locates a trailing comma at the bracket after it, which is often on the next line.
+/// Describes a JSON syntax error. Treats a trailing comma specially, because serde_json reports it at the following
+/// bracket, which is often on the next line.
 #[cfg(feature = "broker")]
 #[must_use]
 pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
@@ -94,8 +95,8 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
     format!("invalid JSON: trailing comma at line {}", line_at(before, comma))
 }
 
-/// Returns a line to append to a syntax error if the text has a character that web pages and word processors put in place of a
-/// space or a quote. Otherwise returns an empty string.
+/// Returns a hint to append to a syntax error if the text has a typographic space or quote, as pasted from a web page
+/// or word processor. Otherwise returns an empty string.
 #[must_use]
 pub fn pasted_character_hint(text: &str) -> String {
     let hint = text.char_indices().find_map(|(position, character)| {

@@ -19,8 +19,8 @@ pub trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
 
-/// Returns the crypto provider. Every configuration names it explicitly, so an embedding program may install another
-/// default.
+/// Returns the rustls crypto provider. Every TLS configuration here names it explicitly, so a program that embeds the
+/// client may install a different default provider.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();

@@ -33,7 +33,8 @@ pub struct TrustStore {
     pinned: Vec<CertificateDer<'static>>,
     /// The certificates that may issue others.
     roots: Arc<RootCertStore>,
-    /// The subjects that are sent to clients, which choose their certificate by these names.
+    /// The subject names of the trusted certificates. A server sends them to clients, which use them to choose a client
+    /// certificate.
     subjects: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -274,14 +275,15 @@ fn verify_pinned(certificate: &Certificate, purpose: ObjectIdentifier, now: Unix
     }
 }
 
-/// Replaces webpki's `CaUsedAsEndEntity` with an explanation. `openssl req -x509` marks every certificate as a CA.
+/// Rejects a CA certificate that is presented as a server's or client's own, with a clearer message than webpki's
+/// `CaUsedAsEndEntity`. This is common, because `openssl req -x509` marks every certificate as a CA.
 fn reject_ca(certificate: &[u8]) -> Result<(), Error> {
     let message = "the certificate is self-signed or marked as a CA (CA:TRUE), and it is not in the trust file: \
                    add it to that file, or have a trusted CA issue one with CA:FALSE";
     if ca_flag(certificate) == Some(true) { Err(explained(message.to_owned())) } else { Ok(()) }
 }
 
-/// Returns `None` for a certificate without basic constraints.
+/// Returns whether the certificate is marked as a CA, or `None` if it has no basic constraints extension.
 fn ca_flag(certificate: &[u8]) -> Option<bool> {
     let parsed = Certificate::from_der(certificate).ok()?;
     Some(parsed.tbs_certificate().get_extension::<BasicConstraints>().ok()??.1.ca)

@@ -127,7 +127,7 @@ impl<'a> Records<'a> {
     }
 }
 
-/// The state that lets [`Records`] continue in another buffer.
+/// The state that lets [`Records`] continue parsing a batch in the next buffer of decompressed bytes.
 #[cfg(feature = "std")]
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {

@@ -80,7 +80,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Returns false after the last record.
+    /// Parses the next record and passes it to the visitor. Returns false after the last record.
     fn visit_next(&mut self, records: &mut Records<'_>) -> Result<bool, BatchError> {
         let at = records.checkpoint().at;
         let Some(record) = records.next() else { return Ok(false) };

@@ -25,8 +25,8 @@ pub struct Gap {
     base_offset: Offset,
     /// The total number of offsets. Invariant: fits the header's 32 bits.
     offsets: u32,
-    /// The removed entries, grouped by their number of offsets. Invariant: not empty, and the last entry's index fits
-    /// 64 bits.
+    /// The removed entries in log order, with neighbours that occupy the same number of offsets combined. Invariant:
+    /// not empty, and the last entry's index fits 64 bits.
     runs: Vec<Run>,
 }
 
@@ -39,11 +39,12 @@ struct Run {
     offsets: u32,
 }
 
-/// The maximum runs in one gap, which bounds its payload to 10 KiB. More runs need several gaps.
+/// The maximum number of runs (consecutive entries with the same offset count) in one placeholder for compacted
+/// entries. It bounds the placeholder's payload to 10 KiB. More runs need several placeholders.
 pub const RUNS_MAX: usize = 1024;
 
 impl Gap {
-    /// Creates a gap for one entry of any kind.
+    /// Creates the placeholder that replaces one entry, of any kind, when compaction removes it.
     #[must_use]
     pub fn of(entry: &EntryHeader) -> Self {
         Self {

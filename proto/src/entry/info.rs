@@ -158,8 +158,8 @@ pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
     Ok(entries)
 }
 
-/// Returns whether the bytes start with an entry that has a valid checksum, even one from a newer version. An error
-/// from [`decode_run`] for that entry then does not indicate corruption.
+/// Returns whether the bytes start with an entry that has a valid checksum, even one from a newer version. If so, an
+/// error from [`decode_run`] for that entry means that its format is unknown, not that it is corrupt.
 #[must_use]
 pub fn starts_with_intact_entry(bytes: &[u8]) -> bool {
     let u32_at = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);

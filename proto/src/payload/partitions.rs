@@ -58,7 +58,7 @@ fn check_indexes(indexes: &[PartitionIndex]) -> Result<(), PayloadError> {
     if is_sorted { Ok(()) } else { Err(PayloadError::Order { what: "partitions" }) }
 }
 
-/// Writes a partition whose replicas have changed.
+/// Encodes a partition together with the state of its reassignments.
 pub(super) fn put_placed(writer: &mut Writer, partition: &PartitionRecord) -> Result<(), PayloadError> {
     let changes = partition.changes.as_deref().ok_or(PayloadError::Order { what: "changes of replicas" })?;
     writer.u64(partition.group.0);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The parts of a replica's state that the search inspects.
 pub struct NodeState {
-    /// A hash of the replica's whole engine and disk, including state that this struct does not expose.
+    /// A hash of the replica's complete Raft state and disk, including state that this struct does not expose.
     pub fingerprint: u64,
     pub id: NodeId,
     pub role: Role,
@@ -36,7 +36,7 @@ pub struct NodeState {
 pub struct Transition {
     pub after: Arc<NodeState>,
     pub sent: Network,
-    /// One [`Situation::bit`] for each situation that the step caused.
+    /// A bit set of the noteworthy events that the step caused, with one [`Situation::bit`] for each.
     pub situations: u8,
     /// The text of an alarm or of a failed assertion.
     pub failure: Option<Arc<str>>,
@@ -47,7 +47,7 @@ pub struct Transition {
 pub struct Catalog {
     /// All messages, in the order in which they were first sent.
     pub wires: Vec<Wire>,
-    /// For each replica, the messages in `wires` that are addressed to it.
+    /// For each replica, the set of all messages sent to it so far.
     pub addressed_to: [Network; 3],
     states: HashMap<u64, Arc<NodeState>>,
     transitions: HashMap<(u64, Step), Transition>,

@@ -26,14 +26,14 @@ pub struct Group {
     pub nodes: [Arc<NodeState>; 3],
     pub network: Network,
     pub history: Arc<History>,
-    /// The unused part of the scenario's budget.
+    /// How many more events of each kind, such as crashes, the scenario allows on this path.
     pub budget: Budget,
     /// The text of an alarm or of a failed assertion.
     pub failure: Option<Arc<str>>,
     /// The number of steps since the scenario's setup script ended. Ignored when states are compared.
     depth: u8,
-    /// The noteworthy events that the last step caused. Ignored when states are compared, so the search may miss such
-    /// an event but never reports a false one.
+    /// The noteworthy events that the last step caused. They are ignored when states are compared. The search may
+    /// therefore miss such an event, but never reports one that did not happen.
     situations: u8,
 }
 
@@ -105,13 +105,14 @@ impl Search {
         Some(next)
     }
 
-    /// Returns the number of distinct states when networks are ignored.
+    /// Returns the number of distinct states that the search has seen, counting states that differ only in their
+    /// in-flight messages once.
     pub fn distinct_count(&self) -> usize {
         self.networks.lock().expect("no holder panics").len()
     }
 
-    /// Reports only the first violation, which has the shortest trace. Stateright would continue for a while and keep
-    /// the last one.
+    /// Checks a property, and reports only its first violation, which has the shortest trace. Without this, stateright
+    /// would continue for a while and report the last violation instead.
     fn verdict(&self, group: &Group, holds: fn(&Group) -> bool) -> bool {
         holds(group) || self.is_broken.swap(true, Ordering::Relaxed)
     }
@@ -183,8 +184,9 @@ impl Model for Search {
         Some(next)
     }
 
-    /// Prunes a state if an earlier state differs only by having more messages. The earlier state is no deeper, and
-    /// allows every step that this one allows.
+    /// Returns false, which prunes the state, if an earlier state is identical except for having more messages in
+    /// flight. That earlier state was reached in no more steps and allows every step that this one allows, so nothing
+    /// is missed.
     fn within_boundary(&self, group: &Group) -> bool {
         let mut hasher = DefaultHasher::new();
         group.without_network().hash(&mut hasher);

@@ -20,9 +20,10 @@ pub enum Step {
     Receive(usize),
     /// The clock advances to the engine's deadline: a leader resends, and any other replica campaigns.
     Timeout,
-    /// The leader's node briefly appears to be down. Until then a follower neither campaigns nor votes.
+    /// The leader's node briefly appears to be down. Without this event, a follower that knows a leader neither
+    /// campaigns nor votes.
     SuspectLeader,
-    /// This number of the oldest unsynced log writes becomes durable.
+    /// The given number of unsynced log writes become durable, oldest first.
     Sync(usize),
     /// The oldest unsaved hard state becomes durable.
     Save,
@@ -145,5 +146,5 @@ pub fn has_unsynced(disk: &Disk) -> bool {
     disk.unsynced() > 0 || !disk.saving.is_empty()
 }
 
-/// An entry size small enough that no replication window fills.
+/// The size of every entry in the model. It is small enough that the limit on unacknowledged bytes is never reached.
 const ENTRY_BYTES: u64 = 100;

@@ -22,7 +22,8 @@ pub struct Scenario {
     pub batch_max: usize,
     /// The voters after the membership change.
     pub new_voters: &'static [NodeId],
-    /// The run fails unless the search, not the script, causes each of these situations.
+    /// The events that the search must cause at least once, or the run fails. Events during the setup script do not
+    /// count.
     pub reaches: &'static [Situation],
 }
 
@@ -33,16 +34,17 @@ pub struct Budget {
     pub proposals: u8,
     pub changes: u8,
     pub trims: u8,
-    /// Resend timeouts on a leader.
+    /// The maximum number of times that a leader's resend timeout may fire.
     pub resends: u8,
 }
 
 /// When a write becomes durable.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Disks {
-    /// In a separate step, so that any event can come between the write and its fsync.
+    /// A write becomes durable in a separate step, so that any event can come between the write and its fsync.
     Slow,
-    /// In the step that issues the write. The same depth then reaches about twice as far into the protocol.
+    /// A write becomes durable in the step that issues it. A search of the same depth then gets about twice as far into
+    /// the protocol.
     Instant,
 }
 
@@ -74,7 +76,8 @@ const TWO: NodeId = NODES[1];
 const THREE: NodeId = NODES[2];
 const ONE_CRASH: Budget = Budget { crashes: 1, proposals: 0, changes: 0, trims: 0, resends: 0 };
 
-/// Two terms, starting from empty disks. The other scenarios override fields of this one.
+/// The scenario that explores two terms of elections, starting from empty disks. The other scenarios override fields of
+/// this one.
 const ELECTIONS: Scenario = Scenario {
     name: "elections",
     script: &[],
@@ -98,7 +101,7 @@ const PRE_VOTE: Scenario = Scenario {
     ..ELECTIONS
 };
 
-/// One event of each kind, from empty disks.
+/// The scenario that allows one event of each kind, starting from empty disks.
 const EVERYTHING: Scenario = Scenario {
     name: "everything",
     depth: 11,
@@ -117,8 +120,8 @@ const FAILOVER: Scenario = Scenario {
     ..ELECTIONS
 };
 
-/// Node 1 leads and has just proposed node 3 as the only voter. The old and new majorities need not overlap, and the
-/// leader must transfer leadership.
+/// The scenario in which node 1 leads and has just proposed node 3 as the only voter. The old and new majorities need
+/// not overlap, and node 1 must transfer its leadership.
 const MEMBERSHIP: Scenario = Scenario {
     name: "membership",
     script: &[Take(ONE, Timeout), Converse(&NODES), Take(ONE, ChangeVoters)],

@@ -30,7 +30,7 @@ impl Random {
 /// The faults of one run. Rates are in permille and times in µs.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    /// The divisor for all durations, including timeouts. A value of 10 gives many short terms.
+    /// The factor by which all durations, including timeouts, are shortened. A value of 10 gives many short terms.
     pub pace: u64,
     pub voters: u32,
     pub learners: u32,
@@ -45,7 +45,7 @@ pub struct Faults {
     pub late_us: u64,
     pub sync_us_max: u64,
     pub save_us_max: u64,
-    /// The mean interval between crashes. The other `*_every_us` fields are mean intervals too.
+    /// The mean interval between crashes, in microseconds.
     pub crash_every_us: Option<u64>,
     /// The rate of leaders that crash right after their election.
     pub crash_new_leader: u64,
@@ -123,8 +123,9 @@ impl Faults {
         Self { voters, learners: 0, change_every_us: None, move_every_us: Some(50_000), pace: 10, ..faults }
     }
 
-    /// Returns faults for five voters whose leaders crash soon after election, with one entry per message. Entries of
-    /// many old terms then reach a majority under leaders that fail before they commit an entry of their own.
+    /// Returns faults for five voters whose leaders crash soon after their election, with one entry per message. Old
+    /// entries then often reach a majority under a leader that fails before committing an entry of its own term, as in
+    /// Figure 8 of the Raft paper.
     pub fn short_reigns(seed: u64) -> Self {
         Self {
             pace: 10,

@@ -21,7 +21,8 @@ const SHORT_REIGNS_SEEDS: u64 = 200;
 const CHANGING_SEEDS: u64 = 200;
 const MOVING_SEEDS: u64 = 300;
 
-/// The virtual time that a run spends with faults. `CALM_US` without faults follows.
+/// The virtual time during which a run injects faults, in microseconds. The run then continues without faults for
+/// `CALM_US`.
 const FAULTY_US: u64 = 12_000_000;
 const CALM_US: u64 = 12_000_000;
 

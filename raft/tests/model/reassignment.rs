@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
     pub replicas: BTreeSet<NodeId>,
-    /// The replicas added since the group last settled.
+    /// The replicas added since the last completed reassignment.
     pub joining: BTreeSet<NodeId>,
-    /// The replicas to delete once the group has settled.
+    /// The replicas to delete once the current reassignment is complete.
     pub leaving: BTreeSet<NodeId>,
-    /// The nodes whose replica was ever deleted. `settled` is the term in which the group last completed a
-    /// reassignment.
+    /// The nodes whose replica was deleted at some point in the run.
     pub former: BTreeSet<NodeId>,
+    /// The term in which the group last completed a reassignment.
     pub settled: Term,
     /// The desired replicas of every reassignment so far. A node may know only an older one.
     pub assignments: Vec<BTreeSet<NodeId>>,
@@ -31,7 +31,7 @@ impl Placement {
         self.replicas.contains(&node) || self.leaving.contains(&node)
     }
 
-    /// Returns the term after which a replica on this node starts, if the node had one before.
+    /// Returns the term after which a new replica on this node must start, if the node had a replica before.
     pub fn left(&self, node: NodeId) -> Option<Term> {
         self.former.contains(&node).then_some(self.settled)
     }

@@ -13,8 +13,9 @@ use raftline_raft::types::{AckWanted, Output, ReplicateOutcome, Role};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// The heartbeat interval. The next constant is the heartbeat timeout.
+/// The interval between two heartbeats, in microseconds.
 const HEARTBEAT_INTERVAL_US: u64 = 100_000;
+/// The time without a heartbeat after which a peer counts as down, in microseconds.
 const HEARTBEAT_TIMEOUT_US: u64 = 1_000_000;
 
 #[derive(Debug)]
@@ -46,7 +47,7 @@ pub struct Node {
     syncing: bool,
     /// Per peer: the time of its last heartbeat, its boot number, and whether it counts as up.
     pub heard: BTreeMap<usize, (u64, u64, bool)>,
-    /// The latest assignment epoch known to this node.
+    /// The number of the latest reassignment that this node knows of.
     pub wish: usize,
     /// The deadline that a wake-up is scheduled for.
     wake_at: Option<u64>,
@@ -490,7 +491,7 @@ impl World {
         }
     }
 
-    /// LIVE: asserts that all members know the same leader, which is a voter, have identical and fully committed logs,
+    /// Asserts liveness (LIVE): all members agree on a leader that is a voter, have identical and fully committed logs,
     /// and are idle.
     pub fn assert_converged(&self, when: &str) {
         let seed = self.seed;

@@ -26,7 +26,8 @@ fn change(tested: &mut TestReplica, target: Membership) -> Result<EntryId, Propo
     tested.raft.propose(tested.now, 100, Some(target), &mut Vec::new())
 }
 
-/// Starts and sends a round that the leader cannot confirm alone.
+/// Makes the leader send a request to confirm its leadership, which needs replies from followers. Returns the request's
+/// number.
 fn ask(tested: &mut TestReplica) -> Round {
     let mut outputs = Vec::new();
     let round = tested.raft.confirm(&mut outputs).unwrap();
@@ -35,7 +36,8 @@ fn ask(tested: &mut TestReplica) -> Round {
     round
 }
 
-/// Returns whether the reply of a follower that holds only the first entry confirms the round.
+/// Delivers a reply from a follower that holds only the first entry, and returns whether it completes the leadership
+/// confirmation `round`.
 fn confirms(tested: &mut TestReplica, from: NodeId, round: Round) -> bool {
     let held = Index(1);
     let result = AppendResult::Matched { durable: held, received: held, commit: held, joining: false };

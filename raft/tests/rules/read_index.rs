@@ -42,7 +42,7 @@ fn confirmed(outputs: &[Output]) -> Option<Round> {
     })
 }
 
-/// Returns the peers that are sent an append with this round.
+/// Returns the peers that are sent an append which carries the leadership confirmation number `round`.
 fn asked(outputs: &[Output], round: Round) -> Vec<NodeId> {
     let order = |output: &Output| match output {
         Output::Replicate { to, round: told, .. } if *told == round => Some(*to),
@@ -162,7 +162,8 @@ fn follower_acknowledges_a_round_once_its_term_is_durable() {
     assert_eq!(told(&tested.saved()), Some(Round(1)));
 }
 
-/// Returns a leader whose round was acknowledged `after` it was sent.
+/// Returns a leader that holds a lease. A majority acknowledged its leadership confirmation request `after` it was
+/// sent.
 fn leased(after: Duration) -> TestReplica {
     let mut tested = leader();
     ask(&mut tested);

@@ -289,7 +289,8 @@ fn follower_that_lost_an_acknowledged_entry_raises_an_alarm() {
     assert!(tested.receive(A, vouched(id(2, 3))).contains(&Output::Alarm(lost)));
 }
 
-/// An entry that was acknowledged just before a power cut and then corrupted looks like a torn write, and is truncated.
+/// An entry that was acknowledged just before a power cut and then corrupted looks like an incomplete write, so startup
+/// truncates it.
 #[test]
 fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
     let found = Recovered { torn: true, ..recovered(2, None, &[id(1, 1), id(1, 2)]) };

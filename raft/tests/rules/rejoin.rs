@@ -82,7 +82,8 @@ fn rejoining_replica_does_not_vote_after_a_restart() {
     assert!(!is_granted(&outputs), "{outputs:?}");
 }
 
-/// The leader may still be in the term in which the replica acknowledged the entries that it has since lost.
+/// The leader may still be counting acknowledgements that the old replica sent in the same term, for entries that the
+/// new replica lacks.
 #[test]
 fn rejoining_replica_does_not_vote_until_it_reaches_the_first_commit_index() {
     let mut tested = returned();
@@ -95,7 +96,8 @@ fn rejoining_replica_does_not_vote_until_it_reaches_the_first_commit_index() {
     }
 }
 
-/// The replica may have voted in a later term and forgotten it.
+/// A rejoined replica must not count toward a majority, because it may have voted in a later term and forgotten that
+/// vote.
 #[test]
 fn joining_replica_counts_for_neither_commits_nor_confirmations() {
     let mut tested = TestReplica::fresh();

@@ -372,7 +372,8 @@ fn a_majority_is_not_enough_for_an_entry_of_an_older_term() {
     assert_eq!(sent(&follower.vote(NodeId(5), 5, id(3, 2))), [(NodeId(5), vote_reply(5, false))]);
 }
 
-/// Skipping a divergent tail of 100,000 entries takes at most one round trip per term.
+/// The leader finds the last matching entry in at most one round trip per term, even if 100,000 entries of the follower
+/// differ.
 #[test]
 fn back_off_takes_one_round_trip_per_term() {
     // Both logs share entries 1 to 10. The next 100,000 span 20 odd terms on the leader and 20 even terms on the

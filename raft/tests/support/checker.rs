@@ -24,7 +24,7 @@ pub struct Marks {
     /// Replicas that were removed and lost all state.
     pub forgotten: u64,
     pub old_term_pending_at_election: u64,
-    /// Runs with almost no commits.
+    /// The number of runs that committed almost no entries.
     pub thin_runs: u64,
 }
 
@@ -67,11 +67,12 @@ impl Marks {
 /// The history of a run, against which each step is checked.
 #[derive(Default)]
 pub struct Checker {
-    /// ELECT: the leader of each term.
+    /// The leader of each term, for checking that no term has two (ELECT).
     leaders: BTreeMap<Term, NodeId>,
-    /// ID-UNIQUE and LOG-MATCH: the value and predecessor of each entry id.
+    /// The value and predecessor of each entry id, for checking that they are the same on all replicas (ID-UNIQUE and
+    /// LOG-MATCH).
     contents: BTreeMap<EntryId, (u64, EntryId)>,
-    /// SM-SAFETY: the committed entries, by index from 1.
+    /// The committed entries in index order, for checking that all replicas commit the same ones (SM-SAFETY).
     pub committed: Vec<EntryId>,
     pub marks: Marks,
 }

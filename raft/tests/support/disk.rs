@@ -77,11 +77,11 @@ pub struct Disk {
     pub hard_state: HardState,
     /// The hard states that are not durable yet, in order.
     pub saving: VecDeque<HardState>,
-    /// The durable commit hint.
+    /// The commit index that is saved on disk, which may lag behind the real one.
     pub commit_hint: Index,
     /// Whether appends fail.
     pub full: bool,
-    /// Whether the next start finds a torn tail.
+    /// Whether the next start finds an incomplete write at the end of the log.
     pub torn: bool,
 }
 

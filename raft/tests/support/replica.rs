@@ -33,7 +33,7 @@ pub struct Done {
 pub enum Event {
     Tick,
     Wire(Wire),
-    /// This number of the oldest pending writes became durable.
+    /// The given number of pending writes became durable, oldest first.
     Synced(usize),
     Saved,
     PeerUp(NodeId),
@@ -65,7 +65,8 @@ impl Replica {
         self.restart_after(now, None);
     }
 
-    /// Restarts like `restart`, and passes `left` to the engine as `Recovered::left`.
+    /// Restarts the replica after a crash. `left` is passed to the engine as `Recovered::left`, and is set if this node
+    /// had an earlier replica that was removed.
     pub fn restart_after(&mut self, now: Monotonic, left: Option<Term>) {
         self.outcomes.clear();
         let recovered = Recovered { left, ..self.disk.recover() };

@@ -21,10 +21,11 @@ pub(super) struct CompactedFile<D: Disk> {
     /// The new file's header, copied from its first input segment. The range that the file covers is filled in at the
     /// end.
     header: SegmentHeader,
-    /// The membership block that follows the header.
+    /// The encoded Raft membership that is stored after the segment's header, if any.
     membership: Option<Bytes>,
     range: CompactedRange,
-    /// The run of dropped entries that has not been written yet.
+    /// The placeholder for the latest consecutive entries that compaction removed. It has not been written to the file
+    /// yet.
     gap: Option<Gap>,
     buffer: Vec<u8>,
     /// The file offset of the buffer's first byte.
@@ -37,7 +38,7 @@ pub(super) struct CompactedFile<D: Disk> {
 const BUFFER_BYTES: usize = 1 << 20;
 
 impl<D: Disk> CompactedFile<D> {
-    /// Creates an output that starts where `first` starts.
+    /// Creates a compacted file that starts at the same entry as the input segment `first`.
     pub(super) fn new(
         files: &TempFiles<D>,
         first: &InputSegment,
@@ -76,8 +77,8 @@ impl<D: Disk> CompactedFile<D> {
         &self.path
     }
 
-    /// Records the entry through which the log will be compacted. That entry lies in the input segment that is added
-    /// next.
+    /// Records in this file's header that the log will be compacted through the entry `through`. That entry must be in
+    /// the input segment that is added next.
     pub(super) fn set_clean(&mut self, through: Index, tombstones_before: Offset) {
         self.range.clean_through = through;
         self.range.tombstones_before = tombstones_before;

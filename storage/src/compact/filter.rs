@@ -82,7 +82,8 @@ impl Filter<'_> {
         is_last && !is_old_tombstone
     }
 
-    /// Returns whether this is the last batch, which is kept even if empty so that consumers reach the end.
+    /// Returns whether this is the last batch of the compacted range. Compaction keeps that batch even if it becomes
+    /// empty, so that consumers can advance to the range's end offset.
     fn is_last(&self, header: &EntryHeader) -> bool {
         self.survey.last_batch == Some(header.id.index)
     }

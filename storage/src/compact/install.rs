@@ -19,13 +19,14 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Whether an output segment can still be installed.
+/// Whether a compacted file can still replace its original segments, given how the log has changed since the compaction
+/// began.
 enum Fit {
     /// The output replaces the log's segments from the `nth` onwards.
     Here { nth: usize },
     /// The segments that this compacted file would replace were deleted in the meantime.
     Trimmed,
-    /// The log has changed, so neither this output nor any later one can be installed.
+    /// The log has changed, so neither this compacted file nor any later one can replace its original segments.
     No,
 }
 
@@ -37,8 +38,8 @@ pub struct SegmentInstall<D: Disk> {
     file: Arc<D::File>,
     path: PathBuf,
     name: PathBuf,
-    /// A header to write before the rename, which marks the segment as the log's first. Set if retention deleted the
-    /// earlier segments after the job began.
+    /// A new header to write before the compacted file is renamed into place, which marks it as the log's first
+    /// segment. Set if retention deleted the earlier segments while the compaction ran.
     header: Option<SegmentHeader>,
 }
 

@@ -145,8 +145,9 @@ impl<D: Disk> Pass<'_, D> {
         Ok(done)
     }
 
-    /// Returns whether the input segment `piece`, at its size before compaction, may be merged into an output that has
-    /// `bytes` so far. The segment time limit also applies, because retention deletes only whole segments.
+    /// Returns whether the input segment `piece` may be merged into a compacted file that has `bytes` so far, judging
+    /// by the segment's size before compaction. The merged file must also respect the segment time limit, because
+    /// retention deletes only whole segments.
     fn can_merge(&self, bytes: u64, time_first: Option<Timestamp>, piece: &InputSegment) -> bool {
         bytes + piece.end <= self.options.segment_bytes
             && !exceeds_segment_ms(time_first, piece.time_max, self.options.segment_ms)

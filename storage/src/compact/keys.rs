@@ -14,7 +14,7 @@ use std::hash::BuildHasher;
 /// Computes the 128-bit hashes of record keys.
 pub(crate) struct KeyHasher(RandomState, RandomState);
 
-/// A key's 128-bit hash. Its first half determines which compaction pass handles the key.
+/// A key's 128-bit hash. Its first 64 bits determine which compaction pass handles the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHash(u64, u64);
 
@@ -35,15 +35,16 @@ pub(crate) struct KeyTable {
     slots: Vec<KeySlot>,
     used: usize,
     bytes_max: u64,
-    /// The inclusive range of hashes that this table covers, compared by their first halves.
+    /// The lowest key hash that this table covers. Hashes are compared by their first 64 bits.
     first: u64,
+    /// The highest key hash that this table covers.
     last: u64,
 }
 
 #[derive(Clone, Copy)]
 struct KeySlot {
     hash: KeyHash,
-    /// `None` if the slot is free.
+    /// The key's last record offset, or `None` if this slot of the hash table is free.
     offset: Option<Offset>,
 }
 

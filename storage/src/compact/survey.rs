@@ -44,7 +44,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Builds the key table from the entries after `clean_through`, for as many hashes from `first` upwards as fit.
+    /// Builds the table of each key's last offset from the uncompacted entries, those after `clean_through`. It covers
+    /// the key hashes from `first` upwards, as many as fit into the memory limit.
     pub(super) fn keys<D: Disk>(
         &self,
         reading: &InputReader<'_, D>,

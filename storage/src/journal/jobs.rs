@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub struct JournalWrite<D: Disk> {
     file: Arc<D::File>,
     lap: LapHeader,
-    /// The offset of this write within its half of the journal.
+    /// The offset of this write within its region of the journal file.
     at: u64,
     records: Vec<Redo>,
     /// The segment file of each record.
@@ -63,8 +63,8 @@ impl<D: Disk> JournalWrite<D> {
         }
     }
 
-    /// Starts write-back of the segment files gradually. Otherwise a checkpoint would have to write half a journal's
-    /// worth of data at once, and would delay concurrent fsyncs.
+    /// Starts writing some of the journaled segment files to disk, without waiting. Otherwise all their data would be
+    /// written at once when the journal region is freed, which would delay concurrent fsyncs.
     fn write_behind(&self) {
         let is_due = |redo: &Redo| redo.at / WRITE_BEHIND_BYTES != redo.end() / WRITE_BEHIND_BYTES;
         let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
@@ -72,11 +72,11 @@ impl<D: Disk> JournalWrite<D> {
     }
 }
 
-/// A segment's write-back starts each time it grows by this much.
+/// The number of bytes by which a journaled segment grows before the kernel is asked again to write it to disk.
 const WRITE_BEHIND_BYTES: u64 = 128 << 10;
 
-/// The maximum number of segment write-backs that one journal write starts. It is small because acknowledgements wait
-/// for these calls.
+/// The maximum number of segment files that one journal write asks the kernel to start writing to disk. It is small
+/// because acknowledgements wait for these system calls.
 const WRITE_BEHIND_FILES_MAX: usize = 4;
 
 /// Journal work that blocks on the disk. Run it on any thread, and pass the result to [`super::SharedJournal::done`].
@@ -101,7 +101,7 @@ pub(super) enum JobOutcome<D: Disk> {
 }
 
 impl<D: Disk> JournalJob<D> {
-    /// Creates the file or performs the checkpoint.
+    /// Creates the journal file, or fsyncs the segments that a full region of it covers and frees that region.
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
@@ -113,8 +113,8 @@ impl<D: Disk> JournalJob<D> {
     }
 }
 
-/// Fsyncs the segment files that one half of the journal covers, and then writes a new header for that half. The order
-/// matters, because the new header invalidates the half's records.
+/// Frees one of the journal file's two regions: fsyncs the segment files that the region covers, and then gives it a
+/// new header. The fsyncs must come first, because the new header invalidates the region's records.
 fn checkpoint<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -164,8 +164,8 @@ pub(super) fn temporary_path(dir: &Path) -> PathBuf {
     dir.join("journal.new")
 }
 
-/// The journal may take at most the free disk space divided by this value, because the partitions' data needs the space
-/// more.
+/// The divisor that limits the journal's size to a fraction of the free disk space, so that the journal does not take
+/// space that partitions need.
 const FREE_SPACE_DIVISOR: u64 = 16;
 
 /// The number of zeros written at a time when the journal is created, which bounds how long the logs' fsyncs are

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 const MAGIC: u32 = 0x4c4e_4a52;
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 64;
-/// The space for each of the journal's two headers. The two halves with the records follow them.
+/// The space for each of the two headers at the start of the journal file. Each header describes one of the two record
+/// regions that follow.
 const HEADER_PAGE_BYTES: u64 = PAGE_BYTES as u64;
 const PAGE_BYTES: usize = 4096;
 const READ_BYTES: u64 = 256 << 10;
@@ -19,19 +20,20 @@ const LAP_BYTES_MAX: u64 = 1 << 30;
 const RECORD_HEAD_BYTES: usize = 56;
 /// Records start at multiples of this.
 const ALIGN: usize = 8;
-/// How far past the last valid record the reader searches for another. Covers the largest record and many lost pages.
+/// How many bytes past the last valid journal record the reader searches for another valid one. The distance covers the
+/// largest record and many lost pages.
 const GAP_BYTES_MAX: u64 = 1 << 20;
 
-/// The header that determines which records in one half of the file are valid.
+/// The header of one of the journal file's two regions. It determines which records in that region are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LapHeader {
-    /// The half of the file: 0 or 1.
+    /// The number of the journal file's region that this header describes: 0 or 1.
     pub(super) half: usize,
-    /// The id of the current pass through this half, which valid records carry. It is random because data from earlier
-    /// passes stays readable: with a counter, a producer could embed bytes in a batch that a later pass takes for a
-    /// record.
+    /// The id of the current use of this journal region. Only records that carry this id are valid, because bytes from
+    /// earlier uses remain in the file. The id is random so that a producer cannot predict it and embed a forged
+    /// journal record in a batch.
     pub(super) lap: u64,
-    /// The size of each half.
+    /// The size of each of the journal file's two regions, in bytes.
     pub(super) bytes: u64,
     /// The random id of the data directory that wrote the journal.
     pub(super) owner: Incarnation,
@@ -43,12 +45,13 @@ impl LapHeader {
         [0, 1].map(|half| Self { half, lap: 0, bytes, owner }.renewed())
     }
 
-    /// Returns the header for the next use of the same half, which invalidates its current records.
+    /// Returns the header for the next use of the same journal region. Writing it invalidates the region's current
+    /// records.
     pub(super) fn renewed(self) -> Self {
         Self { lap: RandomState::new().hash_one(self.lap) | 1, ..self }
     }
 
-    /// Returns the file offset where this half starts.
+    /// Returns the offset in the journal file at which this region's records start.
     pub(super) const fn records_at(self) -> u64 {
         2 * HEADER_PAGE_BYTES + self.half as u64 * self.bytes
     }
@@ -70,7 +73,7 @@ impl LapHeader {
         file.write_at(&[IoSlice::new(&bytes)], self.half as u64 * HEADER_PAGE_BYTES)
     }
 
-    /// Reads the header of `half`. Returns `None` if it is corrupt.
+    /// Reads the header of the journal region numbered `half`. Returns `None` if it is corrupt.
     fn read(file: &impl DiskFile, half: usize, path: &Path) -> io::Result<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
         let is_read = none_if_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();
@@ -123,8 +126,8 @@ impl Redo {
         crate::log_dir(data_dir, self.group).join(file_name(self.sequence))
     }
 
-    /// Returns whether `header` belongs to the segment that this record was written for. If not, a compacted segment
-    /// may have taken the file's name; it already holds the data durably.
+    /// Returns whether `header` belongs to the segment that this journal record was written for. If not, a compacted
+    /// file may have replaced that segment. The record is then not needed, because a compacted file is already durable.
     fn belongs_to(&self, header: &SegmentHeader) -> bool {
         header.compacted.is_none()
             && (header.group, header.sequence, header.base_position)
@@ -136,7 +139,8 @@ impl Redo {
         (RECORD_HEAD_BYTES + self.bytes.len()).next_multiple_of(ALIGN) as u64
     }
 
-    /// Appends the encoded record. `synced` is the offset below which this half of the journal is already durable.
+    /// Appends the encoded record. `synced` is the offset below which the record's region of the journal file is
+    /// already durable.
     pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
         let start = into.len();
         into.extend_from_slice(&[0; 4]);
@@ -150,7 +154,8 @@ impl Redo {
         into.resize(into.len().next_multiple_of(ALIGN), 0);
     }
 
-    /// Decodes a record and its `synced` offset. Returns `None` if it is corrupt.
+    /// Decodes a journal record, and the offset below which its region was durable when it was written. Returns `None`
+    /// if the record is corrupt.
     fn decode(record: &[u8]) -> Option<(Self, u64)> {
         let is_sound = u32_at(record, 0) == crc32(&record[4..]) && u64_at(record, 48) <= POSITION_MAX;
         is_sound.then(|| {
@@ -169,16 +174,17 @@ impl Redo {
 /// The headers and records read from a journal file.
 #[derive(Default)]
 pub(super) struct JournalContent {
-    /// `None` if a header, the file's length or an fsynced record is corrupt.
+    /// The headers of the journal file's two regions. `None` if a header, the file's length or an fsynced record is
+    /// corrupt.
     pub(super) headers: Option<[LapHeader; 2]>,
-    /// All valid records of both halves of the journal.
+    /// All valid records in the journal file.
     pub(super) records: Vec<Redo>,
     /// Whether any record is invalid, usually because of an incomplete write.
     pub(super) is_torn: bool,
 }
 
 impl JournalContent {
-    /// Reads both halves of the journal. Fails if `owner` is given and the journal belongs to another data directory.
+    /// Reads the whole journal file. Fails if `owner` is given and the journal belongs to another data directory.
     pub(super) fn read(file: &impl DiskFile, path: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
         let (len, mut content, mut sound) = (file.len()?, Self::default(), Vec::new());
         for half in 0..2 {
@@ -196,8 +202,9 @@ impl JournalContent {
         Ok(Self { headers: sound.try_into().ok(), ..content })
     }
 
-    /// Collects the valid records of one half of the journal. Reading continues after an invalid record, because later
-    /// ones belong to other logs. Returns whether any missing records are from the last write only.
+    /// Collects the valid records in one of the journal file's two regions. Reading continues after an invalid record,
+    /// because later records may belong to other logs. Returns true if the region is readable and any missing records
+    /// are from the last write, which may simply have been incomplete.
     fn read_lap(&mut self, file: &impl DiskFile, header: LapHeader) -> io::Result<bool> {
         let mut half = HalfReader { file, header, bytes: Vec::new(), is_readable: true };
         let (mut at, mut sound_end, mut first_gap, mut is_whole) = (0, 0, None, true);
@@ -223,7 +230,7 @@ impl JournalContent {
     }
 }
 
-/// Reads one half of the file on demand. An unreadable page reads as zeros.
+/// A reader that loads one of the journal file's two regions on demand. An unreadable page reads as zeros.
 struct HalfReader<'f, F> {
     file: &'f F,
     header: LapHeader,
@@ -241,7 +248,7 @@ impl<F: DiskFile> HalfReader<'_, F> {
         at + ((1 + others) * ALIGN) as u64
     }
 
-    /// Returns `count` bytes at `at`, or `None` past the end of the half.
+    /// Returns `count` bytes at `at`, or `None` past the end of this region of the journal file.
     fn bytes(&mut self, at: u64, count: u64) -> io::Result<Option<&[u8]>> {
         let place = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         let (read, up_to) = (self.bytes.len() as u64, at + count);
@@ -259,8 +266,8 @@ impl<F: DiskFile> HalfReader<'_, F> {
     }
 }
 
-/// Returns whether these records belong to this segment file. A restored old journal may refer to a log that has since
-/// been recreated, so no record may change a byte of a valid entry.
+/// Returns whether these journal records belong to this segment file. They do not if they would change any byte of a
+/// valid entry. That can happen if an old journal was restored after the log had been deleted and created again.
 pub(super) fn records_belong_to<F: DiskFile>(
     records: &[Redo],
     file: &F,
@@ -292,8 +299,8 @@ pub(super) fn open_segment<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<
 
 type FoundSegment<D> = (std::sync::Arc<<D as Disk>::File>, Option<SegmentHeader>);
 
-/// Maps errors that mean permanent data loss to `None`. The affected logs are detected when they are opened, because
-/// they end before their recorded fsynced positions.
+/// Turns an error that means permanent data loss into `None`, so that journal replay can continue. The loss is still
+/// detected when the affected log is opened, because that log ends before its recorded fsynced position.
 pub(super) fn none_if_lost<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
     match result {

@@ -30,11 +30,11 @@ pub struct Replayed {
     pub records: usize,
     /// Whether fsynced records may be lost. The journal is then removed, and recreated when needed.
     pub was_damaged: bool,
-    /// Whether any log may have lost acknowledged entries beyond its recorded fsynced position, where the loss cannot
-    /// be detected. Each log is then treated as if its last write had been cut off.
+    /// Whether any of the shard's logs may have lost acknowledged entries undetectably, after its recorded fsynced
+    /// position. Every log is then treated as if its last write had been incomplete.
     pub is_torn: bool,
-    /// Groups that have journal records but no log directory. Either they were deleted, or the directory is missing and
-    /// may lack these entries if it is put back.
+    /// The Raft groups that have journal records but no log directory. Either the group was deleted, or its directory
+    /// is missing. A directory that is put back later may lack the entries in these records.
     pub missing_groups: Vec<GroupId>,
 }
 
@@ -61,8 +61,9 @@ pub fn replay_and_keep<D: Disk>(
     write_journal_back(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
-/// Durably makes the next replay in `dir` report [`Replayed::is_torn`]. Used when the shard count changes, and a shard
-/// takes over logs that may have lost their last entries with their old journal.
+/// Durably marks the shard directory `dir`, so that its next journal replay reports [`Replayed::is_torn`]. This is
+/// needed when the shard count changes, if the shard takes over logs whose old journal may have lost their last
+/// entries.
 ///
 /// # Errors
 /// Any I/O error.

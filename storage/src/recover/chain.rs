@@ -34,8 +34,8 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
     live
 }
 
-/// Returns how many of the `live` segments stay in the log if `next` is appended to it, or `None` if they lack the
-/// entry that precedes `next`.
+/// Returns how many of the `live` segments stay in the log if the segment `next` is appended to it. Returns `None` if
+/// `next` cannot be appended, because those segments lack the entry that precedes it.
 fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
     let previous = next.header.previous;
     for keep in (1..=live.len()).rev() {

@@ -22,19 +22,19 @@ pub(crate) enum RedundantDamage {
         sequence: u64,
         /// The entry before the snapshot.
         previous: EntryId,
-        /// The offset after that entry.
+        /// The record offset after the entry that precedes the snapshot.
         offset: Offset,
-        /// The log position after that entry.
+        /// The byte position in the log after the entry that precedes the snapshot.
         position: Position,
-        /// The segment after the snapshot.
+        /// The header of the segment after the snapshot.
         next: SegmentHeader,
-        /// The membership block of that segment.
+        /// The encoded Raft membership stored in the segment after the snapshot, if any.
         membership: Option<Bytes>,
     },
 }
 
-/// Searches the segments after the point where a log breaks off for a snapshot that makes the corrupt part redundant.
-/// Entries up to `committed` are known not to have been replaced by a later leader.
+/// Searches a corrupt log for a snapshot that makes the corrupt part unnecessary, looking at the segments after the
+/// last readable entry. `committed` is an index through which no later leader can have replaced entries.
 pub(crate) fn find_damaged<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -58,8 +58,8 @@ pub(crate) fn find_damaged<D: Disk>(
     Ok(None)
 }
 
-/// Returns whether the next segment leaves the snapshot intact. An uncommitted snapshot may have been truncated and its
-/// indexes reused.
+/// Returns whether the segment that follows a snapshot starts after the snapshot's last entry. If it starts earlier,
+/// the snapshot was truncated before it was committed, and other entries have reused its indexes.
 fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
     match after.iter().find(|scan| !scan.is_blank).map(|scan| &scan.state) {
         Some(Ok(next)) => next.header.base_index() == up_to,
@@ -68,8 +68,8 @@ fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
     }
 }
 
-/// Returns the snapshot that precedes segment `nth`, if that snapshot is the only part missing between the valid log
-/// and the segment.
+/// Returns the snapshot that precedes segment `nth`, if that snapshot is the only part missing between the readable
+/// start of the log and that segment.
 fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned) -> Option<RedundantDamage> {
     let next = scanned.header;
     let first = next.base_index().0.checked_sub(next.snapshot_before.into()).map(Index)?;

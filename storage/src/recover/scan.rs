@@ -41,7 +41,7 @@ pub(crate) struct Scanned {
     pub(crate) is_whole_snapshot: bool,
     /// The first entry of each term in this segment, starting with the segment's first entry.
     pub(crate) terms: Vec<EntryId>,
-    /// The membership block after the header.
+    /// The encoded Raft membership that is stored after the segment's header, if any.
     pub(crate) membership: Option<Bytes>,
     /// The segment's membership entries.
     pub(crate) memberships: Vec<(Index, Bytes)>,
@@ -49,7 +49,8 @@ pub(crate) struct Scanned {
     /// The distance from the end of the last entry to the end of any non-zero bytes after it.
     pub(crate) tail_used: u64,
     pub(crate) has_footer: bool,
-    /// The segment summary. Empty unless the data came from a footer.
+    /// The entries from which a replica can rebuild its state without reading the whole segment. Empty unless the
+    /// segment was loaded from its footer.
     pub(crate) summary: SegmentSummary,
 }
 
@@ -79,8 +80,8 @@ impl Scanned {
 /// Selects the segments that are loaded from their footers instead of being scanned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Footers {
-    /// Footers are used only for segments that end below this position, up to which the log is known to be fsynced.
-    /// Such a segment cannot be the last one.
+    /// The position up to which the log is known to be fsynced. Only segments that end below it are loaded from their
+    /// footers, so the last segment is always scanned.
     pub(crate) below: Position,
     /// A segment to scan even if it has a footer.
     pub(crate) except: Option<u64>,
@@ -227,10 +228,10 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
     Ok(used)
 }
 
-/// One stored unit of a segment file: an entry, or a gap that replaces several.
+/// One stored unit of a segment file: an entry, or a placeholder for consecutive entries that compaction removed.
 pub(crate) struct Frame<'r> {
-    /// The entry's header. For a gap of compacted entries, this is the header of the first one, with the offset count
-    /// of the whole gap.
+    /// The entry's header. For a placeholder that replaces several compacted entries, it is the first entry's header,
+    /// but with the offset count of all of them.
     pub(crate) header: EntryHeader,
     pub(crate) gap: Option<Gap>,
     /// The encoded header and payload.
@@ -242,13 +243,13 @@ impl<'r> Frame<'r> {
         &self.bytes[entry::HEADER_BYTES..]
     }
 
-    /// Returns the index after the frame's last entry.
+    /// Returns the index after this stored entry, or after the last entry that this placeholder replaces.
     pub(crate) fn up_to(&self) -> Index {
         self.gap.as_ref().map_or(self.header.id.index.next(), Gap::up_to)
     }
 }
 
-/// Decodes the frame's gap, or returns `None` for other kinds of frame.
+/// Decodes the entry if it is a placeholder for compacted entries, and returns `None` for any other kind.
 pub(crate) fn gap_in(header: &EntryHeader, payload: &[u8]) -> Result<Option<Gap>, EntryError> {
     if header.kind == EntryKind::Gap { Gap::decode(header, payload).map(Some) } else { Ok(None) }
 }
@@ -324,8 +325,9 @@ impl ExpectedEntry {
     }
 }
 
-/// Truncates a segment's in-memory view at `from`, which must be one of its entries or the next one, and not inside a
-/// gap. Fails with `InvalidData` if an entry on the way is corrupt.
+/// Drops a segment's entries from index `from` onwards from its in-memory metadata; the file is unchanged. `from` must
+/// be one of the segment's entries or the next one, and not in the middle of a placeholder for compacted entries. Fails
+/// with `InvalidData` if an entry that must be read is corrupt.
 pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index) -> io::Result<()> {
     assert!(segment.base_index() <= from && from <= segment.up_to, "entry {from} is not in this segment");
     if from == segment.up_to {
@@ -357,7 +359,7 @@ pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index
     Ok(())
 }
 
-/// A buffered file reader that does not use the map, so that an unreadable sector is an error.
+/// A buffered file reader that avoids the memory map, so that an unreadable sector gives an error instead of zeros.
 pub(crate) struct Reader<'a, F> {
     file: &'a F,
     len: u64,

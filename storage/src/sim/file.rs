@@ -18,7 +18,8 @@ pub enum LiveCorruption {
     Flip { at: u64, bit: u32 },
     /// The sector that holds this byte reads as zeros.
     Lost { at: u64 },
-    /// The sector that holds `at` reads as the one that holds `meant`, as after a misdirected write.
+    /// Reads of the sector that holds the byte `at` return the sector that holds the byte `meant`, as after a write to
+    /// the wrong place.
     Misdirected { at: u64, meant: u64 },
     /// The file loses its end.
     Shortened {

@@ -24,7 +24,7 @@ pub(super) struct Tree {
 
 /// The data that survives a simulated failure.
 pub(super) enum Survival {
-    /// Everything survives with unchanged durability, as when the process is killed.
+    /// All data survives, and data that was not fsynced is still not durable. This models a killed process.
     Live,
     /// Only fsynced data survives.
     Durable,
@@ -191,8 +191,8 @@ impl Tree {
         Self { durable: live.clone(), live }
     }
 
-    /// Randomly keeps or reverts each unsynced name change. All names of one node are decided together, so a rename is
-    /// atomic and never loses the file.
+    /// Returns the directory's entries after a power cut, in which each change since the last fsync randomly survives
+    /// or is undone. All names of one file share that decision, so a rename is atomic and never loses the file.
     fn surviving_names(&self, rng: &mut Rng) -> BTreeMap<String, Node> {
         let mut happened: BTreeMap<usize, bool> = BTreeMap::new();
         let mut survivors = BTreeMap::new();

@@ -19,7 +19,8 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A state file's generation, and its last record known to be fsynced.
+/// How far a state file is fsynced: the file's generation (its open count), and the sequence number of its last fsynced
+/// record.
 pub(super) type Synced = (u64, u64);
 
 /// The contents of a floors file, which records how far each log was fsynced.
@@ -62,7 +63,7 @@ pub(super) fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
 pub(super) struct Floors<D: Disk> {
     disk: D,
     dir: PathBuf,
-    /// `None` if the disk was too full to create the file at startup.
+    /// The open floors file, or `None` if the disk was too full to create it at startup.
     file: Option<Arc<D::File>>,
     birth: u64,
     /// The file's fixed-size records: one for the state file, followed by one per group. `None` marks a removed group.
@@ -72,11 +73,12 @@ pub(super) struct Floors<D: Disk> {
     free: Vec<usize>,
     /// The positions in `slots` that changed since they were written.
     changed: BTreeSet<usize>,
-    /// Set when the fsynced positions of removed logs must be erased durably, for example because a group is recreated.
-    /// The next write replaces the file.
+    /// Set when the fsynced positions of deleted logs must be erased from this file durably, for example because a
+    /// deleted replica is being created again. The next write then replaces the file.
     is_outdated: bool,
-    /// Removed groups whose old fsynced positions could reappear in this file after a power cut. The state file keeps
-    /// their removal records until that is impossible.
+    /// The deleted Raft groups whose old fsynced positions could reappear in this file after a power cut, because
+    /// erasing them is not fsynced yet. Until it is, the state file keeps the records of their deletion, which override
+    /// those positions.
     pub(super) stale: BTreeSet<GroupId>,
 }
 
@@ -86,10 +88,11 @@ enum FloorSlot {
     Floor(GroupId, Position),
 }
 
-/// The floors file is rewritten once more than this many removed groups may still be listed in it on disk.
+/// The maximum number of deleted Raft groups that the durable version of the floors file may still list. Above it, the
+/// file is rewritten.
 const STALE_MAX: usize = 4096;
-/// The largest run of unchanged slots that is rewritten to join two changed ones into one write. Encoding more takes
-/// longer than a separate write call.
+/// The maximum number of unchanged records between two changed ones for which a single write covers them all. With more
+/// in between, two write calls are faster.
 const SLOTS_WORTH_A_WRITE: usize = 64;
 const SLOT_BYTES: usize = 32;
 const MAGIC: u16 = 0x4c46;
@@ -122,7 +125,8 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
 }
 
 impl<D: Disk> Floors<D> {
-    /// Replaces any existing file with one that holds these floors.
+    /// Creates the file that records how far each log was fsynced, with the given positions. Replaces any existing
+    /// file.
     pub(super) fn begin(
         disk: D,
         dir: &Path,
@@ -178,7 +182,8 @@ impl<D: Disk> Floors<D> {
         Ok(file)
     }
 
-    /// Durably erases removed groups from the existing file. Needs neither disk space nor a descriptor.
+    /// Durably erases the fsynced positions of deleted logs from the existing file. Needs neither free disk space nor
+    /// another file descriptor.
     fn erase(&self, file: &D::File) -> io::Result<()> {
         // All slots are written: on disk, one that was reused may still name the removed group.
         let slots = usize::try_from(file.len()?).map_err(io::Error::other)? / SLOT_BYTES;
@@ -207,8 +212,8 @@ impl<D: Disk> Floors<D> {
         }
     }
 
-    /// Makes the next write erase the fsynced positions of removed logs, because a deleted group is about to be
-    /// recreated.
+    /// Makes the next write durably erase the fsynced positions of deleted logs. Otherwise a replica that is about to
+    /// be created again would be expected to reach its old log's position.
     pub(super) fn outdate(&mut self) {
         self.is_outdated = true;
     }

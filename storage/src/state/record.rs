@@ -36,16 +36,18 @@ pub(super) struct Header {
     pub(super) shard: u32,
     /// The sequence number of the first record after the header.
     pub(super) first: u64,
-    /// Records through this one were fsynced before the file was renamed, so an invalid one among them is corruption.
+    /// The sequence number of the last record that was fsynced before the file got its final name. An invalid record up
+    /// to this one is therefore corrupt, and not an incomplete write.
     pub(super) synced_through: u64,
     /// The number of broker processes that have written a state file in this directory; 0 in files of earlier versions.
     pub(super) generation: u64,
-    /// The number of records ever appended in this directory before this file's first new record. Rewritten records do
-    /// not count. 0 in files of earlier versions.
+    /// The number of records that had ever been appended to state files in this directory when this file was created.
+    /// Records copied by a rewrite do not count. 0 in files of earlier versions.
     pub(super) recorded: u64,
 }
 
-/// Returns the low half of a generation, which suffices to detect a record from another file.
+/// Returns the low 32 bits of a state file's generation (its open count). Each record stores them, which is enough to
+/// detect a record left from another file.
 pub(super) const fn low_half(generation: u64) -> u32 {
     let bytes = generation.to_le_bytes();
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
@@ -54,7 +56,7 @@ pub(super) const fn low_half(generation: u64) -> u32 {
 /// One record of the state file, stored in a 64-byte slot after the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotRecord {
-    /// The low half of the generation of the file that the record was written for.
+    /// The low 32 bits of the generation (open count) of the state file that this record was written for.
     pub(super) generation: u32,
     pub(super) sequence: u64,
     /// The last record known to be fsynced when this one was written.
@@ -70,7 +72,7 @@ pub(super) enum StateChange {
     Removed(GroupId),
     /// No change. The record only marks earlier records as fsynced.
     Mark,
-    /// Group deletions are applied through this index of the metadata log.
+    /// The shard has applied the replica deletions in the metadata log through this index.
     DeletionsThrough(Index),
 }
 
@@ -227,10 +229,11 @@ impl SlotRecord {
     }
 }
 
-/// Returns true if a slot that fails its checksum was once the complete record `sequence`, and was corrupted later.
+/// Returns true if a record that fails its checksum was once written completely, as record `sequence`, and was
+/// corrupted later.
 ///
-/// A slot never crosses a sector, so a power cut leaves it complete or unwritten. A failed write may leave its first bytes only, without the
-/// generation at its end.
+/// A record never crosses a sector, so a power cut leaves it complete or unwritten. A failed write may leave only its
+/// first bytes, which is recognised because the `generation` field at its end is missing.
 pub(super) fn is_corrupted(slot: &[u8; SLOT_BYTES], generation: u32, sequence: u64) -> bool {
     if u32_at(slot, 60) == generation {
         return slot[4..6] == RECORD_MAGIC.to_le_bytes() || u64_at(slot, 8) == sequence;

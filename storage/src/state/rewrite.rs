@@ -17,7 +17,7 @@ pub(crate) struct Rewrite<D: Disk> {
     pub(super) bodies: Vec<StateChange>,
     /// The number of bytes to allocate for the new file.
     pub(super) capacity_bytes: u64,
-    /// The current file. It also holds the whole state, and stays in use if the new file cannot be created.
+    /// The current state file. It also holds the whole state, so it stays in use if the new file cannot be created.
     pub(super) old: Option<Arc<D::File>>,
     /// Set once the job has run.
     pub(super) outcome: OnceLock<Outcome<D>>,

@@ -21,20 +21,22 @@ pub(super) struct SlotFile<D: Disk> {
     file: Option<Arc<D::File>>,
     /// The number of 64-byte slots in use in the file, including the header.
     slots: u64,
-    /// The end of the region, in slots, that may hold leftovers of a failed write. The next write must overwrite all of
-    /// it.
+    /// The number of 64-byte slots from the file's start up to the last one that a failed write may have touched. The
+    /// next write must overwrite all of those leftovers.
     dirty_slots: u64,
     allocated: u64,
     next_sequence: u64,
     /// The last record known to be fsynced.
     synced_through: u64,
-    /// The last record that the file itself marks as fsynced.
+    /// The last record that a later record in the file marks as fsynced. Recovery can detect corruption up to this
+    /// record.
     marked_through: u64,
     /// The number of records ever appended in this directory. Rewritten records do not count.
     recorded: u64,
     /// How many of the records ever appended are known to be fsynced.
     recorded_synced: u64,
-    /// See [`REWRITE_SLOTS_MIN`].
+    /// The number of records above which the file may be rewritten to drop outdated ones. The default is
+    /// [`REWRITE_SLOTS_MIN`].
     pub(super) slots_min: u64,
     /// The rewrite in progress. Nothing may be appended meanwhile, because records added to the old file would be lost.
     rewrite: Option<Arc<Rewrite<D>>>,
@@ -90,7 +92,7 @@ impl<D: Disk> SlotFile<D> {
         self.recorded_synced
     }
 
-    /// Returns the extent of the records written so far.
+    /// Returns the record counters as of the latest write, to be confirmed once that write is fsynced.
     pub(super) fn written(&self) -> Written {
         Written { through: self.last_sequence(), recorded: self.recorded }
     }
@@ -197,7 +199,7 @@ impl<D: Disk> SlotFile<D> {
         self.rewrite.is_some()
     }
 
-    /// Records that an fsync has covered the given extent.
+    /// Records that an fsync has completed, and has made the records up to the given counters durable.
     pub(super) fn synced(&mut self, Written { through, recorded }: Written) {
         self.recorded_synced = self.recorded_synced.max(recorded);
         self.synced_through = self.synced_through.max(through);
@@ -218,9 +220,10 @@ pub(super) fn encode(bodies: &[StateChange], generation: u64, first: u64, synced
 #[derive(Default)]
 pub(super) struct Content {
     pub(super) groups: BTreeMap<GroupId, GroupState>,
-    /// Removed groups that still appear in the floors file.
+    /// The deleted Raft groups that still appear in the floors file, which records how far each log was fsynced.
     pub(super) stale: BTreeSet<GroupId>,
-    /// See [`StateChange::DeletionsThrough`].
+    /// The index of the last metadata entry whose replica deletions the shard has applied. See
+    /// [`StateChange::DeletionsThrough`].
     pub(super) deletions_through: Index,
     pub(super) recovery: StateRecovery,
     /// The file's generation, or 0 if there is no file.
@@ -229,7 +232,8 @@ pub(super) struct Content {
     pub(super) recorded: u64,
 }
 
-/// Reads and verifies a whole state file, and merges any later floors from the floors file.
+/// Reads and verifies a whole state file. Where the separate floors file has a later fsynced position for a log, the
+/// result uses that position.
 pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content, StateError> {
     let file = path(dir);
     let found = floors::read(disk, dir).map_err(|source| StateError::Io { file: file.clone(), source })?;
@@ -293,9 +297,9 @@ struct Records {
     recovery: StateRecovery,
 }
 
-/// Reads the state file's records up to the first invalid one. Returns that record's slot number as an error if it is
-/// corruption and not an incomplete write: it was once complete, or a later record or `marked_through` shows that it
-/// was fsynced.
+/// Reads the state file's records up to the first invalid one, which is normally an incomplete write. Fails with that
+/// record's slot number if it is corrupt instead. A record is corrupt if it was once complete, or if a later record or
+/// `marked_through` shows that it was fsynced.
 fn read_records(
     slots: &[[u8; SLOT_BYTES]],
     header: &Header,

@@ -427,7 +427,8 @@ fn leftovers_of_a_failed_write_never_override_a_later_vote() {
     assert_eq!(kept[&second].hard_state, vote(6, 3));
 }
 
-/// Returns a disk with fsynced votes in terms 1 to `count`, and no mark record after them.
+/// Returns a disk whose state file has fsynced votes in terms 1 to `count`, but no later record that marks them as
+/// fsynced.
 fn voted(count: u64) -> SimDisk {
     let disk = disk();
     let mut state = open(&disk);

@@ -508,7 +508,8 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
     }
 }
 
-/// Regression test for simulator seed 337: the truncation was taken for a reset, which removed committed entries.
+/// Regression test for simulator seed 337, in which a truncation during a compaction was mistaken for a log reset, so
+/// that committed entries were removed.
 #[test]
 fn segment_truncated_during_its_installation_is_kept() {
     for from in 101..=120 {

@@ -27,7 +27,8 @@ struct World {
     log: Log<SimDisk>,
     /// The states from the last confirmed fsync to the present, oldest first.
     states: Vec<State>,
-    /// The first state's entries below this index are confirmed and have not been truncated since.
+    /// The index below which the entries of the oldest state are fsynced and have not been truncated since, so that
+    /// they must survive a crash.
     kept_up_to: Index,
     /// The position known to be fsynced, as the state file would record it.
     floor: Position,

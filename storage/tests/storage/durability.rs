@@ -212,8 +212,8 @@ fn retention_by_time_and_size() {
     assert!(log.bytes() >= half && log.bytes() < half + 1000);
 }
 
-/// Regression test for simulator seeds 32000590 and 701176: recent records were reported as expired by age, because
-/// older ones followed them.
+/// Regression test for simulator seeds 32000590 and 701176. Recent records that were deleted for size were reported as
+/// expired by age, because records with older timestamps followed them.
 #[test]
 fn records_trimmed_for_size_are_not_reported_as_too_old() {
     let (_, mut log) = fresh(100);

@@ -201,7 +201,7 @@ fn next_file_is_preallocated_before_a_time_based_roll() {
     assert_eq!(log.segment_count(), 5);
 }
 
-/// Retention seals the active segments of many idle logs at the same moment.
+/// The next file must already exist, because retention may start a new segment in many idle logs at the same moment.
 #[test]
 fn next_file_is_preallocated_before_retention_seals_a_segment() {
     let (disk, mut log) = fresh(1 << 20);
@@ -216,8 +216,8 @@ fn next_file_is_preallocated_before_retention_seals_a_segment() {
     assert_eq!((disk.files(), log.segment_count()), (files, 2));
 }
 
-/// While the next segment's file is being created, the log is reset into a later segment, and then reset again on a
-/// full disk.
+/// The log is reset while a background job creates the next segment's file, which gives the log a segment with a higher
+/// number. The log is then reset again on a full disk.
 #[test]
 fn preallocated_file_is_discarded_if_a_later_segment_exists() {
     let (disk, mut log) = fresh(8192);

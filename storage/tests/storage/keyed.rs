@@ -29,7 +29,8 @@ pub struct Seen {
     pub kind: EntryKind,
     pub base_offset: Offset,
     pub record_count: u32,
-    /// `None` for other kinds of entry and for unreadable batches, which use `payload` instead.
+    /// The batch's records. `None` for an unreadable batch or another kind of entry, which is compared by `payload`
+    /// instead.
     pub records: Option<Vec<Record>>,
     pub producer: Option<ProducerBatch>,
     pub payload: Bytes,

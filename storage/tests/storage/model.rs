@@ -18,7 +18,7 @@ struct Model {
     start_membership: Option<Bytes>,
     entries: Vec<Entry>,
     term: u64,
-    /// The first entry that remains once the pending trim is durable.
+    /// The index at which the log will start once the pending deletion of old segments is durable.
     to_begin_with: Index,
 }
 

@@ -99,7 +99,7 @@ fn slices_stay_valid_after_truncation_and_closing_the_log() {
     assert_eq!(slices, entries);
 }
 
-/// A read through the map would return zeros here.
+/// A read through the memory map would return zeros for the missing bytes, so this checks that the read fails instead.
 #[test]
 fn reading_a_shortened_file_is_an_error() {
     let root = tempfile::tempdir().unwrap();

@@ -13,7 +13,8 @@ use std::io::IoSlice;
 const SEGMENT_HEADER: u64 = 64;
 const ENTRY: u64 = 148;
 
-/// Returns one segment with 10 durable and 10 unsynced entries of 148 bytes each, and the floor between them.
+/// Returns a log with one segment of 10 fsynced and 10 unsynced entries of 148 bytes each, and the position up to which
+/// it is fsynced.
 fn half_durable() -> (SimDisk, Vec<Entry>, Position) {
     let (disk, mut log) = fresh(1 << 20);
     let mut entries = fill(&mut log, 1, 10, 100);
@@ -24,7 +25,7 @@ fn half_durable() -> (SimDisk, Vec<Entry>, Position) {
     (disk.kill(), entries, floor)
 }
 
-/// Returns the same 20 entries, all durable, in segments of 5.
+/// Returns a log with 20 fsynced entries of 148 bytes each, in segments of 5 entries.
 fn all_durable() -> (SimDisk, Vec<Entry>, Position) {
     let (disk, mut log) = fresh(SEGMENT_HEADER + 5 * ENTRY);
     let entries = fill(&mut log, 1, 20, 100);

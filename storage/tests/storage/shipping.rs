@@ -1,4 +1,4 @@
-//! Tests that shipped segments either reproduce the source log or are not installed.
+//! Tests that segment files copied to another replica either reproduce the source log or are not installed.
 
 use crate::common::{GROUP, contents, dir, fill, fresh, open, sync};
 use raftline_proto::ids::{EntryRange, Index, Position, SealedSegment};
@@ -7,7 +7,7 @@ use raftline_storage::{Log, SimDisk};
 
 const SEGMENT_BYTES: u64 = 10_000;
 
-/// Returns a source log that includes truncated entries, and its shippable segments.
+/// Returns a source log that includes truncated entries, and its sealed segments that can be copied to another replica.
 fn source() -> (Log<SimDisk>, EntryRange, Vec<SealedSegment>) {
     let (_, mut log) = fresh(SEGMENT_BYTES);
     fill(&mut log, 1, 30, 900);
@@ -30,7 +30,7 @@ fn staging(disk: &SimDisk) -> Staging<SimDisk> {
     Staging::new(disk.clone(), dir(), GROUP)
 }
 
-/// Ships one segment and returns the number of chunks that were needed.
+/// Copies one segment file to the replica on `disk`, and returns the number of chunks that were needed.
 fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
     let (mut at, mut chunks) = (0, 0);
     while at < segment.bytes {

@@ -67,8 +67,8 @@ impl ClockFile {
         Self { file, boot_id: machine_start, noted }
     }
 
-    /// Returns the reason to distrust the wall clock, if it has jumped, or was found wrong earlier and cannot be shown
-    /// to be correct now. `ahead` is the wall clock minus the time since boot.
+    /// Returns the reason to distrust the wall clock, if there is one: the clock has jumped, or it was found wrong
+    /// earlier and nothing shows that it was corrected. `ahead` is the wall clock minus the time since boot.
     pub fn doubt(&self, ahead: i64) -> Option<ClockDoubt> {
         let ClockVerdict { right, is_doubted } = self.noted;
         match right.map(|right| ahead.saturating_sub(right)) {
@@ -130,7 +130,8 @@ const DOUBTED: &str = "doubted";
 /// The file with the kernel's boot id, which changes at every boot.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The smallest change that is written to the file. Clocks are slewed by small amounts all the time.
+/// The smallest change of the clock offset that causes the file to be rewritten. Smaller changes are ignored, because
+/// time synchronisation adjusts the clock slightly all the time.
 const WORTH_NOTING_MS: u64 = 1000;
 
 #[cfg(test)]
@@ -163,7 +164,8 @@ mod tests {
         }
     }
 
-    /// Three brokers can tell which clock is wrong, but the first two to restart cannot.
+    /// It takes three running brokers to tell whose clock is wrong. The first two brokers to restart must therefore
+    /// remember the earlier finding.
     #[tokio::test]
     async fn wrong_clock_stays_doubted_until_it_is_corrected() {
         let directory = tempfile::tempdir().unwrap();

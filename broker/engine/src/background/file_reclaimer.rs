@@ -84,19 +84,21 @@ impl FileReclaimer {
 struct TrashQueue {
     /// The deleted files and directories whose space is still to be freed. The first is in progress.
     paths: VecDeque<TrashPath>,
-    /// Files that were open elsewhere, and directories that contain one, in ascending order of their retry time.
+    /// The deleted files that were still open elsewhere, and the directories that contain such a file. Each has the
+    /// time of its next attempt, and the earliest is first.
     in_use: VecDeque<(Monotonic, TrashPath)>,
     /// The total bytes that the broker had appended to its logs at the previous freeing step.
     appended: u64,
-    /// The bytes to free before the next pause, so that freeing keeps up with producers.
+    /// The number of bytes that must still be freed before the next pause, so that disk space is freed as fast as
+    /// producers use it.
     owed_bytes: u64,
 }
 
 struct TrashPath {
     path: PathBuf,
     since: Monotonic,
-    /// Whether the path is ready to be freed: a directory's files are queued, or a file's move into the trash is
-    /// fsynced.
+    /// Whether the step that precedes freeing is done. For a directory, that step queues its files. For a file, it
+    /// fsyncs the rename that marked the file as deleted.
     is_prepared: bool,
 }
 
@@ -119,7 +121,8 @@ impl TrashQueue {
         self.paths.is_empty() && self.in_use.is_empty()
     }
 
-    /// Lists one directory, or truncates or removes one file. Fails only if an fsync fails.
+    /// Performs one step of freeing deleted files: lists one directory, or truncates or removes one file. Fails only if
+    /// an fsync fails.
     fn step(&mut self, disk: &RealDisk, now: Monotonic) -> io::Result<()> {
         let due = self.in_use.partition_point(|(at, _)| *at <= now);
         self.paths.extend(self.in_use.drain(..due).map(|(_, trash)| trash));
@@ -162,8 +165,9 @@ impl TrashQueue {
         }
     }
 
-    /// Returns the pause after a freeing step that lasted `took`. `appended` is the broker's total of appended bytes,
-    /// and `room` is the free disk space above the reserve.
+    /// Returns how long to pause after a step of freeing deleted files that lasted `took`. `appended` is the total
+    /// bytes that the broker has appended to its logs. `room` is the free disk space above the amount that must stay
+    /// free.
     fn pause(&mut self, now: Monotonic, took: Duration, appended: u64, room: u64) -> Duration {
         // Free twice the appended bytes, so that the queue shrinks even if retention deletes as fast as producers
         // write.
@@ -181,7 +185,7 @@ impl TrashQueue {
     }
 }
 
-/// Truncates a trash file to `len`. Fails only if an fsync fails.
+/// Truncates a deleted file to `len` bytes, to free part of its disk space. Fails only if an fsync fails.
 fn shrink(trash: &mut TrashPath, len: u64) -> io::Result<ShrinkOutcome> {
     // Make the rename durable first, or a power cut could put the truncated file back into its log.
     if !trash.is_prepared
@@ -211,7 +215,8 @@ mod tests {
 
     const STEP: u64 = limits::FREE_STEP_BYTES;
 
-    /// Creates the file `name`, two steps and four bytes long, and a queue with the first component of that path.
+    /// Creates the file `name`, which is four bytes longer than two truncation steps. Returns it with a deletion queue
+    /// that holds the first component of its path.
     fn trash(name: &str) -> (tempfile::TempDir, RealDisk, TrashQueue, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let (disk, file) = (RealDisk::new(dir.path()).unwrap(), dir.path().join(name));

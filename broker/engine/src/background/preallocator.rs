@@ -43,8 +43,8 @@ pub struct Preallocator<D: Disk> {
     threads: [JoinHandle<()>; 2],
 }
 
-/// The handle through which shards submit work to the preallocator. At most two allocations per group and one space
-/// check are pending, so the number of open logs bounds the queues.
+/// The handle through which shards ask the preallocator threads for disk space. Its queues need no limit, because each
+/// open log has at most two requests pending, and at most one check of free space is pending.
 pub struct Allocations<D: Disk> {
     jobs: mpsc::Sender<PreallocatorJob<D>>,
     awaited: mpsc::Sender<ShardAllocation<D>>,
@@ -249,8 +249,8 @@ impl SpaceWatch {
         })
     }
 
-    /// Returns the bytes that may be appended before the next check of free space. This is only part of the remaining
-    /// space, because preallocation makes segments take more space than their data.
+    /// Returns how many bytes may be appended before free disk space must be checked again. The result is only a
+    /// fraction of the free space, because preallocated segments take more space than their data.
     #[must_use]
     pub fn bytes_until_check(&self, free_bytes: u64) -> i64 {
         let left = free_bytes.saturating_sub(self.reserve_bytes) / 4;

@@ -13,10 +13,11 @@ use raftline_storage::{Disk, Scrub, SegmentListing, Suspect};
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;
 
-/// A finding of the scrubber, which the shard that owns the log must verify.
+/// A finding of the background checksum scan (the scrubber). The shard that owns the affected log must verify the
+/// finding.
 pub enum ScrubEvent {
-    /// A position at which the scrubber stopped reading a file, because of corruption or the end of the data. The log's
-    /// shard checks which it was.
+    /// A position at which the checksum scan found no valid entry. The shard that owns the log checks whether the data
+    /// is corrupt there or simply ends there.
     Suspect(Suspect),
     /// A listing of the existing log files.
     Files(Arc<SegmentListing>),
@@ -103,19 +104,19 @@ fn scrub_step<D: Disk>(
     ControlFlow::Continue(bytes_max - bytes_left)
 }
 
-/// The pacing of one scrubber pass over all logs. If at most [`limits::SCRUB_FAST_BYTES`] are stored, corruption is
-/// found and repaired within a minute.
+/// The state that limits the read rate during one checksum scan of all logs. If the logs hold at most
+/// [`limits::SCRUB_FAST_BYTES`], corruption is found and repaired within a minute.
 struct Pass {
     fast_bytes_left: u64,
-    /// The time spent in steps at the fast rate.
+    /// The time that this scan has spent reading at the fast rate.
     fast: Duration,
-    /// The time spent in steps that were slow or opened many small files.
+    /// The time that this scan has spent reading at the slow rate, or opening many small files.
     slow: Duration,
 }
 
 impl Pass {
-    /// Returns the pacing of the first pass. It is fast throughout, because startup does not verify sealed segments: it
-    /// reads only their footers.
+    /// Returns the rate limits for the first checksum scan after startup. That whole scan runs at the fast rate,
+    /// because startup does not verify the entries of sealed segments.
     const fn first() -> Self {
         Self { fast_bytes_left: u64::MAX, fast: Duration::ZERO, slow: Duration::ZERO }
     }
@@ -124,7 +125,7 @@ impl Pass {
         if self.fast_bytes_left > 0 { limits::SCRUB_FAST_STEP_BYTES } else { limits::SCRUB_STEP_BYTES }
     }
 
-    /// Records a step that read `bytes`, and returns the pause after it.
+    /// Records that one step of the checksum scan has read `bytes`, and returns how long to pause before the next step.
     fn stepped(&mut self, bytes: u64) -> Duration {
         let was_fast = self.fast_bytes_left > 0 && bytes >= limits::SCRUB_FAST_STEP_BYTES;
         *if was_fast { &mut self.fast } else { &mut self.slow } += limits::SCRUB_INTERVAL;
@@ -132,7 +133,7 @@ impl Pass {
         limits::SCRUB_INTERVAL
     }
 
-    /// Resets the state for the next pass, and returns the pause before it.
+    /// Resets the state after a complete checksum scan of all logs, and returns how long to pause before the next scan.
     fn ended(&mut self) -> Duration {
         let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_PAUSE_MAX);
         let rest = rest.saturating_sub(self.fast).max(limits::SCRUB_INTERVAL);

@@ -27,13 +27,14 @@ impl Drops {
         self.damaged.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of dropped messages for groups without a replica on this broker.
+    /// Returns the number of peer messages that were dropped because this broker has no replica of their Raft group.
     #[must_use]
     pub fn to_unknown_groups(&self) -> u64 {
         self.to_unknown_groups.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of dropped messages for groups whose local replica was not open.
+    /// Returns the number of peer messages that were dropped because this broker's replica of their Raft group was not
+    /// running.
     #[must_use]
     pub fn to_closed_groups(&self) -> u64 {
         self.to_closed_groups.load(Ordering::Relaxed)

@@ -33,8 +33,8 @@ pub struct PartitionLatency {
 #[derive(Debug, Default)]
 struct UnfetchedBatches {
     arrivals: VecDeque<BatchRun>,
-    /// The base offset of the latest fetched batch. A consumer may get a batch just before its producer is
-    /// acknowledged.
+    /// The base offset of the latest batch that a consumer has fetched. It is tracked because a consumer may fetch a
+    /// batch just before the producer gets its acknowledgement.
     fetched_through: Option<Offset>,
 }
 

@@ -19,7 +19,7 @@ pub struct EngineMetrics {
     pub syncs: Distribution,
     /// The number of files fsynced.
     pub synced_files: Count,
-    /// The number of segment fsyncs that the journal made unnecessary.
+    /// The number of segment fsyncs that were avoided because the shared write-ahead journal made the appends durable.
     pub journaled_appends: Count,
     /// Bytes appended to logs, by leaders and followers.
     pub appended_bytes: Count,
@@ -28,7 +28,7 @@ pub struct EngineMetrics {
     /// Elections started by this broker's replicas.
     pub elections: Count,
     pub leaderships_won: Count,
-    /// Leaderships transferred to another replica on request.
+    /// The number of leaderships that were transferred to another replica on request.
     pub transfers: Count,
     /// The round-trip time of heartbeats, by peer.
     round_trips: RwLock<BTreeMap<NodeId, Distribution>>,
@@ -74,7 +74,7 @@ impl EngineMetrics {
         groups.into_iter().rev().take(count).map(|(_, group)| group).collect()
     }
 
-    /// Returns each peer's total lag in entries, over the groups for which `led` is true.
+    /// Returns each peer's total replication lag in entries, summed over the Raft groups for which `led` returns true.
     pub fn lag_by_peer(&self, led: impl Fn(GroupId) -> bool) -> BTreeMap<NodeId, u64> {
         let mut lacking = BTreeMap::new();
         // The lags of groups that have moved to another leader are stale.

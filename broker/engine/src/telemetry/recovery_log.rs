@@ -1,10 +1,11 @@
-//! Logs a warning for each unsafe recovery, which continues a group without its majority.
+//! Logs a warning for each unsafe recovery, in which an operator restarts a Raft group that has lost its majority.
 
 use raftline_proto::metadata::UnsafeRecovery;
 use raftline_shard::image::MetadataImage;
 
-/// Logs the unsafe recoveries that are in `image` but not in `before`. A broker that was down logs them when it catches
-/// up, and at every start it logs the latest recovery of each group.
+/// Logs the unsafe recoveries that the metadata `image` lists and the earlier metadata `before` does not. A broker that
+/// was down during a recovery logs it on catching up. Every startup also logs the latest recovery of each Raft group
+/// again.
 pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     if image.recoveries > before.recoveries {
         tracing::warn!(

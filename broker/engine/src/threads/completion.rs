@@ -29,13 +29,16 @@ pub enum Completion {
     Compacted(Box<CompactionDone<RealDisk>>),
     /// A batch of file operations has finished.
     FilesDone(Box<FileWorkDone<RealDisk>>),
-    /// A position at which the scrubber stopped reading a log, which the shard must check for corruption.
+    /// A position at which the background checksum scan found no valid entry. The shard must check whether the log is
+    /// corrupt there.
     Suspect(Suspect),
-    /// A position to check for corruption like `Suspect`, with a channel for the result of `Executor::examine`.
+    /// A request to check a log position for corruption, with a channel that receives the result of
+    /// `Executor::examine`.
     Examine(Suspect, oneshot::Sender<bool>),
     /// A listing of the log files of all shards.
     Listed(Arc<SegmentListing>),
-    /// These replicas, which had lost their votes, may open again: enough other brokers have reported their terms.
+    /// The rebuilt Raft state of replicas whose saved term and vote were lost. Enough other brokers have reported their
+    /// terms, so these replicas may start again.
     Readmitted(Readmitted),
     /// A request for the shard's sizes, for the metrics.
     Measure(oneshot::Sender<ShardSizes>),

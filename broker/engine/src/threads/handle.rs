@@ -69,7 +69,7 @@ impl Shards {
         self.senders.iter().map(Sender::queued_bytes).sum()
     }
 
-    /// Collects the byte counts for the metrics from every shard whose thread and disk are not hanging.
+    /// Asks each shard for the byte counts that the metrics report. Skips a shard whose thread or disk hangs.
     pub async fn sizes(&self) -> Vec<ShardSizes> {
         let mut sizes = Vec::new();
         for shard in (0..self.count()).filter(|shard| !self.sinks.is_stuck(*shard)) {
@@ -80,7 +80,8 @@ impl Shards {
         sizes
     }
 
-    /// Checks a log position at which the scrubber stopped reading. Returns true if the log is open and intact there.
+    /// Checks for corruption at a log position where the background checksum scan found no valid entry. Returns true if
+    /// the log is in use and intact there.
     pub async fn is_intact_at(&self, suspect: Suspect) -> bool {
         let (sender, verdict) = oneshot::channel();
         self.notify(self.shard_of(suspect.group), Completion::Examine(suspect, sender));
@@ -261,7 +262,8 @@ impl Shards {
         }
     }
 
-    /// Asks a shard to open the replicas that had lost their votes, with the safe terms learned from other brokers.
+    /// Asks a shard to restart the replicas whose saved term and vote were lost. `readmitted` gives them safe terms,
+    /// derived from the terms that other brokers reported.
     pub fn readmit(&self, shard: u32, readmitted: Readmitted) {
         self.notify(shard as usize, Completion::Readmitted(readmitted));
     }
@@ -379,7 +381,8 @@ fn route(event: &Event<Payload>) -> Route {
     }
 }
 
-/// Returns an event's source class and payload size, which determine whether the inbox accepts it.
+/// Returns the kind of an event's sender (such as producer or peer) and the event's payload size. The inbox uses both
+/// to decide whether it accepts the event.
 fn weigh(event: &Event<Payload>) -> (Class, usize) {
     match event {
         Event::Produce { payload, .. } => (Class::Client, payload.bytes().len()),

@@ -40,7 +40,7 @@ pub enum HeartbeatEvent {
     Full(bool),
     /// An operator has declared this broker's wall clock correct.
     TrustClock { at: Now },
-    /// The process is transferring its leaderships.
+    /// The broker is shutting down, and is transferring its leaderships to other brokers.
     Draining,
     /// The process is stopping.
     Stop,
@@ -79,8 +79,9 @@ impl HeartbeatSender {
 #[derive(Debug)]
 pub(crate) struct ShardActivity {
     shards: Vec<ShardBusy>,
-    /// The time of the last completed fsync or probe. `probe` is the start of the running probe.
+    /// The time at which the last fsync or test write to the disk completed.
     synced: AtomicTime,
+    /// The start time of the test write that is running, if any.
     probe: AtomicTime,
 }
 
@@ -136,8 +137,8 @@ impl ShardActivity {
         self.synced.set(now);
     }
 
-    /// Returns true if an fsync is running or has completed since `then`. A hung disk would then be noticed without a
-    /// probe.
+    /// Returns true if an fsync is running or has completed since `then`. In that case a hung disk is noticed anyway,
+    /// so no test write is needed.
     pub(crate) fn is_disk_known(&self, then: Monotonic) -> bool {
         self.synced.get().is_some_and(|synced| synced >= then)
             || self.shards.iter().any(|shard| shard.sync.get().is_some())

@@ -58,9 +58,10 @@ impl Default for InboxBounds {
 /// The source of a queued value. Each source has its own limit on how full the inbox may be for a value to be accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// A produced batch, which can wait until the shard has worked off its backlog.
+    /// A batch from a producer. It waits outside the inbox while the shard has a backlog.
     Producer,
-    /// A client request other than a produce. A filling inbox rejects it before it rejects peers' messages.
+    /// A client request other than a produce. As the inbox fills up, it rejects these requests before it rejects
+    /// messages from other brokers.
     Client,
     /// A peer's message.
     Peer,
@@ -69,8 +70,9 @@ pub enum Class {
 }
 
 impl Class {
-    /// Returns 1 if values of this class count toward `backlog_max`, and otherwise 0. Fetches do not count, or
-    /// consumers of many partitions would starve producers.
+    /// Returns 1 if values of this class count toward `backlog_max`, the limit at which producers must wait, and
+    /// otherwise 0. Fetches do not count, because a consumer of many partitions could otherwise keep producers waiting
+    /// forever.
     fn backlog(self) -> usize {
         usize::from(matches!(self, Self::Producer | Self::Peer))
     }
@@ -175,14 +177,15 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         }
     }
 
-    /// Queues a completion, which is never rejected, and wakes the consumer if it is parked.
+    /// Queues a message that must not be lost, such as the result of background work, and wakes the consumer if it is
+    /// parked. No limit applies to such messages.
     pub fn notify(&self, completion: N) {
         self.notify_without_wake(completion);
         self.shared.consumer_lock.wake();
     }
 
-    /// Queues a completion without waking a thread. The caller must be one of the consumer threads and must try to take
-    /// the inbox lock next, or the completion could go unnoticed.
+    /// Queues the result of background work without waking a thread. The caller must be one of the inbox's consumer
+    /// threads, and must try to take the inbox lock next. Otherwise no thread might notice the result.
     pub(crate) fn notify_without_wake(&self, completion: N) {
         self.shared.completions.lock().push(completion);
         self.shared.has_completions.store(true, Ordering::Release);
@@ -220,7 +223,8 @@ pub struct Receiver<T, N> {
 }
 
 impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
-    /// Takes all completions, and up to `count_max` values in the order of their publication.
+    /// Takes all queued results and control messages (`completions`), and up to `count_max` ordinary values in the
+    /// order in which they were queued.
     pub fn take(&mut self, count_max: usize, values: &mut Vec<T>, completions: &mut Vec<N>) {
         if self.shared.has_completions.swap(false, Ordering::AcqRel) {
             completions.append(&mut self.shared.completions.lock());

@@ -41,15 +41,16 @@ impl InboxLock {
         });
     }
 
-    /// Tries to take the lock. On failure, another thread holds it or is being woken, and will see every value that
-    /// this thread has queued.
+    /// Tries to take the lock. A failure means that another thread holds the lock or is being woken to take it. That
+    /// thread will see every value that the caller has queued.
     #[must_use]
     pub fn take(&self) -> bool {
         fence(Ordering::SeqCst);
         self.is_vacant.swap(false, Ordering::AcqRel) || self.is_offered.swap(false, Ordering::AcqRel)
     }
 
-    /// Releases the lock. `next` must try [`InboxLock::take`] whenever it is unparked.
+    /// Releases the lock, and names `next` as the thread to wake for new work. That thread must call
+    /// [`InboxLock::take`] whenever it is unparked.
     pub(crate) fn release(&self, next: Thread) {
         *self.next.lock() = Some(next);
         self.is_vacant.store(true, Ordering::Release);

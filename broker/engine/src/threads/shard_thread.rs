@@ -49,7 +49,8 @@ use raftline_executor::{CompactionJob, Environment, Executor, FileWork, OpenJob,
 use raftline_identity::Recorded;
 
 /// The `tracing` target of the two log lines that mark the start and end of a partition's downtime in a leadership
-/// transfer. They can be enabled alone, because logging every role change takes as long as the transfer.
+/// transfer. A separate target lets these lines be enabled alone: logging every role change would take as long as the
+/// transfer being measured.
 const HAND_OVER_TARGET: &str = "raftline_broker::hand_over";
 
 /// The handles that connect a shard to the rest of the broker.
@@ -316,8 +317,9 @@ struct ShardEnvironment<S: PeerSender> {
     own_inbox: Arc<Shards>,
     /// The time at which the last batch of fsyncs started.
     sync_began: Monotonic,
-    /// The bytes of entries that the last batch of fsyncs covers. `bytes_gathered` counts the bytes appended since.
+    /// The size of the entries that the last batch of fsyncs covers, in bytes.
     bytes_in_sync: u64,
+    /// The bytes appended since the last batch of fsyncs started.
     bytes_gathered: u64,
     /// True if a leadership changed in this iteration of the event loop.
     leaders_changed: bool,

@@ -30,16 +30,16 @@ pub enum ReplySink {
         /// The connection's id for the request.
         tag: u64,
     },
-    /// A sink that holds shares of the broker's budgets. They are released when the response is sent, whether or not
-    /// the client reads it.
+    /// A response channel that also holds the request's permits for the broker's limits on in-flight data. The permits
+    /// are released when the response is sent, whether or not the client reads it.
     Holding(Box<ReplySink>, Permits),
-    /// A sink for one partition of a fetch, with its share of the response's byte budget.
+    /// A response channel for one partition of a fetch, with that partition's share of the response's size limit.
     Sharing(Box<ReplySink>, FetchShare),
     /// A sink that records the request's latency.
     Timed(Box<(ReplySink, BatchTimer)>),
 }
 
-/// Shares of the broker's budgets, held jointly by the batches of one request.
+/// The permits that one request holds for the broker's limits on in-flight data. All batches of the request share them.
 pub type Permits = Arc<dyn Any + Send + Sync>;
 
 impl ReplySink {
@@ -68,8 +68,8 @@ pub struct Sinks(Arc<[ShardSinks]>);
 #[derive(Debug, Default)]
 struct ShardSinks {
     waiting: Mutex<HashMap<u64, (ReplySink, Kind)>>,
-    /// True while the shard's thread or disk hangs. It is set before the waiting requests get their errors, and read
-    /// under the lock, so no request can start waiting afterwards.
+    /// True while the shard's thread or disk hangs. The flag is set before the waiting requests are failed, and a new
+    /// request checks it under the lock. No request can therefore start waiting for a hung shard.
     stuck: AtomicBool,
     /// Notified when the shard's thread or disk is found to hang.
     became_stuck: Notify,
@@ -187,9 +187,9 @@ impl Sinks {
     }
 }
 
-/// The replies from one iteration of a shard's event loop. They are sent after its writes, because a woken client could
-/// take the CPU from those writes. Their channels stay registered until then, so that a hung write still results in an
-/// error response.
+/// The replies that one iteration of a shard's event loop has produced. They are sent only after the iteration's disk
+/// writes, because a woken client task could take the CPU away from those writes. Each request stays registered until
+/// its reply is sent, so it still gets an error if a write hangs.
 #[derive(Debug, Default)]
 pub(crate) struct TurnReplies(Vec<(RequestId, OutReply)>);
 

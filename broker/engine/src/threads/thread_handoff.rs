@@ -64,10 +64,10 @@ struct ThreadHandoff<'a, T> {
 
 struct HandoffState<T> {
     turns: T,
-    /// Whether each thread is in a sleep that may last longer than [`limits::STANDBY_MAX`]. Such a thread would miss
-    /// the shard's deadlines if the other thread hung in an fsync.
+    /// For each of the shard's two threads, whether it may sleep longer than [`limits::STANDBY_MAX`]. Such a thread
+    /// would not wake in time to run the shard's timers if the other thread hung in an fsync.
     is_asleep_long: [bool; 2],
-    /// The number of sleeps since the last blocking job.
+    /// How often the threads have gone to sleep since the last job that blocked on the disk.
     idle_sleeps: u32,
 }
 

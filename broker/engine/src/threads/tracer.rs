@@ -21,10 +21,11 @@ const SYNC_THERE: &str = "sync there";
 const COMMIT: &str = "commit";
 const REPLY: &str = "reply";
 
-/// How long a trace waits after the response for replicas that were not part of the majority.
+/// How long a produce request's trace stays open after the response, to record the fsyncs of followers that were slower
+/// than the majority.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
-/// The maximum number of batches traced through a shard at once, since each is compared with every event and effect.
-/// Further traces end at the `QUEUE` stage.
+/// The maximum number of batches that one shard traces at once. The limit is needed because each traced batch is
+/// compared with everything that the shard handles. Traces beyond the limit end at the `QUEUE` stage.
 const FOLLOWED_MAX: usize = 32;
 
 #[derive(Default)]

@@ -37,11 +37,12 @@ pub async fn broadcast(view: Arc<NodeView>, own: NodeId, mut peers: impl PeerSen
     }
 }
 
-/// The leadership information that has been sent to each peer.
+/// The leadership information that this broker has already sent to each peer, so that it sends only changes.
 #[derive(Default)]
 struct Announced {
     peers: BTreeMap<NodeId, AnnouncedPeer>,
-    /// The peers that were reachable at the last broadcast, with their connection epochs.
+    /// The peers that were reachable at the last broadcast, each with a number that changes whenever that peer
+    /// reconnects.
     peer_epochs: BTreeMap<NodeId, u64>,
 }
 
@@ -50,9 +51,9 @@ struct AnnouncedPeer {
     epoch: u64,
     /// The sequence number of the last local leadership change that was sent to the peer.
     through: u64,
-    /// The groups led by other brokers whose state is still to be sent to the peer.
+    /// The Raft groups that other brokers lead, and whose leader and in-sync replicas must still be sent to this peer.
     of_others: Vec<GroupId>,
-    /// This broker's closed replicas as last sent to the peer, or `None` if none were sent yet.
+    /// The list of this broker's offline replicas that was last sent to the peer, or `None` if no list was sent yet.
     closed: Option<Vec<GroupId>>,
     /// This broker's applied metadata index as last sent to the peer.
     applied: Option<Index>,
@@ -87,8 +88,9 @@ impl Announced {
         all
     }
 
-    /// Queues the leaderships of the unreachable broker `gone` for the peers that connected after its connection epoch
-    /// `visit`. Those peers may never have heard of them from `gone` itself.
+    /// Schedules telling newly connected peers which Raft groups the unreachable broker `gone` was leading. This covers
+    /// the peers that connected after `gone`'s last connection, numbered `visit`, because `gone` may never have told
+    /// them itself.
     fn forward_leaderships(&mut self, view: &NodeView, gone: NodeId, visit: u64) {
         let later = self.peers.values_mut().filter(|told| told.epoch > visit);
         let leaderships = view.leaderships();
@@ -160,8 +162,8 @@ impl AnnouncedPeer {
     }
 }
 
-/// The maximum number of leadership updates queued for one peer at a time. Raft votes share the queue and must still
-/// fit.
+/// The maximum number of leadership updates queued for one peer at a time. Raft's vote messages use the same send
+/// queue, so the limit leaves space for them.
 const ANNOUNCEMENTS_MAX: usize = 4096;
 
 /// The delay before a retry after a full queue.

@@ -27,8 +27,8 @@ pub struct Leaderships {
     changed_at: HashMap<GroupId, u64>,
     changes: BTreeMap<u64, GroupId>,
     change: u64,
-    /// Groups for which requests no longer wait for a first leader, because they have had a leader or the wait timed
-    /// out.
+    /// The Raft groups for which metadata requests no longer wait until a first leader is known, because the group has
+    /// had a leader or an earlier wait timed out.
     settled: BTreeSet<GroupId>,
 }
 
@@ -68,7 +68,7 @@ impl Leaderships {
         }
     }
 
-    /// Returns true if this node's replica of the group has been opened, and not closed since.
+    /// Returns true if this broker has a running replica of the Raft group.
     pub fn has_own(&self, group: GroupId) -> bool {
         self.own.contains_key(&group)
     }
@@ -122,7 +122,8 @@ impl Leaderships {
         }
     }
 
-    /// Records that the local replica is closed and gets no more updates.
+    /// Records that this broker's replica of the Raft group has gone offline, so that it reports no more leader
+    /// changes.
     pub fn close_own(&mut self, group: GroupId) {
         let term = self.own_led_terms.remove(&group).unwrap_or_default();
         if self.own.remove(&group).is_some() {
@@ -143,8 +144,9 @@ impl Leaderships {
         self.merge(group, news, Some(from))
     }
 
-    /// Handles a peer's belief that this broker leads the group. If this broker does not, it led the group before a
-    /// restart, and now broadcasts that this leadership has ended.
+    /// Handles a peer's message that names this broker as the group's leader. If this broker is not the leader, the
+    /// message refers to a leadership from before a restart. This broker then tells its peers that this leadership has
+    /// ended.
     pub fn deny_stale_leadership(&mut self, group: GroupId, news: LeaderAnnouncement) {
         let is_known = |own: &GroupLeader| own.role == Role::Leader && own.term >= news.term;
         if !self.own.get(&group).is_some_and(is_known) {
@@ -171,8 +173,8 @@ impl Leaderships {
         true
     }
 
-    /// Removes a broker that has left the cluster from all known leaders and in-sync lists. If it returns with a new
-    /// disk, it has none of those replicas.
+    /// Removes a broker that has left the cluster from all known leaders and in-sync lists. Otherwise it would still be
+    /// listed if it rejoined with an empty disk, although it no longer has those replicas.
     pub fn forget_node(&mut self, node: NodeId) {
         for news in self.announced.values_mut() {
             news.leader.take_if(|leader| *leader == node);
@@ -191,8 +193,8 @@ impl Leaderships {
         self.settled.retain(|group| there.contains(group) || self.own.contains_key(group));
     }
 
-    /// Forgets a local replica that was deleted or moved. The leader learned from peers is kept, because the new leader
-    /// of a moved group has already announced itself.
+    /// Forgets what this broker's own replica knew about the group, after that replica was deleted or moved. Keeps the
+    /// leader that peers have reported, because a moved group's new leader has already sent its announcement.
     pub fn remove(&mut self, group: GroupId) {
         self.close_own(group);
         self.in_sync.remove(&group);
@@ -281,8 +283,8 @@ mod tests {
         assert_eq!(known.led_term(GROUP), Term(2));
     }
 
-    /// Another peer may forward an outdated in-sync list of the new leader and never correct it, so the leader's own
-    /// list must win.
+    /// A third broker may forward an outdated copy of the leader's in-sync list and never correct it. The list that the
+    /// leader sends itself must therefore take precedence.
     #[test]
     fn leaders_own_in_sync_list_overrides_a_forwarded_one() {
         let mut known = Leaderships::default();

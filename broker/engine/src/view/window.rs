@@ -21,7 +21,7 @@ pub struct ProduceWindow {
 }
 
 impl ProduceWindow {
-    /// Creates the account of bytes in flight for one Kafka connection or one gRPC produce stream.
+    /// Creates the counter of uncommitted produced bytes for one Kafka connection or one gRPC produce stream.
     pub fn flow(self: &Arc<Self>) -> ProduceFlow {
         ProduceFlow { window: Arc::clone(self), in_flight: Arc::default(), heavy_until: Monotonic::ZERO }
     }
@@ -67,8 +67,9 @@ impl ProduceWindow {
     }
 }
 
-/// A waiting request's place in the queue: its virtual finish time under self-clocked fair queueing, then its arrival
-/// number. Connections get equal shares of bytes, so a small request overtakes large ones but cannot starve them.
+/// The sort key of a produce request that waits for admission: its virtual finish time under self-clocked fair
+/// queueing, then its arrival number. This order gives each connection an equal share of bytes. A small request thus
+/// overtakes large ones but cannot starve them.
 type Rank = (u64, u64);
 
 /// A guard that removes its request from the queue when the request is admitted or cancelled.
@@ -85,7 +86,7 @@ impl Drop for WindowWaiter<'_> {
     }
 }
 
-/// One connection's account in the produce window, the broker's limit on uncommitted produced bytes.
+/// One connection's usage of the broker-wide limit on uncommitted produced bytes (the produce window).
 pub struct ProduceFlow {
     window: Arc<ProduceWindow>,
     in_flight: Arc<AtomicU64>,
@@ -114,8 +115,8 @@ impl ProduceFlow {
 /// A request's reservation within the limit on uncommitted produced bytes. Drop it when the request has committed or
 /// failed.
 pub struct WindowShare {
-    /// The produce window to return the bytes to. `None` for a connection with so few bytes in flight that it is
-    /// exempt.
+    /// The broker-wide limit to which the reserved bytes are returned. `None` if the connection has so few bytes in
+    /// flight that it is exempt from the limit.
     window: Option<Arc<ProduceWindow>>,
     of_flow: Arc<AtomicU64>,
     bytes: u64,
@@ -132,17 +133,19 @@ impl Drop for WindowShare {
     }
 }
 
-/// The logic that sizes the produce window and orders its waiting requests. It reads no clock and never waits.
+/// The logic that adjusts the limit on uncommitted produced bytes, and orders the requests that wait because of it. It
+/// reads no clock and never blocks.
 #[derive(Debug)]
 struct WindowControl {
     size: u64,
     taken: u64,
     /// The waiting requests, at most one per connection.
     waiting: BTreeMap<Rank, Arc<Notify>>,
-    /// The virtual finish time (see `Rank`) of the last admitted request.
+    /// The fair-queueing clock: the virtual finish time of the last request that was admitted.
     served: u64,
     arrivals: u64,
-    /// True if a request has had to wait since the last batch of fsyncs. A window that is never filled does not grow.
+    /// True if a request has had to wait since the last batch of fsyncs. The limit on uncommitted bytes is raised only
+    /// if requests actually reach it.
     was_full: bool,
     /// The number of running batches of fsyncs, over all shards, that cover at least `LARGE_ROUND_BYTES`.
     large_rounds: usize,
@@ -200,9 +203,9 @@ impl WindowControl {
         }
     }
 
-    /// Grows the produce window after a period in which no request completed, unless a large fsync is the cause.
-    /// Otherwise distant followers, or a partition without a majority, could fill the window and block other
-    /// partitions.
+    /// Raises the limit on uncommitted produced bytes after a period in which no request completed, unless a large
+    /// fsync caused the delay. Otherwise a partition with distant followers or without a majority could use up the
+    /// limit and block all other partitions.
     fn stalled(&mut self) {
         if self.large_rounds == 0 {
             self.resize(self.size.max(self.taken) + limits::WINDOW_BYTES_MIN);

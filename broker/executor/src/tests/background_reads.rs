@@ -25,8 +25,8 @@ fn order_all(machine: &mut Machine) -> usize {
     answers
 }
 
-/// Returns a simulated broker and its number of pending reads. Reads are pending because some ranges of the simulated
-/// disk are never cached.
+/// Returns a simulated broker that is waiting for reads from disk, and the number of those reads. They wait because the
+/// simulated disk treats some ranges as uncached.
 fn behind() -> (Machine, usize) {
     let mut machine = filled();
     machine.finish_sync();

@@ -132,7 +132,7 @@ fn scrub_finds_corruption_in_unread_data() {
     assert_other_group_works(&mut machine);
 }
 
-/// An entry that was acknowledged just before the kill must not be treated as a torn tail.
+/// An entry that was acknowledged just before the process was killed must not be truncated as an incomplete write.
 #[test]
 fn fsynced_entries_are_not_truncated_after_a_kill() {
     let mut machine = Machine::new();

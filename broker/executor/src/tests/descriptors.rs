@@ -125,7 +125,8 @@ fn a_log_that_could_not_be_opened_is_opened_later() {
     assert!(after.world.failed.is_empty());
 }
 
-/// Found by simulator seed 1069: the log's files could be opened once, but not a second time.
+/// Regression test for simulator seed 1069, in which a log was opened successfully but had no file descriptor left for
+/// replaying its entries.
 #[test]
 fn replay_is_retried_after_a_descriptor_shortage() {
     let mut machine = Machine::new();
@@ -170,8 +171,8 @@ fn a_deleted_group_waits_for_a_descriptor() {
     assert_eq!(machine.world.deleted, [GROUP]);
 }
 
-/// The kernel reports a write-back error once per descriptor, and the preallocator's fsync may be the call that
-/// receives it.
+/// The kernel reports a failed write to only one fsync per descriptor. If the fsync of a preallocation receives that
+/// error, no later fsync would, so the process must stop.
 #[test]
 fn failed_fsync_of_a_preallocation_stops_the_process() {
     let mut machine = Machine::new();
@@ -186,7 +187,8 @@ fn failed_fsync_of_a_preallocation_stops_the_process() {
     assert_eq!(machine.world.syncs_failed, 1);
 }
 
-/// Found by simulator seed 3000226: the shard had already dropped the truncated entries.
+/// Regression test for simulator seed 3000226. A truncation must succeed without a free descriptor, because Raft has
+/// already dropped the entries.
 #[test]
 fn idle_log_is_truncated_without_a_free_descriptor() {
     let mut machine = Machine::new();
@@ -221,7 +223,8 @@ fn later_truncations_take_descriptors_from_other_logs() {
     assert!(machine.world.failed.is_empty());
 }
 
-/// Files that one truncation opened for reading must be closed for the next, although their log awaits an fsync.
+/// A truncation must close the files that it opened for reading, even while its log awaits an fsync. Otherwise the next
+/// truncation finds no free descriptor.
 #[test]
 fn several_logs_are_truncated_in_one_turn_without_a_free_descriptor() {
     for more in 0..8 {

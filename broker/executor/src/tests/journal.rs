@@ -1,12 +1,13 @@
-//! Tests of journaled logs, and of work that must wait for a checkpoint.
+//! Tests of logs that use the shared write-ahead journal, and of work that must wait until the journal's records are
+//! fsynced in their segments.
 
 use super::*;
 use raftline_shard::types::RepairOrder;
 
 const OTHER: GroupId = GroupId(8);
 
-/// Writes twice to two logs together. Returns the machine and the number of logs that the journal covered the second
-/// time.
+/// Appends to two logs at once, and then does so again. Returns the simulated broker, and how many logs the write-ahead
+/// journal made durable the second time.
 fn two_logs(may_journal: bool) -> (Machine, u64) {
     let mut machine = Machine::new();
     machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);

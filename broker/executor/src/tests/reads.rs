@@ -188,8 +188,8 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
     );
 }
 
-/// Replicas must agree on the answer, although one may have deleted the segments of that term while another still has
-/// them.
+/// All replicas must return the same end offset for a term, even if only some of them have already deleted that term's
+/// segments.
 #[test]
 fn a_term_whose_records_are_deleted_ends_where_the_log_begins() {
     let mut machine = Machine::new();

@@ -19,7 +19,7 @@ fn groups_of(shard: u32, shards: u32) -> impl Iterator<Item = GroupId> {
     (0..6).map(GroupId).filter(move |group| is_on(*group, shard, shards))
 }
 
-/// A data directory, and the generations that its identity records.
+/// A data directory, with the open counts of its Raft state files that its identity file would record.
 struct Directory {
     disk: SimDisk,
     promised: Vec<u64>,

@@ -46,7 +46,8 @@ impl Machine {
     }
 }
 
-/// Writes must not allocate space, because that can block on the file system's journal.
+/// Writing entries must never allocate disk space on the shard's thread, because allocation can block on the file
+/// system's journal.
 #[test]
 fn writes_never_allocate_space_under_any_load() {
     for seed in 0..30 {
@@ -132,7 +133,8 @@ fn unused_file_preallocated_for_a_large_batch_is_not_a_torn_tail() {
     assert!(!machine.after_kill().open(GROUP).1.torn);
 }
 
-/// The entries proceed to the write, which reports the cause, so that the producer gets a response.
+/// If no disk space can be preallocated, the entries are written anyway. The write then reports the cause, so the
+/// producer gets a response.
 #[test]
 fn entries_are_admitted_when_preallocation_fails_or_times_out() {
     let mut machine = Machine::new();

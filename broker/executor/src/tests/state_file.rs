@@ -1,4 +1,5 @@
-//! Tests of the state file: hard states, durable floors, and the records that mark them as fsynced.
+//! Tests of a shard's state file, which holds Raft terms and votes, each log's fsynced position, and markers of which
+//! of its own records are fsynced.
 
 use super::*;
 

@@ -137,8 +137,8 @@ impl Acl {
         ]
     }
 
-    /// Returns whether the ACL applies to this client and operation. Allowing a read or a change also allows describing; a
-    /// denial implies no other operation.
+    /// Returns whether the ACL applies to this client and operation. An ACL that allows reading or changing a resource
+    /// also allows describing it. An ACL that denies an operation denies only that operation.
     #[must_use]
     pub fn applies(&self, principal: &str, address: Option<IpAddr>, operation: Operation) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};

@@ -11,7 +11,8 @@ use core::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hosts {
     written: String,
-    /// An address and the number of its low bits that may differ. `None` matches any host.
+    /// An address in the range, and the number of low bits in which a matching address may differ from it. `None`
+    /// matches any host.
     range: Option<(IpAddr, u32)>,
 }
 

@@ -7,13 +7,13 @@ use std::fmt::Write as _;
 
 #[derive(Clone, Copy, Default)]
 struct Flags {
-    /// The flag `i`.
+    /// Java's regex flag `i`, which ignores case.
     ignore_case: bool,
-    /// The flag `u`.
+    /// Java's regex flag `u`, which extends case-insensitive matching to Unicode.
     unicode_case: bool,
-    /// The flag `U`.
+    /// Java's regex flag `U`, which extends the predefined character classes to Unicode.
     unicode_classes: bool,
-    /// The flag `s`.
+    /// Java's regex flag `s`, with which `.` also matches line terminators.
     dot_all: bool,
 }
 
@@ -170,7 +170,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// Java's `$` also matches before a final line terminator.
+    /// Writes the translation of `$`, which in Java also matches before a final line terminator.
     fn end_of_input(&mut self) {
         self.output.extend([r"(?=(?:\r\n|[", LINE_TERMINATORS, r"])?\z)"]);
     }
@@ -194,7 +194,8 @@ impl<'a> Translator<'a> {
         self.range(character, character);
     }
 
-    /// Writes a class with these characters and, under `(?i)`, their other cases.
+    /// Writes a character class for the range from `first` to `last`. Under `(?i)`, the class includes the other case
+    /// of each character.
     fn range(&mut self, first: char, last: char) {
         _ = write!(self.output, r"[\x{{{:x}}}-\x{{{:x}}}", u32::from(first), u32::from(last));
         if self.flags.ignore_case {

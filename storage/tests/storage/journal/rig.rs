@@ -18,8 +18,9 @@ use std::time::Duration;
 pub const LOGS: usize = 4;
 pub const OWNER: Incarnation = Incarnation(7);
 pub const LIMITS: LapLimits = LapLimits { bytes: 8192, age: Duration::from_secs(10), files: 100 };
-/// The file offset of the first half. The next constant is the size of a record's header.
+/// The offset in the journal file at which the records of its first region start.
 pub const RECORDS_AT: u64 = 8192;
+/// The size of a journal record's header.
 pub const RECORD_HEAD_BYTES: u64 = 56;
 
 pub fn data() -> &'static Path {
@@ -63,7 +64,8 @@ impl Rig {
         Self::of(LOGS, LIMITS, segment_bytes)
     }
 
-    /// Like `without_journal`, with `count` logs and the given limits.
+    /// Creates a test rig with `count` logs and the given journal limits. Each log has one fsynced entry, and the
+    /// journal file does not exist yet.
     pub fn of(count: usize, limits: LapLimits, segment_bytes: u64) -> Self {
         let disk = disk();
         disk.create_dir_all(shard()).unwrap();
@@ -74,7 +76,7 @@ impl Rig {
         rig
     }
 
-    /// Like `without_journal`, but also creates an empty journal.
+    /// Creates a test rig in which each log has one fsynced entry, and the journal file exists but is empty.
     pub fn new(segment_bytes: u64) -> Self {
         let mut rig = Self::without_journal(segment_bytes);
         rig.work().unwrap();
