@@ -1,4 +1,5 @@
-//! Listing and changing users, ACLs and quotas, and testing an ACL decision.
+//! The gRPC handlers that list and change users, ACLs and quotas, and the handler that tests whether the ACLs allow an
+//! operation.
 
 use super::{Broker, errors};
 use raftline_config::security::AclMode;

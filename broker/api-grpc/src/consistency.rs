@@ -1,12 +1,12 @@
-//! Read consistency: the level that a request asks for, and the level that its reply provides.
+//! Read consistency: how up to date a request needs the local replica to be, and the guarantee that the reply reports.
 
 use super::Broker;
 use raftline_proto::api::Consistency;
 use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Assurance, FetchError};
 
-/// Waits until the local replica is fresh enough for `asked`, a [`Consistency`] level, and returns the level reached.
-/// An unknown level is treated as linearizable.
+/// Waits until the local replica is up to date enough for `asked`, the [`Consistency`] level of the request. Returns
+/// the level that the replica provides. An unknown level is treated as linearizable.
 pub(crate) async fn await_consistency(
     broker: &Broker,
     group: GroupId,

@@ -35,7 +35,7 @@ pub(crate) trait ErrorReply {
     fn is_refusal(&self) -> bool;
 }
 
-/// Marks a response whose gRPC status is OK but whose reply contains an error.
+/// A marker on a response whose gRPC status is OK, but whose reply message has its `error` field set.
 #[derive(Clone)]
 pub(crate) struct HasError;
 
@@ -59,17 +59,17 @@ refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply
 refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
 refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
 
-/// Converts an ACL denial to the error inside a reply.
+/// Converts an ACL denial to the value for a reply's `error` field.
 pub(crate) fn not_authorized(Denial(why): Denial) -> Error {
     error(ErrorCode::NotAuthorized, why)
 }
 
-/// Converts an ACL denial to the status of a whole call.
+/// Converts an ACL denial to a gRPC status, which fails the whole call.
 pub(crate) fn denial_status(Denial(why): Denial) -> tonic::Status {
     tonic::Status::permission_denied(why)
 }
 
-/// Converts a failed login to the status of a whole call.
+/// Converts a failed login to a gRPC status, which fails the whole call.
 pub(crate) fn login_status(found: LoginError) -> tonic::Status {
     match found {
         LoginError::Refused(why) => tonic::Status::unauthenticated(why),
@@ -149,7 +149,8 @@ pub(crate) fn stopping() -> Error {
     )
 }
 
-/// Returns the error for a request that the embedding program's admission hook (the gate) denied.
+/// Returns the error for a request that the admission hook denied. A program that embeds the broker can install such a
+/// hook to vet requests.
 pub(crate) fn denied(context: &RequestContext) -> Error {
     error(ErrorCode::NotAuthorized, format!("{} is not authorized for {}", context.principal, context.api))
 }

@@ -39,7 +39,7 @@ impl ResolvedFetch {
     }
 }
 
-/// Serves a unary fetch.
+/// Serves a Fetch call, which returns one reply instead of a stream.
 pub(crate) async fn fetch(broker: &Broker, context: &RequestContext, request: FetchRequest) -> ReplyPieces {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     match resolve(broker, place, &request).await {
@@ -121,8 +121,8 @@ pub(crate) async fn subscribe(
     }
 }
 
-/// Runs the admission checks again before each reply of a subscription. The login may have expired, or the permission
-/// been revoked, since the previous reply.
+/// Checks a subscription's login and permissions again before each reply. The login may have expired, or the permission
+/// may have been revoked, since the previous reply.
 async fn admit(
     broker: &Broker,
     context: &mut Arc<RequestContext>,
@@ -138,7 +138,7 @@ async fn admit(
     broker.admission.admit_after_throttle(context).await.map_err(|Denied| errors::denied(context))
 }
 
-/// Charges the records to the client's fetch quota, and waits out any throttle.
+/// Charges the fetched records to the client's quota. If the client is over its quota, sleeps for the throttle time.
 async fn charge_quota(broker: &Broker, context: &RequestContext, found: &FetchedBatches) {
     let bytes = found.batches.iter().map(|batch| batch.len()).sum();
     if bytes > 0 {

@@ -20,7 +20,7 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Response, Status};
 
-/// One [`FetchReply`], encoded as a gRPC message and split into pieces.
+/// One [`FetchReply`], encoded as a gRPC message and held as a list of byte buffers.
 #[derive(Default)]
 pub(crate) struct ReplyPieces(VecDeque<Bytes>);
 
@@ -38,8 +38,8 @@ impl ReplyPieces {
         Self([head.into()].into_iter().chain(batches).collect())
     }
 
-    /// Returns the next large piece uncopied, or several small pieces copied into one chunk, because each chunk costs a
-    /// write.
+    /// Returns the next chunk of the HTTP body. A large buffer is returned without copying. Small buffers are copied
+    /// together, because each chunk costs one socket write.
     fn next_chunk(&mut self) -> Option<Bytes> {
         if self.0.front()?.len() >= REPLY_SLICE_BYTES_MIN {
             return self.0.pop_front();
@@ -76,11 +76,12 @@ pub(crate) struct FetchBody {
     /// The replies that are still to be sent. `None` once the gRPC trailers have been sent.
     replies: Option<mpsc::Receiver<ReplyPieces>>,
     reply: ReplyPieces,
-    /// A channel that closes when the transport drops the previous chunk, which signals that the next chunk may be
-    /// produced.
+    /// A channel that closes when the HTTP/2 transport has finished with the previous body chunk. The next chunk is
+    /// produced only then.
     written: Option<oneshot::Receiver<()>>,
-    /// The count of unreadable memory-mapped log pages ([`pages_lost`]) before any records were read for this body. If
-    /// the count has grown since, queued records may have turned into zeros.
+    /// The value of [`pages_lost`] before any records were read for this body. That counter grows when a memory-mapped
+    /// log page becomes unreadable and is replaced by zeros, so a higher value means that queued records may be
+    /// corrupt.
     lost_before: u64,
 }
 

@@ -18,7 +18,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 #[derive(Clone)]
 pub struct HealthService(pub Arc<Broker>);
 
-/// How often a stream of the health service's `Watch` method checks for a status change.
+/// How often the health service's `Watch` stream checks whether the broker's status has changed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]

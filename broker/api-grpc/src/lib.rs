@@ -56,7 +56,7 @@ fn find_group(broker: &Broker, place: PartitionName<'_>) -> Result<GroupId, pb::
     find_topic(broker, place.topic).and_then(|topic| hosted_group(broker, &topic, place))
 }
 
-/// Like `find_group`, for a topic that was already looked up.
+/// Returns the Raft group of a partition of `topic`, or an error if this broker has no replica of that partition.
 fn hosted_group(broker: &Broker, topic: &TopicImage, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
     broker.partitions.find(topic, place.partition).map(|record| record.group).map_err(|why| match why {
         NotHosted::Unknown => errors::unknown_partition(place, topic.partitions.len()),
@@ -508,8 +508,8 @@ impl BrokerService {
         Ok(context)
     }
 
-    /// Returns true if a broker of an older version forwarded the request, as marked by a header. The header is ignored
-    /// once the cluster's feature level rules out such brokers.
+    /// Returns true if a header says that a broker of an older version forwarded the request. The header is ignored
+    /// once the cluster's feature level is too high for such brokers to be members.
     fn is_forwarded<T>(&self, request: &Request<T>) -> bool {
         let may_be_older = self.0.view.image().feature_level < FORWARDING_LEVEL;
         may_be_older && request.metadata().contains_key(FORWARDED_HEADER)

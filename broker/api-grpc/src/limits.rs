@@ -4,7 +4,8 @@ pub(crate) use raftline_listener::limits::{FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, 
 pub(crate) use raftline_services::limits::{ENDS_MAX, KAFKA_FRAME_TIMEOUT};
 use std::time::Duration;
 
-/// The maximum uncommitted requests of one produce stream. The broker stops reading the stream at this limit.
+/// The maximum number of requests on one produce stream that may wait for their commit. At this limit, the broker stops
+/// reading the stream.
 pub const PRODUCE_IN_FLIGHT_MAX: usize = 4096;
 
 /// The default time that a produce waits for its commit.
@@ -22,8 +23,8 @@ pub const REPLY_CHUNK_BYTES: usize = 128 << 10;
 /// Batches of at least this size are sent without being copied.
 pub const REPLY_SLICE_BYTES_MIN: usize = 60 << 10;
 
-/// How long a subscription's fetch waits inside the shard for new records before it is submitted again. This bounds how
-/// long the fetch of a vanished client stays in the shard.
+/// How long a subscription's fetch waits inside the shard for new records before it is submitted again. If the client
+/// disconnects, its fetch therefore stays in the shard for at most this long.
 pub const SUBSCRIBE_WAIT: Duration = Duration::from_secs(10);
 
 /// The maximum topics named in one metadata request.
@@ -36,12 +37,12 @@ pub const STATUS_GROUPS_MAX: usize = 10_000;
 /// `FORWARD_TIMEOUT`, because the heartbeat may have been forwarded to a coordinator on another broker.
 pub const HEARTBEAT_HOLD_MAX: Duration = Duration::from_secs(5);
 
-/// How long an incoming gRPC message waits for a share of the memory budget before its stream fails.
+/// How long an incoming gRPC message waits for memory from the broker's budget before its stream fails.
 ///
-/// A waiting stream's unread data fills the HTTP/2 connection window. That can stall the streams that already hold
-/// memory, so they never release it. Failing the waiting stream breaks this deadlock.
+/// The timeout breaks a deadlock. The waiting stream's unread data fills the HTTP/2 connection window. Other streams on
+/// that connection then cannot finish receiving their messages, so they never release the memory that they hold.
 pub const GRPC_MEMORY_WAIT: Duration = Duration::from_secs(10);
 
-/// The maximum size of a gRPC request, other than a produce, that must be decoded to be authorised. Decoding can take
-/// forty times this memory.
+/// The maximum size of a gRPC request that the broker must decode before it can check the client's permissions. Produce
+/// requests are exempt. The decoded request can take forty times as much memory as its encoding.
 pub const AUTHORIZED_REQUEST_BYTES_MAX: usize = 4 << 20;

@@ -133,7 +133,7 @@ impl MessageReader {
         })
     }
 
-    /// Waits for more bytes of a message that has begun.
+    /// Waits for more bytes of a partly received message.
     async fn continue_message(&mut self, memory: Option<&ReceiveMemory>) -> Result<(), Status> {
         while self.chunk.is_empty() {
             if !timeout(read_timeout(memory), self.read_chunk()).await.map_err(|_| too_slow())?? {
@@ -143,7 +143,7 @@ impl MessageReader {
         Ok(())
     }
 
-    /// Replaces the current chunk. Returns false at the end of the stream.
+    /// Reads the next chunk of the HTTP body into `chunk`. Returns false at the end of the stream.
     async fn read_chunk(&mut self) -> Result<bool, Status> {
         // Even an empty slice would keep the transport's buffer allocated while the stream is idle.
         self.chunk = Bytes::new();

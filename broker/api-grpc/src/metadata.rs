@@ -1,4 +1,5 @@
-//! Metadata and DescribeTopic, served from this broker's metadata image and the leaders that it knows of.
+//! The Metadata and DescribeTopic handlers. They answer from this broker's copy of the cluster metadata, and from the
+//! partition leaders that it knows of.
 
 use super::consistency::await_consistency;
 use super::{Broker, errors, find_topic};

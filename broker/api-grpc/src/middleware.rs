@@ -27,13 +27,14 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::{Request, Status};
 
-/// A gRPC service wrapped in the admission checks.
+/// A wrapper around a gRPC service that authenticates and authorises each request before the service sees it.
 #[derive(Clone)]
 pub struct GatedService<S> {
     service: S,
     broker: Arc<Broker>,
     methods: &'static [(&'static str, Work, RequiredPermission)],
-    /// Builds the base request context from the connection's identity, as a client or as a broker.
+    /// A function that builds a request's initial context from the connection's identity. It differs between services
+    /// for clients and services for brokers.
     caller: fn(&ClientIdentity) -> RequestContext,
 }
 
@@ -204,7 +205,8 @@ async fn admit(
     Ok((context, admitted))
 }
 
-/// Returns the context that `GatedService` attached to an admitted request.
+/// Returns the request context (the caller's identity and deadline) that `GatedService` attached after accepting the
+/// request.
 pub(crate) fn context<T>(request: &Request<T>) -> Result<Arc<RequestContext>, Status> {
     let context = request.extensions().get::<Arc<RequestContext>>();
     context.cloned().ok_or_else(|| {
@@ -231,12 +233,12 @@ fn parse_timeout(value: &str) -> Option<Duration> {
     Some(unit * count)
 }
 
-/// The streaming methods. Opening a stream is checked only by the embedding program's hook (the gate); each produce
-/// request or subscription reply is then admitted separately.
+/// The names of the streaming methods. When a stream opens, only the admission hook runs, if a program that embeds the
+/// broker has installed one. The full checks run later, for each produce request or subscription reply.
 const STREAMS: [&str; 5] = ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch"];
 
-/// The methods whose services accept only messages as small as a login message. Among the remaining methods, only
-/// Produce receives a stream of requests.
+/// The methods whose messages are limited to the size of a login message, so they need no memory from the budget. Of
+/// all other methods, only Produce receives a stream of requests.
 const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required

@@ -47,8 +47,8 @@ impl Stream for GrpcConnections {
     }
 }
 
-/// Secures a connection and returns it if it speaks gRPC. If it is another broker's Raft connection, serves it until it
-/// ends and then returns `None`.
+/// Performs a new connection's TLS handshake, if any, and returns the connection if it speaks gRPC. A Raft connection
+/// from another broker is instead served here until it ends, and the result is `None`.
 async fn classify(
     connection: Connection,
     broker: Arc<Broker>,

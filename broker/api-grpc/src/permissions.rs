@@ -1,8 +1,8 @@
-//! The permissions that each request needs on the resources it names. They match those of the equivalent Kafka request.
-//! Cluster permissions are in the method table in `middleware`.
+//! The permissions that each gRPC request needs on the resources that it names. They match those of the equivalent
+//! Kafka request. Permissions on the cluster are in the method table in `middleware`.
 //!
-//! A request is denied as a whole. The exceptions are Metadata, Produce and Subscribe, which check each topic, request
-//! or reply separately.
+//! If one permission is missing, the whole request is denied. There are three exceptions: Metadata checks each topic
+//! separately, Produce each request of its stream, and Subscribe each reply.
 
 use super::Broker;
 use raftline_proto::access::Operation::{
@@ -18,8 +18,8 @@ pub(crate) trait RequiresPermissions {
     fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial>;
 }
 
-/// Implements `RequiresPermissions` from one row per request. A row lists operations, each followed by the resources that it is
-/// needed on.
+/// Implements `RequiresPermissions` from a table with one row per request type. A row lists ACL operations, each
+/// followed by the resources on which the client needs that operation.
 macro_rules! needs {
     ($($type:ident($request:ident): $($operation:ident $resources:expr),+;)+) => {
         $(impl RequiresPermissions for pb::$type {

@@ -98,12 +98,13 @@ struct InFlight {
     held: RequestPermits,
 }
 
-/// The resources that a request holds until its reply: an in-flight permit of the stream, and its admission.
+/// The resources that a request holds until its reply is sent: one of the stream's permits for requests in flight, and
+/// the guard from the admission checks.
 type RequestPermits = (OwnedSemaphorePermit, Admitted);
 
 type InFlightRequests = Arc<Mutex<HashMap<u64, InFlight>>>;
 
-/// The half of a produce stream that reads and submits requests.
+/// The task that reads the requests of one produce stream and submits them to the shards.
 struct ProduceReader {
     broker: Arc<Broker>,
     /// The stream's context, shared by all of its requests.
@@ -121,8 +122,9 @@ struct ProduceReader {
 impl ProduceReader {
     /// Reads requests until the client ends its stream or disconnects.
     ///
-    /// A disconnect must interrupt every wait. In-flight requests release their permits only when the last reference to
-    /// `flight` is dropped, and the reader may be waiting for exactly those permits.
+    /// A disconnect must cancel the reading, or this task could hang forever. The task may be waiting for a permit that
+    /// an earlier request holds. After a disconnect, that permit is released only when the last reference to
+    /// `in_flight_requests` is dropped, and this task holds such a reference.
     async fn run(mut self, requests: MessageReader) {
         let replies = self.refused.clone();
         tokio::select! {
@@ -278,7 +280,7 @@ fn durability(wanted: i32) -> Result<Durability, api::Error> {
     }
 }
 
-/// The half of a produce stream that yields replies. It ends once the client has closed its side and every request is
+/// The stream of replies to a client's produce stream. It ends once the client has stopped sending and every request is
 /// answered.
 pub(crate) struct Replies {
     decided: mpsc::UnboundedReceiver<(u64, OutReply)>,

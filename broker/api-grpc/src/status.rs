@@ -19,7 +19,8 @@ use raftline_shard::types;
 use raftline_shard::types::ReplicaDescription;
 use std::collections::BTreeMap;
 
-/// Describes this broker and its replicas of the requested groups, or of all groups if none are named.
+/// Describes this broker and its replicas of the requested Raft groups, or all its replicas if the request names no
+/// group.
 pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> NodeStatusReply {
     let image = broker.view.image();
     let own = broker.identity.node();
@@ -108,7 +109,8 @@ fn alarm(names: &BTreeMap<GroupId, (String, u32)>, group: GroupId, text: String)
     AlarmStatus { group: group.0, topic, partition, text }
 }
 
-/// Maps every group with a replica on `own` to its topic and partition. The metadata group has an empty topic name.
+/// Maps every Raft group that has a replica on broker `own` to its topic and partition. The metadata group has an empty
+/// topic name.
 fn names(image: &MetadataImage, own: NodeId) -> BTreeMap<GroupId, (String, u32)> {
     let mut names = BTreeMap::from([(GroupId::COORDINATOR, (String::new(), 0))]);
     for topic in image.topics.iter() {
@@ -151,8 +153,8 @@ fn replica(
     status
 }
 
-/// Returns the status of a replica that is not closed but could not describe itself. `role` is the text shown as its
-/// role.
+/// Returns a status with only the Raft group and a `role` text, for a replica that is still starting, stuck or too busy
+/// to report its details.
 fn status_without_details(group: GroupId, role: &str) -> ReplicaStatus {
     ReplicaStatus { group: group.0, role: role.to_owned(), ..ReplicaStatus::default() }
 }

@@ -43,21 +43,21 @@ use std::sync::{Arc, OnceLock, Weak};
 pub(crate) struct Console {
     /// Login sessions, oldest first.
     sessions: Mutex<VecDeque<Arc<BrowserSession>>>,
-    /// The principal of each open event stream. An entry's weak reference expires when its stream ends.
+    /// The principal of each open server-sent event stream. The weak reference expires when its stream ends.
     streams: Mutex<Vec<Weak<Arc<str>>>>,
-    /// Allows one decompression at a time, because a batch can expand a thousandfold.
+    /// A lock that allows only one batch to be decompressed at a time, because a batch can expand a thousandfold.
     decompression_lock: Arc<tokio::sync::Mutex<()>>,
-    /// The cached broker configs view, which does not change while the broker runs.
+    /// The cached JSON of the console's page of broker configs, which do not change while the broker runs.
     broker_configs: OnceLock<String>,
     /// A short-lived cache of replica states, keyed by the Raft groups of the partitions on one page of the console.
     replicas: RecentAnswers<Vec<u64>, ReplicaLogStates>,
     groups: RecentAnswers<(), AllGroups>,
 }
 
-/// Each broker's response: one replica state per requested group, or an error.
+/// Each broker's response to a query about replicas: one state per requested Raft group, or an error.
 type ReplicaLogStates = BTreeMap<NodeId, Result<Vec<Option<ReplicaLogState>>, String>>;
 
-/// An admitted console request and the identity of its user.
+/// A console request that has passed the admission checks, and the identity of its user.
 #[derive(Clone)]
 pub(crate) struct Viewer {
     pub(crate) broker: Arc<Broker>,
@@ -71,13 +71,14 @@ pub(crate) struct Viewer {
     pub(crate) login: Option<Login>,
 }
 
-/// The query parameters of all views. Each view reads the ones that apply to it.
+/// The query parameters of all console views (the JSON documents behind the pages). Each view reads only the parameters
+/// that apply to it.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ViewQuery {
     /// The name of the topic, group or subject.
     name: String,
-    /// A substring that names, or record keys, must contain.
+    /// A search text. Only names, or record keys, that contain it are listed.
     filter: String,
     /// Zero-based index of the first row to return.
     first: usize,
@@ -93,7 +94,7 @@ struct ViewQuery {
 /// The content of a console page: one line of JSON, or an error.
 type ViewResult = Result<String, HttpError>;
 
-/// A list view whose rows are serialised directly to text.
+/// A console view that contains a list. Its rows are serialised directly to JSON text.
 #[derive(Serialize)]
 struct ListView<Row> {
     rows: Vec<Row>,
@@ -102,7 +103,8 @@ struct ListView<Row> {
     rest: Value,
 }
 
-/// A function that renders a view. It may advance the query's cursor for the next refresh.
+/// A function that renders the JSON for one console page. It may advance the query's cursor, so that the next refresh
+/// continues from there.
 type ConsoleView =
     for<'a> fn(&'a Viewer, &'a mut ViewQuery) -> Pin<Box<dyn Future<Output = ViewResult> + Send + 'a>>;
 
@@ -196,8 +198,8 @@ async fn file(uri: Uri) -> Response {
     }
 }
 
-/// Adds security headers to every console response, including errors. Names and records are untrusted input, and
-/// Trusted Types prevents any text from becoming markup.
+/// Adds security headers to every console response, including errors. Names and records are untrusted input, so the
+/// headers enable the browser's Trusted Types policy, which stops text from being interpreted as HTML.
 pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                           form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";

@@ -1,5 +1,6 @@
 //! Protection against cross-site requests. Another site's page can make a user's browser send a request to the broker.
-//! That request carries the user's certificate or password, or comes from a host that needs no login.
+//! The broker would trust that request, because it carries the user's certificate or password, or comes from a host
+//! that needs no login.
 
 use super::header_text;
 use super::json::HttpError;
@@ -9,8 +10,8 @@ use axum::http::uri::Authority;
 use raftline_services::broker::Broker;
 use std::net::IpAddr;
 
-/// Rejects cross-origin changes and DNS rebinding. Clients other than browsers send neither `Origin` nor
-/// `Sec-Fetch-Site`, and are accepted.
+/// Rejects requests that another website sends to change something, and DNS rebinding attacks. Clients other than
+/// browsers send neither `Origin` nor `Sec-Fetch-Site`, and are accepted.
 pub(crate) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -> Result<(), HttpError> {
     let [host, origin, site] =
         ["host", "origin", "sec-fetch-site"].map(|name| header_text(request.headers(), name));

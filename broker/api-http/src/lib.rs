@@ -148,7 +148,8 @@ fn router(broker: &Arc<Broker>) -> Router {
     router.method_not_allowed_fallback(json::no_such_method).fallback(json::no_such_path)
 }
 
-/// Builds the router. Every route that it adds passes admission; there is no way to add one that does not.
+/// A builder for the HTTP router. It wraps every route in the admission checks (authentication, ACLs and quotas), so no
+/// route can bypass them.
 struct Routes {
     broker: Arc<Broker>,
     router: Router<Arc<Broker>>,
@@ -159,7 +160,7 @@ struct Routes {
 #[derive(Clone)]
 enum Audience {
     Programs,
-    /// Schema registry clients, whose responses use the registry media type that they accept.
+    /// Schema registry clients. Their responses use the registry media type that the `Accept` header names.
     RegistryClients,
     /// Browsers, which may authenticate with a session cookie. No other routes accept that cookie.
     Browsers(Arc<console::Console>),
@@ -195,7 +196,7 @@ impl Routes {
     }
 }
 
-/// The fixed properties of a route that admission needs.
+/// The fixed properties of a route that the admission checks (authentication, ACLs and quotas) need.
 #[derive(Clone)]
 struct Endpoint {
     broker: Arc<Broker>,
@@ -205,8 +206,8 @@ struct Endpoint {
     audience: Audience,
 }
 
-/// The middleware that admits the requests of every route. All checks are in one layer, because each further layer
-/// would clone all the layers below it on every request.
+/// The middleware that authenticates and authorises the requests of every route. All checks are in one Tower layer,
+/// because each further layer would clone all the layers below it on every request.
 async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> Response {
     let is_for_browsers = matches!(asked.audience, Audience::Browsers(_));
     let mut response = handle_request(asked, request, next).await;
@@ -302,7 +303,8 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     }
 }
 
-/// Returns the most memory that a request's body can take. A chunked body does not state its size.
+/// Returns an upper bound on the memory that a request's body needs. A chunked body does not state its size, so the
+/// largest size is assumed.
 fn body_bytes_max(request: &Request) -> usize {
     let announced = request.body().size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     announced.unwrap_or(usize::MAX).min(limits::HTTP_BODY_BYTES_MAX)

@@ -21,7 +21,7 @@ pub const HTTP_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of console pages with live updates that one login may have open.
 pub const STREAMS_PER_USER_MAX: usize = 16;
 
-/// How often a live page is rebuilt. It is sent only if it has changed.
+/// How often the data of a console page with live updates is rebuilt. The data is sent only if it has changed.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum partitions that the message browser reads for one response.
@@ -35,7 +35,8 @@ pub const SCANNED_IN_PLACE_BYTES_MAX: usize = 16 << 10;
 /// read, so that a search cannot occupy a whole core.
 pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);
 
-/// The maximum displayed bytes of a value. A key and each header get a sixty-fourth of this.
+/// The maximum bytes of a record's value that the console displays. The limit for a key, and for each header, is 1/64
+/// of this.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum displayed headers of a record.

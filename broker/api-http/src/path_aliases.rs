@@ -1,7 +1,8 @@
 //! Rewrites path aliases to the paths that the router serves.
 //!
 //! - A trailing slash is ignored: `/subjects/` is `/subjects`.
-//! - A client's base URL may include a context (`http://HOST:PORT/contexts/.shop`), which then prefixes every path:
+//! - A client's base URL may include a schema context, which is a namespace of subjects
+//!   (`http://HOST:PORT/contexts/.shop`). The context then prefixes every path:
 //!   `/contexts/.shop/subjects/orders-value/versions` is `/subjects/:.shop:orders-value/versions`.
 
 use axum::http::Uri;
@@ -28,7 +29,8 @@ pub(crate) fn canonicalize(uri: &mut Uri) {
     }
 }
 
-/// Returns the equivalent path and query without the context prefix. The context moves into the subject names.
+/// Rewrites a path and query that had a `/contexts/NAME` prefix. The name of the schema context (namespace) is added to
+/// the subject names instead.
 fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
     let context = context.replace("%3A", ":").replace("%3a", ":");
     let prefix = match context.trim_matches(':').trim_start_matches('.') {

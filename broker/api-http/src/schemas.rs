@@ -88,12 +88,13 @@ type BrokerState = State<Arc<Broker>>;
 type Context = Extension<Arc<RequestContext>>;
 type JsonResult<T> = Result<RegistryJson<T>, HttpError>;
 
-/// Formats a context name for a response: `.context`, or `.` for the default context.
+/// Formats the name of a schema context (namespace) for a response: `.context`, or `.` for the default context.
 fn context_name(within: &str) -> String {
     if within.is_empty() { ".".to_owned() } else { within.trim_matches(':').to_owned() }
 }
 
-/// Reports the Kafka cluster's id. The registry has no id of its own, so it uses Confluent's default.
+/// Reports the Kafka cluster's id. The response also needs a registry id, which Raftline lacks, so it uses Confluent's
+/// default value.
 async fn cluster_id(State(broker): BrokerState) -> RegistryJson<Value> {
     let id = broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default();
     let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": "schema-registry" });

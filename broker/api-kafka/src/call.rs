@@ -27,10 +27,11 @@ pub(crate) struct Call {
     pub(crate) trace: Option<Arc<Trace>>,
     /// The connection that the request arrived on.
     pub(crate) connection: ConnectionId,
-    /// The partitions on this connection whose last batch failed with a transient error, which left a gap in the
-    /// producer's sequence numbers.
+    /// The partitions whose last batch on this connection failed with a transient error. Each such failure leaves a gap
+    /// in the producer's sequence numbers.
     pub(crate) gaps: Arc<Mutex<SequenceGaps>>,
-    /// The shares of the broker's memory budgets that a produce holds until its last batch completes.
+    /// The memory that a produce request has reserved from the broker's budgets. It is held until the request's last
+    /// batch completes.
     pub(crate) permits: Option<Permits>,
 }
 
@@ -53,7 +54,7 @@ impl Call {
     }
 }
 
-/// The pieces of one response frame, including its size prefix. Empty if there is no response.
+/// The byte buffers that make up one response frame, including its size prefix. Empty if there is no response.
 pub(crate) type ResponseFrames = Vec<Bytes>;
 
 /// A response that completes later.
@@ -77,7 +78,8 @@ impl<A: messages::Response> HandlerOutput for A {
     }
 }
 
-/// A response that its handler has already encoded. If it is an error, the handler has also counted it in the metrics.
+/// A response that its handler has already encoded. If the response reports an error, the handler has also counted that
+/// error in the metrics.
 pub(crate) struct EncodedResponse(pub(super) PendingResponse);
 
 impl EncodedResponse {

@@ -7,10 +7,12 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use raftline_kafka::kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-/// Kafka's types for broker loggers, client metrics and groups. They have no configs here, so none are listed.
+/// Kafka's config resource types for broker loggers, client metrics and groups. Raftline has no configs of these types,
+/// so none are listed.
 const TYPES_WITHOUT_CONFIGS: [i8; 3] = [8, 16, 32];
 
-/// Lists the topics and brokers. An empty list of types asks for all; version 0 asks only for client metrics.
+/// Lists the topics and brokers as config resources. An empty list of resource types asks for all types. Version 0 of
+/// the request asks only for client metrics.
 pub(crate) async fn list(
     listener: &ListenerState,
     call: &Call,

@@ -260,7 +260,8 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
     owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
 }
 
-/// Returns the ACL resource that guards a config resource. Broker configs are guarded by the cluster resource.
+/// Returns the ACL resource on which a client needs permission to access these configs. For broker configs, that is the
+/// cluster.
 const fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
     if resource_type == TOPIC { Resource::topic(name) } else { Resource::CLUSTER }
 }

@@ -1,9 +1,9 @@
 //! One Kafka connection: reads request frames, and writes the responses in request order.
 //!
-//! Kafka brokers process one request per connection at a time, and clients rely on that. Here produce requests may
-//! overlap, because they are appended in order and only their waiting is concurrent. Any other request starts after all
-//! earlier ones have completed. The table of APIs gives each API's [`Overlap`]. While a request is being handled, at
-//! most one small buffer is read from the socket, which also detects a disconnect.
+//! Kafka brokers process one request per connection at a time, and clients rely on that. Raftline lets produce requests
+//! overlap: their batches are still appended in order, and they only wait for their commits concurrently. Any other
+//! request starts after all earlier ones have completed. The table of APIs gives each API's [`Overlap`]. While a
+//! request is being handled, at most one small buffer is read from the socket. That read also detects a disconnect.
 
 use super::call::{Call, CloseReason, PendingResponse, ResponseFrames};
 use super::dispatch::{ApiProperties, Overlap};
@@ -104,7 +104,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
     }
 }
 
-/// The half of a connection that reads and dispatches requests.
+/// The task that reads a connection's requests and dispatches them to their handlers.
 struct ConnectionReader {
     listener: Arc<ListenerState>,
     number: ConnectionId,
@@ -112,8 +112,8 @@ struct ConnectionReader {
     /// The client id of the last request. It rarely changes, so it is reused.
     client_id: Arc<str>,
     session: SaslSession,
-    /// The quota kinds for which this connection has already waited out the throttle time that the client incurred on
-    /// earlier connections.
+    /// The quotas for which this connection has already been paused at its start. The pause serves any throttle time
+    /// that the client still owed from earlier connections.
     settled: Vec<QuotaKind>,
     reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
@@ -129,8 +129,9 @@ struct ConnectionReader {
 /// A response that is queued for writing.
 struct QueuedResponse {
     later: PendingResponse,
-    /// The count of unreadable memory-mapped log pages ([`pages_lost`]) before any records were read for this response.
-    /// If the count has grown since, the records may have turned into zeros.
+    /// The value of [`pages_lost`] before any records were read for this response. That counter grows when a
+    /// memory-mapped log page becomes unreadable and is replaced by zeros, so a higher value means that the records may
+    /// be corrupt.
     lost_before: u64,
 }
 
@@ -214,7 +215,8 @@ impl ConnectionReader {
         }
     }
 
-    /// Splits off the first complete frame. An invalid frame size may be the start of another protocol.
+    /// Removes the first complete frame from the receive buffer. If the frame size is invalid, checks whether the
+    /// client speaks another protocol.
     async fn split(&mut self, splitter: Splitter) -> Result<Option<Bytes>, CloseReason> {
         let first = self.received.first_chunk::<4>().copied().unwrap_or_default();
         match splitter.next(&mut self.received) {
@@ -323,8 +325,8 @@ impl ConnectionReader {
         self.queue(QueuedResponse { later, lost_before }).await
     }
 
-    /// Waits out any throttle that the client incurred before this connection. Throttling happens after the response,
-    /// so a client could otherwise evade its quotas by reconnecting for each request.
+    /// Sleeps for any throttle time that the client still owes from earlier connections. A client is throttled only
+    /// after its response, so it could otherwise evade its quotas by reconnecting for each request.
     async fn wait_out_earlier_throttle(
         &mut self,
         api: Api,
@@ -346,8 +348,8 @@ impl ConnectionReader {
         Ok(())
     }
 
-    /// Admits a request, charges a produce to its quota, and checks the permission that the request as a whole
-    /// requires.
+    /// Runs the admission checks for a request, and checks the permission that the request as a whole requires. Also
+    /// charges a produce request to the client's quota.
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
         let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
@@ -362,7 +364,7 @@ impl ConnectionReader {
         Ok(admitted)
     }
 
-    /// Builds the call for a request from its header.
+    /// Builds the context that the handler receives from the request's header.
     fn call(
         &mut self,
         header: &Header,
@@ -431,8 +433,8 @@ impl ConnectionReader {
     }
 }
 
-/// Pauses the connection for a throttle time. A disconnect is not noticed during the pause, so a longer pause ends
-/// after `MUTE_MAX` and closes the connection.
+/// Stops reading the connection for a throttle time. A disconnect goes unnoticed while nothing is read, so the pause
+/// lasts at most `MUTE_MAX`. If the throttle time is longer, the connection is then closed.
 async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReason> {
     listener.broker.admission.throttle(time.min(limits::MUTE_MAX)).await;
     if time > limits::MUTE_MAX {
@@ -463,7 +465,8 @@ async fn wait_for_disconnect(reader: &mut ReadHalf<SecuredConnection>, received:
     pending().await
 }
 
-/// The writing half: awaits and writes each response in order. Ends once the reader has ended and the queue is empty.
+/// Awaits each queued response and writes it to the socket, in request order. Returns once the connection's reader has
+/// ended and the queue is empty.
 async fn write_responses(
     mut writer: WriteHalf<SecuredConnection>,
     mut queue: mpsc::Receiver<QueuedResponse>,
@@ -490,7 +493,7 @@ async fn write_responses(
     Ok(())
 }
 
-/// Writes all pieces with vectored writes, without copying them.
+/// Writes all buffers of a response with vectored writes, without copying them.
 async fn write_all(writer: &mut WriteHalf<SecuredConnection>, mut pieces: ResponseFrames) -> io::Result<()> {
     let (mut first, mut skip) = (0, 0);
     pieces.retain(|piece| !piece.is_empty());

@@ -34,8 +34,8 @@ pub(crate) enum Overlap {
     RunsToCompletion,
 }
 
-/// Boxes the futures of all handlers but Produce and Fetch. The future of [`handle`] is as large as its largest inline
-/// handler, and is copied for every request.
+/// Boxes the futures of all handlers except Produce and Fetch, to keep the future of [`handle`] small. That future is
+/// as large as its largest unboxed handler, and is copied for every request.
 macro_rules! placed {
     (Produce, $handling:expr) => {
         $handling

@@ -103,8 +103,8 @@ pub(crate) fn invalid(why: impl Into<String>) -> KafkaError {
     (ErrorCode::InvalidRequest, why.into())
 }
 
-/// Converts a controller error like `controller_error`, for a request that may assign replicas explicitly. An invalid
-/// assignment has its own error code.
+/// Converts a controller error to a Kafka error code and message. If the request assigned replicas to brokers
+/// explicitly (`has_places`), an invalid assignment gets its own error code.
 pub(crate) fn placement(found: Refused, has_places: bool) -> KafkaError {
     match found.reason {
         Reason::InvalidRequest if has_places => (ErrorCode::InvalidReplicaAssignment, found.text),
@@ -112,7 +112,8 @@ pub(crate) fn placement(found: Refused, has_places: bool) -> KafkaError {
     }
 }
 
-/// Converts a failed topic lookup. The code is retriable if the topic may exist.
+/// Converts a failed topic lookup to a Kafka error. The code is retriable if the topic may exist although this broker
+/// does not know it yet.
 pub(crate) fn no_topic(why: TopicError) -> KafkaError {
     match why {
         TopicError::Unknown => (

@@ -160,7 +160,7 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
 struct PartitionRead {
     wanted: FetchPartition,
     record: Option<PartitionRecord>,
-    /// The fetch, or the error that prevents it.
+    /// The fetch to submit for this partition, or the error that prevents fetching it.
     fetch: Result<PartitionFetch, ErrorCode>,
 }
 

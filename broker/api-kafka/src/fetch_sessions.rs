@@ -61,7 +61,8 @@ pub(crate) struct FetchedPartition {
     pub(crate) answer: FetchPartitionResponse,
 }
 
-/// A request's relation to its session, passed from [`Sessions::begin`] to [`Sessions::finish`].
+/// Whether a Fetch request starts a fetch session, continues one, or uses none. Passed from [`Sessions::begin`] to
+/// [`Sessions::finish`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionUse {
     /// The request has no session, and does not want one.
@@ -72,7 +73,7 @@ pub(crate) enum SessionUse {
     Next { id: i32, epoch: i32 },
 }
 
-/// The contents of a Fetch response, and its session.
+/// The partitions to include in a Fetch response, and the fetch session id to report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SessionAnswer {
     pub(crate) error: ErrorCode,

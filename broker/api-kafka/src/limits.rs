@@ -8,8 +8,8 @@ use std::time::Duration;
 /// The maximum partitions in one DescribeTopicPartitions response, like Kafka's `max.request.partition.size.limit`.
 pub const PARTITIONS_PER_PAGE_MAX: usize = 2000;
 
-/// How long a forwarded OffsetFetch waits for the coordinator on another broker. It is short because the member's
-/// heartbeats queue behind the request on the same connection.
+/// How long a forwarded OffsetFetch waits for the group coordinator on another broker. The wait is short, because it
+/// delays the consumer's heartbeats on the same connection.
 pub const OFFSET_FETCH_FORWARD_WAIT: Duration = Duration::from_secs(1);
 
 /// The minimum time that a Kafka request may wait for a leader, even if its own timeout is shorter.
@@ -47,8 +47,8 @@ pub const KAFKA_SESSION_BYTES_MAX: usize = 4 << 20;
 /// The maximum memory of all fetch sessions together.
 pub const KAFKA_SESSIONS_BYTES_MAX: usize = 64 << 20;
 
-/// As in Kafka, a new fetch session may evict one that was unused for this long, or a smaller one that is older than
-/// this.
+/// The age at which a fetch session can be evicted, as in Kafka. A new session may evict a session that was unused for
+/// this long, or a smaller session that was created this long ago.
 pub const KAFKA_SESSION_EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// After a Kafka request larger than this, the connection replaces its receive buffer, which would otherwise stay that
@@ -58,7 +58,8 @@ pub const KAFKA_BUFFER_KEPT_BYTES_MAX: usize = 2 << 20;
 /// The maximum size of one authentication message. An OAuth token that lists many user groups has about 10 KiB.
 pub const LOGIN_MESSAGE_BYTES_MAX: u32 = 48 << 10;
 
-/// The maximum Kafka requests before authentication: two ApiVersions, the handshake, two SCRAM steps, and some spare.
+/// The maximum number of Kafka requests before a client has authenticated. It allows two ApiVersions requests, the SASL
+/// handshake, two SCRAM steps, and a few more.
 pub const LOGIN_REQUESTS_MAX: u32 = 8;
 
 /// The longest that a Kafka connection is paused for exceeding a quota. If its throttle time is longer, the connection

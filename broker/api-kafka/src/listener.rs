@@ -30,22 +30,24 @@ pub(crate) struct ListenerState {
     pub(crate) connections: Arc<AtomicU64>,
     /// Rate limit for log lines that clients can trigger.
     pub(crate) log_limit: Arc<LogLimit>,
-    /// Limits the warnings about transactional clients to one per client and interval, because such clients retry
+    /// Limits the warnings about transactional clients to one per client in each interval, because such clients retry
     /// endlessly.
     pub(crate) transactional: Arc<KeyedLogLimit>,
-    /// Explanations for clients that speak another listener's protocol.
+    /// The addresses of all listeners, used to explain the mistake to a client that connects with the wrong protocol.
     pub(crate) hints: Arc<ListenerHints>,
     pub(crate) stop: CancellationToken,
 }
 
 impl ListenerState {
-    /// Chooses the error code for a topic or partition that this broker does not know. Returns `retriable` until the
-    /// broker has applied all metadata that was committed before its start, and `unknown` afterwards.
+    /// Chooses the error code for a topic or partition that this broker does not know. Just after a start, the broker's
+    /// metadata may be incomplete, so this returns `retriable`. It returns `unknown` once the broker has applied all
+    /// metadata that was committed before its start.
     pub(crate) fn missing(&self, unknown: ErrorCode, retriable: ErrorCode) -> ErrorCode {
         if self.broker.view.may_lack_topics(self.broker.identity.node()) { retriable } else { unknown }
     }
 
-    /// Chooses the error code like [`ListenerState::missing`], with `NOT_LEADER_OR_FOLLOWER` as the retriable code.
+    /// Chooses the error code for a partition that this broker does not know: `NOT_LEADER_OR_FOLLOWER` while its
+    /// metadata may be incomplete, and `unknown` afterwards. See [`ListenerState::missing`].
     pub(crate) fn missing_partition(&self, unknown: ErrorCode) -> ErrorCode {
         self.missing(unknown, ErrorCode::NotLeaderOrFollower)
     }

@@ -74,7 +74,7 @@ fn asked(listener: &ListenerState, request: DescribeLogDirsRequest) -> Vec<(Arc<
     }
 }
 
-/// Describes one replica. Returns `None` if it is not open.
+/// Describes one replica's disk usage. Returns `None` if the replica is not running on this broker.
 async fn describe_partition(
     listener: &ListenerState,
     group: GroupId,

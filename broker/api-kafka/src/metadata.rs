@@ -254,7 +254,7 @@ pub(crate) fn topic(listener: &ListenerState, name: &str) -> Option<Arc<TopicIma
     listener.broker.cluster.topic(name)
 }
 
-/// Returns a partition's record, or an error if this broker has no replica of it.
+/// Returns a partition's metadata record, or an error if this broker has no replica of the partition.
 pub(crate) fn hosted_partition<'a>(
     listener: &ListenerState,
     topic: Option<&'a TopicImage>,
@@ -287,8 +287,8 @@ pub(crate) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Lead
 }
 
 /// Returns the leader to include in an error response as a hint (KIP-951). A client keeps the hint until it sees a
-/// later epoch, so only a broker that is known to lead in this epoch is named. [`leader`], by contrast, may guess a
-/// broker that is unreachable from here, because clients may still reach it.
+/// later epoch, so the hint names only a broker that is known to lead in this epoch. [`leader`] is less strict: it may
+/// name a broker that this broker cannot reach, because clients may still reach it.
 pub(crate) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) -> Option<Leader> {
     let (node, term) = listener.broker.liveness.known_leader(&listener.broker.liveness.snapshot(), record);
     node.map(|node| Leader { id: node_id(node), epoch: epoch(term) })
@@ -301,14 +301,15 @@ fn leader_by(listener: &ListenerState, outlook: &LivenessSnapshot, record: &Part
     Leader { id: leader.map_or(-1, node_id), epoch: epoch(term) }
 }
 
-/// Returns the endpoints to advertise: every unfenced broker that has a listener of this name.
+/// Returns the endpoints to advertise to clients: those of every broker that is not fenced and has a listener with this
+/// listener's name.
 pub(crate) fn endpoints(listener: &ListenerState) -> impl Iterator<Item = NodeEndpoint> {
     let outlook = listener.broker.liveness.snapshot();
     let all = registered_endpoints(listener);
     all.filter(move |(node, _)| outlook.is_advertised(*node)).map(|(_, endpoint)| endpoint)
 }
 
-/// Returns every broker that has a listener of this name, even if it is down.
+/// Returns every broker that has a listener with this listener's name, including brokers that are down.
 fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeId, NodeEndpoint)> + use<> {
     let image = listener.broker.view.image();
     let endpoints: Vec<(NodeId, NodeEndpoint)> = image
@@ -328,8 +329,8 @@ fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeI
     endpoints.into_iter()
 }
 
-/// Returns the controller id to report: the controller if it is advertised, and otherwise this broker. Any broker will
-/// do, because each forwards admin requests.
+/// Returns the controller id to report to clients: the real controller if clients are given its address, and otherwise
+/// this broker. Naming any broker works, because every broker forwards admin requests to the controller.
 fn controller(listener: &ListenerState) -> i32 {
     let known = listener.broker.view.leader(GroupId::COORDINATOR).and_then(|group| group.leader);
     node_id(
@@ -349,7 +350,7 @@ pub(crate) fn epoch(term: Term) -> i32 {
     i32::try_from(term.0).unwrap_or(i32::MAX)
 }
 
-/// Converts a Kafka broker id. A negative id becomes one that no broker has.
+/// Converts a Kafka broker id to a node id. A negative id becomes a node id that no broker has.
 pub(crate) fn node(broker: &BrokerId) -> NodeId {
     NodeId(u32::try_from(broker.0).unwrap_or(u32::MAX))
 }

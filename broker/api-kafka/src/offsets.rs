@@ -111,7 +111,7 @@ fn wire(offset: Offset) -> i64 {
     i64::try_from(offset.0).unwrap_or(i64::MAX)
 }
 
-/// Replaces `OFFSET_NOT_AVAILABLE` for versions that do not know it (KIP-207). Clients retry after either code.
+/// Replaces `OFFSET_NOT_AVAILABLE` with another retriable code in request versions that predate it (KIP-207).
 fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::OffsetNotAvailable if version < NOT_AVAILABLE_FROM => ErrorCode::LeaderNotAvailable,
@@ -161,7 +161,8 @@ async fn list_partition_offset(
     })
 }
 
-/// Returns the first version that supports a special timestamp value.
+/// Returns the first ListOffsets version that supports `timestamp`, which may be a special value such as "earliest" or
+/// "latest".
 const fn known_from(timestamp: i64) -> i16 {
     match timestamp {
         MAX_TIMESTAMP => 7,

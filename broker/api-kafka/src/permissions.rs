@@ -88,7 +88,8 @@ impl ListenerState {
         self.require(call, operation, Resource::topic(name)).map_err(|(code, _)| code)
     }
 
-    /// Checks a group permission and returns the code as a number, like the group coordinator's errors.
+    /// Checks a permission on a consumer group. A denial is returned as a numeric error code, the form that the group
+    /// coordinator's errors have.
     pub(crate) fn require_group(&self, call: &Call, operation: Operation, name: &str) -> Result<(), i16> {
         self.require(call, operation, Resource::group(name)).map_err(|(code, _)| code.code())
     }

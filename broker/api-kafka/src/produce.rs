@@ -114,14 +114,14 @@ struct ProduceParams {
     arrival: Arrival,
 }
 
-/// The validation work that a request has caused so far.
+/// The validation work that a produce request's batches have caused so far.
 struct RequestWork<'a> {
     budget: ScanBudget<'a>,
     /// The partitions for which the request has already contained a compressed batch.
     compressed: BTreeSet<GroupId>,
 }
 
-/// One partition's batch: either already rejected, or awaiting the shard's reply.
+/// One partition's batch in a produce request. It is either already rejected, or waiting for the result of its append.
 enum PendingPartition {
     Decided(Box<ProducePartitionResponse>),
     Asked { index: i32, record: PartitionRecord, times: TimestampType, reply: oneshot::Receiver<OutReply> },
@@ -233,7 +233,7 @@ fn requested_durability(acks: Acks, configs: &BTreeMap<String, String>) -> Resul
     }
 }
 
-/// Copies a small batch, so that it does not keep a large frame in memory.
+/// Copies a small batch out of its request frame, so that the batch does not keep the whole frame in memory.
 fn detached(bytes: Bytes) -> Bytes {
     if bytes.len() <= limits::KAFKA_COPIED_BATCH_BYTES { Bytes::copy_from_slice(&bytes) } else { bytes }
 }

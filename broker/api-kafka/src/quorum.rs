@@ -105,7 +105,7 @@ async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<Pa
         .with_observers(learners.iter().map(state).collect()))
 }
 
-/// Describes the endpoint on which a broker replicates.
+/// Describes the address at which other brokers reach a broker for replication.
 fn node(record: &BrokerRecord) -> Node {
     let endpoint = record.grpc_address.rsplit_once(':').and_then(|(host, port)| {
         let host = text(host.trim_matches(['[', ']']));

@@ -16,8 +16,8 @@ use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaRate};
 use raftline_shard::controller::access::check;
 use std::collections::BTreeMap;
 
-/// Handles DescribeClientQuotas. Returns the entities that match every component of the filter. A strict filter
-/// excludes entities that have further components.
+/// Handles DescribeClientQuotas. Returns the quota entities that match every component (user, client id or IP address)
+/// of the filter. A strict filter excludes entities that have components which the filter does not name.
 pub(crate) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -134,8 +134,8 @@ fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_r
     }
 }
 
-/// Kafka's quota on created and deleted partitions (KIP-599). It is validated and then ignored, because tools send it in one change
-/// with the quotas that are enforced.
+/// The name of Kafka's quota on creating and deleting partitions (KIP-599). Raftline validates it and then ignores it.
+/// Rejecting it would also reject the supported quotas that tools send in the same change.
 const MUTATION_RATE: &str = "controller_mutation_rate";
 
 // The match types of a filter component.

@@ -1,7 +1,7 @@
 //! SASL authentication of a connection (KIP-43, KIP-152), and reauthentication before the login expires (KIP-368).
 //!
-//! Every frame goes to the [`SaslSession`] first. Until the client has logged in, only ApiVersions and SASL bodies are
-//! decoded. Any failure closes the connection.
+//! Every request frame goes to the [`SaslSession`] first. Until the client has logged in, only ApiVersions and SASL
+//! requests are decoded. Any failure closes the connection.
 
 use super::call::{Call, CloseReason, ResponseFrames};
 use super::listener::{ListenerState, text};
@@ -68,8 +68,8 @@ impl SaslSession {
         if self.serves() { FRAME_BYTES_MAX } else { LOGIN_MESSAGE_BYTES_MAX }
     }
 
-    /// Counts a frame toward the limit before login. Returns true if it is a bare SASL message without a request
-    /// header, which must go to [`SaslSession::handle_bare_frame`].
+    /// Counts a frame against the limit on requests before login. Returns true if the frame is a bare SASL message
+    /// without a request header, which must go to [`SaslSession::handle_bare_frame`].
     pub(crate) fn is_bare(&mut self) -> Result<bool, CloseReason> {
         self.frames = if self.serves() { 0 } else { self.frames + 1 };
         if self.frames > LOGIN_REQUESTS_MAX {
@@ -192,7 +192,8 @@ impl SaslSession {
         Ok(answer)
     }
 
-    /// Builds a successful response. The last one carries the session lifetime, where 0 means unlimited.
+    /// Builds a successful SaslAuthenticate response. The final response of a login carries the session lifetime, where
+    /// 0 means unlimited.
     fn success_response(&self, message: String) -> SaslAuthenticateResponse {
         let left = self
             .client
@@ -222,7 +223,8 @@ pub(crate) async fn unexpected_handshake(
     SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
 }
 
-/// Rejects a SaslAuthenticate request in the same cases as [`unexpected_handshake`].
+/// Rejects a SaslAuthenticate request on a listener without SASL, or on a connection that has finished its login, like
+/// [`unexpected_handshake`].
 pub(crate) async fn unexpected_authenticate(
     _: &ListenerState,
     _: &Call,

@@ -16,7 +16,8 @@ use std::collections::HashMap;
 pub(crate) struct SequenceGaps(HashMap<(TopicId, i32), (ErrorCode, usize)>);
 
 impl SequenceGaps {
-    /// Returns the error to report in place of `error`. Must be called for every produce result, in order.
+    /// Returns the error code to send for a batch that ended with `error`. An out-of-order error that follows a
+    /// transient error is replaced by that transient error. Must be called for every produce result, in order.
     pub(crate) fn error_to_report(&mut self, partition: (TopicId, i32), error: ErrorCode) -> ErrorCode {
         let (told, behind) = match (error, self.0.remove(&partition)) {
             (ErrorCode::OutOfOrderSequenceNumber, Some((first, behind @ 1..))) => (first, behind - 1),

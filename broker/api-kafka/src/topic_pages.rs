@@ -97,7 +97,7 @@ pub(crate) async fn describe(
 }
 
 /// Describes a partition. Having no leader is not an error in this API. The eligible leader replica (ELR) lists are
-/// empty, because a majority elects the leader.
+/// empty, because Raft elects the leader by majority and needs no such list.
 fn partition(
     listener: &ListenerState,
     outlook: &LivenessSnapshot,

@@ -5,9 +5,10 @@
 pub struct Key {
     /// The name, spelled as in the flag.
     pub name: &'static str,
-    /// The placeholder for the value in the help. Empty for a switch.
+    /// The placeholder for the key's value in `--help`. Empty for a flag that takes no value.
     pub value: &'static str,
-    /// The value used when the key is not set. `None` if the key is required, optional, or derived from another key.
+    /// The value used when the key is not set. `None` if the key has no fixed default: it is required, may stay unset,
+    /// or is derived from another key.
     pub default: Option<&'static str>,
     /// The key's default value in development mode (`--dev`), if it differs from the normal default.
     pub dev_default: Option<&'static str>,

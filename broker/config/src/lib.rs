@@ -68,17 +68,18 @@ pub struct Config {
     pub default_segment_bytes: Option<u64>,
     /// Defaults for other configs of a new topic.
     pub default_topic_configs: TopicConfigDefaults,
-    /// The free disk space below which records are rejected. `None` derives it from the disk's size.
+    /// The amount of free disk space below which the broker rejects produced records. With `None`, the amount is
+    /// derived from the disk's size.
     pub disk_reserve_bytes: Option<u64>,
     /// The maximum number of topics, and of consumer groups, that get their own metric series.
     pub metrics_series_max: usize,
-    /// One request in this many is traced. 0 disables tracing.
+    /// The sampling interval for tracing: one request in this many is traced. 0 disables tracing.
     pub trace_every: u32,
     /// The URL of the OpenTelemetry collector that receives trace spans.
     pub otlp_endpoint: Option<String>,
-    /// The raw value and origin of every key.
+    /// The unparsed value of every configuration key, and the source that set it.
     pub values: Values,
-    /// Whether a copied data directory is accepted.
+    /// Whether the broker starts on a data directory that is a copy of another one.
     pub copies: CopyPolicy,
     /// The token that allows one specific copy of a data directory to be used. The broker prints it when it rejects the
     /// copy.
@@ -102,13 +103,15 @@ pub struct Timings {
     pub heartbeat_timeout: Duration,
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// How long a leader waits for a follower's response before it resends.
+    /// How long a Raft leader waits for a follower's response before it resends its message.
     pub resend: Duration,
     /// The interval between retention and compaction checks.
     pub cleanup: Duration,
-    /// How long a broker must be healthy before it regains its preferred leaderships. `None` disables this.
+    /// How long a broker must be healthy before it again leads the partitions for which it is the preferred leader.
+    /// With `None`, leadership is not moved back.
     pub preferred_leader: Option<Duration>,
-    /// How long a metadata voter may be down before another broker replaces it. `None` disables this.
+    /// How long a voter of the metadata group may be down before another broker replaces it as a voter. With `None`,
+    /// voters are not replaced automatically.
     pub replace_voter: Option<Duration>,
     /// How much faster one broker's clock may run than another's, in percent. `None` disables leader leases.
     pub clock_drift_percent: Option<u8>,
@@ -180,7 +183,7 @@ pub enum ConfigError {
      start with --dev"
     )]
     Missing { key: &'static str, variable: String },
-    /// A key is not set although another setting, `by`, depends on it.
+    /// The setting `key` is missing, although the setting `by` requires it.
     #[error("`{key}` is not set: give --{key}, which is needed for {by}")]
     Needed { key: &'static str, by: &'static str },
 }
@@ -208,8 +211,8 @@ fn parse_with(
     Ok(if matches.get_flag("check") { Invocation::Check(config) } else { Invocation::Run(config) })
 }
 
-/// Returns a warning for each `RAFTLINE_*` environment variable that is not a known setting. Without it, a misspelt
-/// variable would go unnoticed until the setting is needed.
+/// Returns a warning for each `RAFTLINE_*` environment variable that is not a known setting. Without the warning, a
+/// misspelt variable would go unnoticed until the setting is needed.
 #[must_use]
 pub fn unknown_variable_warnings() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
@@ -492,7 +495,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Reads `--advertise-http`. Unlike the other listeners, HTTP may be bound to a wildcard address without it.
+    /// Reads `--advertise-http`. The option is not required even if the HTTP listener is bound to a wildcard address,
+    /// unlike its equivalents for the other listeners.
     fn advertise_http(&self, bound: Option<&str>) -> Result<Option<String>, ConfigError> {
         let advertised = self.advertised("advertise-http", "broker1.example:9292")?;
         if advertised.is_some() && bound.is_none() {

@@ -8,7 +8,8 @@ pub const FILES_READ_EVERY: Duration = Duration::from_secs(2);
 /// The number of days before a certificate's expiry at which the health check warns.
 pub const CERTIFICATE_WARNING_DAYS: i64 = 14;
 
-/// How often the JWKS is downloaded. A key that its issuer has withdrawn is accepted for up to this long.
+/// How often the token issuer's public keys (JWKS) are downloaded. A key that the issuer has withdrawn is still
+/// accepted for up to this long.
 pub const JWKS_FETCH_EVERY: Duration = Duration::from_secs(300);
 
 /// The minimum time between JWKS downloads, so that unauthenticated clients cannot flood the issuer.

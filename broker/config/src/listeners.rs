@@ -55,8 +55,8 @@ impl Reader<'_> {
         Ok(listeners)
     }
 
-    /// Rejects listeners that share a port. Binding would detect this, but `--check` does not bind. Host names are not
-    /// resolved.
+    /// Rejects listeners that share a port. Binding the sockets would detect this too, but `--check` binds none. Host
+    /// names are compared without being resolved.
     pub(crate) fn check_ports_differ(
         &self,
         grpc: &str,
@@ -177,7 +177,8 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
     Ok(ListenerAddress { name, security, address })
 }
 
-/// Returns whether a listener bound to `address` prevents binding `other`, whichever operating system runs the broker.
+/// Returns whether a listener bound to `address` prevents another listener from binding `other` on every operating
+/// system.
 fn covers(address: &str, other: &str) -> bool {
     let as_wildcard = match (address.parse::<SocketAddr>(), other.parse::<SocketAddr>()) {
         (Ok(own), Ok(other)) => {

@@ -34,8 +34,8 @@ pub struct Security {
 }
 
 impl Security {
-    /// Loads the configured files. Keys at a URL are fetched later, so that a broker can start while the issuer is
-    /// down.
+    /// Loads the configured certificate and key files. Token keys at a URL are fetched later, so that a broker can
+    /// start while the token issuer is down.
     pub fn load(config: SecurityConfig, cluster: &str, node: NodeId) -> Result<Self, FileError> {
         let certificates =
             config.tls.clone().map(|files| Certificates::load(files, config.peers, cluster, node));

@@ -1,4 +1,5 @@
-//! The keys for TLS, authentication, ACLs and connection limits. No key holds a secret; secrets are kept in files.
+//! The configuration options for TLS, authentication, ACLs and connection limits. No option holds a secret; secrets are
+//! kept in files.
 
 use super::{ConfigError, KafkaListener, Reader, host_port, ranged};
 use crate::security::{

@@ -177,7 +177,8 @@ pub fn gather(
     Ok(values)
 }
 
-/// Expands `~` in the value of a key that takes a path. No shell does that in a file, in a systemd unit, or after `--flag=`.
+/// Expands `~` in the value of a key that takes a path. The shell does not expand it in a config file, in a systemd
+/// unit, or after `--flag=`.
 fn expand_paths(key: &Key, value: &mut Value, home: Option<&Path>) -> Result<(), ConfigError> {
     if !["DIR", "FILE", "FILE|URL"].contains(&key.value) {
         return Ok(());

@@ -58,15 +58,16 @@ pub enum Api {
 struct Row {
     api: Api,
     key: i16,
-    /// The lowest version listed by ApiVersions. It may be below `first`, the lowest version that can be decoded,
-    /// because clients infer a broker's release from it: librdkafka 2.0 disables compression unless Produce starts at
-    /// version 0.
+    /// The lowest version that ApiVersions lists. It may be lower than any version that the broker can decode, because
+    /// clients infer the broker's release from it. For example, librdkafka 2.0 disables compression unless Produce is
+    /// listed from version 0.
     advertised_min: i16,
-    /// The lowest and the highest version that can be decoded and encoded.
+    /// The lowest version that can be decoded and encoded.
     first: i16,
+    /// The highest version that can be decoded and encoded.
     last: i16,
-    /// The highest version that a broker should advertise. Clients infer the broker's release from these versions, so
-    /// they must be consistent with each other.
+    /// The highest version that a broker should advertise. Clients infer the broker's Kafka release from the advertised
+    /// versions, so the values of all APIs must be consistent with each other.
     recommended: i16,
     /// The first version with varint sizes and tagged fields, or `None` if no version is flexible.
     flexible_from: Option<i16>,
@@ -162,13 +163,14 @@ impl Api {
         self.row().last
     }
 
-    /// Selects all versions of this API that a broker should advertise.
+    /// Returns an entry for a listener's API list that serves this API up to the highest version that a broker should
+    /// advertise.
     #[must_use]
     pub const fn recommended(self) -> ServedApi {
         ServedApi { api: self, last: self.row().recommended }
     }
 
-    /// Selects the versions of this API up to and including `last`.
+    /// Returns an entry for a listener's API list that serves this API up to and including version `last`.
     ///
     /// # Panics
     /// If `last` is not a supported version of the API.

@@ -9,7 +9,8 @@ use kafka_protocol::protocol::StrBytes;
 /// The Kafka release whose client protocol the broker serves, as `inter.broker.protocol.version` spells it.
 pub const KAFKA_VERSION: &str = "4.1-IV1";
 
-/// The reported features and their levels. `metadata.version` 27 corresponds to [`KAFKA_VERSION`].
+/// The Kafka features that ApiVersions reports, and their levels. `metadata.version` 27 corresponds to
+/// [`KAFKA_VERSION`].
 const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("metadata.version", 27)];
 
 /// An ApiVersions request. It is decoded by hand because the `kafka-protocol` crate lacks version 5.
@@ -84,8 +85,9 @@ impl ApiVersionsRequest {
         output.finish(0)
     }
 
-    /// Returns whether the client can parse the response's feature lists. They are tagged fields, which librdkafka
-    /// before 2.2 cannot skip. That library sends ApiVersions version 3, under many different software names.
+    /// Returns whether the client can parse the feature lists in an ApiVersions response. They are tagged fields, which
+    /// librdkafka before 2.2 fails to skip. That library sends ApiVersions version 3 under many different software
+    /// names, so in that version only the Java client gets the lists.
     fn reads_features(&self) -> bool {
         self.version > SOFTWARE_FROM || &*self.software_name == "apache-kafka-java"
     }
@@ -99,7 +101,8 @@ pub fn unsupported(correlation_id: i32, served: ServedApis) -> Bytes {
     encode(0, correlation_id, ErrorCode::UnsupportedVersion, 0, own.into_iter()).finish(0)
 }
 
-/// Writes the tagged fields with the supported and the finalized features. Both are constant, so their epoch is too.
+/// Writes the tagged fields with the supported and the finalized features. Neither list ever changes, so the features
+/// epoch is a constant.
 fn encode_features(output: &mut FrameWriter) {
     let features = || {
         FrameWriter::tag(|list| {
@@ -153,7 +156,7 @@ fn is_software_name(name: &str) -> bool {
 const THROTTLE_FROM: i16 = 1;
 const SOFTWARE_FROM: i16 = 3;
 const TARGET_FROM: i16 = 5;
-/// The initial buffer size: about thirty entries of seven bytes.
+/// The initial size of the response buffer: enough for about thirty APIs at seven bytes each.
 const BYTES_HINT: usize = 256;
 
 #[cfg(test)]

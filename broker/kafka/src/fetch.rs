@@ -19,9 +19,11 @@ pub use response::{AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchRe
 /// A decoded Fetch request. Fields for follower fetches are skipped, because replication uses Raft instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// The longest time to wait for [`FetchRequest::bytes_min`], in milliseconds. Not validated.
+    /// The longest time that the broker waits for [`FetchRequest::bytes_min`] bytes of records, in milliseconds. The
+    /// decoder does not validate it.
     pub wait_ms_max: i32,
-    /// The number of bytes that completes the request before its deadline. Not validated.
+    /// The number of record bytes after which the broker responds without waiting longer. The decoder does not validate
+    /// it.
     pub bytes_min: i32,
     /// The response size limit, which the first batch may exceed. Not validated.
     pub bytes_max: i32,
@@ -30,8 +32,8 @@ pub struct FetchRequest {
     pub session_id: i32,
     /// The session's epoch: 0 starts a session, and -1 closes it or uses none.
     pub session_epoch: i32,
-    /// The topics to fetch; within a session, only the changes. Topics, partitions and forgotten partitions together
-    /// number at most [`REQUEST_ELEMENTS_MAX`].
+    /// The topics to fetch. Within a fetch session, only the changed ones are listed. The request holds at most
+    /// [`REQUEST_ELEMENTS_MAX`] topics, partitions and forgotten partitions in total.
     pub topics: Vec<FetchTopic>,
     /// The partitions to remove from the session.
     pub forgotten: Vec<ForgottenTopic>,

@@ -7,8 +7,9 @@ use core::fmt;
 
 /// A parser that removes complete frames from the front of a receive buffer.
 ///
-/// Memory use depends on the bytes received, not on the announced size. Each step reserves as many bytes as have
-/// arrived, and at least [`FRAME_RESERVE_BYTES_MIN`]. A client that announces 100 MiB and sends nothing costs 64 KiB.
+/// Memory use depends on the bytes received, not on the size that a frame announces. While a frame is incomplete, each
+/// call reserves as many further bytes as have arrived, and at least [`FRAME_RESERVE_BYTES_MIN`]. A client that
+/// announces 100 MiB and sends nothing costs 64 KiB.
 #[derive(Clone, Copy, Debug)]
 pub struct Splitter {
     bytes_max: u32,

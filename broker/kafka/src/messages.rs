@@ -116,7 +116,8 @@ macro_rules! messages {
             }
         }
 
-        /// Returns the layout of an API's requests, or `None` if a hand-written decoder validates them itself.
+        /// Returns the wire layout against which an API's requests are checked before decoding. Returns `None` if the
+        /// API has a hand-written decoder, which does its own checks.
         #[must_use]
         pub const fn shape(api: Api) -> Option<&'static Shape> {
             match api {
@@ -216,8 +217,9 @@ pub fn encode<A: Response>(version: i16, correlation_id: i32, answer: &A) -> Res
     Ok(output.finish(0))
 }
 
-/// Prechecks a request body without decoding it, like the first step of [`Body::decode`]. Produce and Fetch report zero
-/// cost, because their decoders enforce the limits themselves.
+/// Checks the sizes in a request body without decoding it, like the first step of [`Body::decode`], and returns the
+/// resources that decoding would need. Produce and Fetch report zero, because their decoders enforce the limits
+/// themselves.
 ///
 /// # Errors
 /// The precheck error that [`Body::decode`] would return.

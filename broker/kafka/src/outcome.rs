@@ -14,7 +14,8 @@ macro_rules! has_error {
     ($part:expr; $list:ident $($inner:ident)*) => { $part.$list.iter().any(|part| has_error!(part; $($inner)*)) };
 }
 
-/// Implements `MayFail`. Each bracket is a path of nested lists that ends at an `error_code`; `[]` is the top level.
+/// Implements `MayFail` for response types. Each bracketed list is a path through nested arrays to an `error_code`
+/// field. `[]` means the response's top-level `error_code`.
 macro_rules! codes {
     ($($answer:ident: $([$($list:ident)*])+;)+) => {
         $(impl MayFail for m::$answer {

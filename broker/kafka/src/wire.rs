@@ -29,7 +29,7 @@ pub enum Encoding {
 pub enum WireError {
     /// The input ends in the middle of a value.
     Truncated {
-        /// The size of the value, as far as it is known.
+        /// The number of bytes that the truncated value needs, as far as that is known.
         needed: u64,
         /// The number of bytes that remained.
         available: u64,
@@ -147,7 +147,8 @@ impl<'a> Input<'a> {
         Ok(Some(self.whole.slice_ref(bytes)))
     }
 
-    /// Reads a topic name, or a topic id from version `ids_from`. The other value is returned empty or nil.
+    /// Reads a topic's name or, in version `ids_from` and later, its id. Returns both, with an empty name or a nil id
+    /// for the one that was not read.
     pub(crate) fn topic(&mut self, version: i16, ids_from: i16) -> Result<(StrBytes, Uuid), WireError> {
         if version >= ids_from {
             Ok((StrBytes::new(), self.uuid()?))

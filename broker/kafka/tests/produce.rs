@@ -186,7 +186,8 @@ proptest! {
         }
     }
 
-    /// The caller may set every field, regardless of the version.
+    /// The encoder must omit fields that the version lacks, because the caller may set every field regardless of the
+    /// version.
     #[test]
     fn produce_response_omits_fields_of_newer_versions(seed in any::<u64>()) {
         let mut rng = Random(seed);

@@ -79,7 +79,7 @@ proptest! {
         }
     }
 
-    /// A shape that is stricter about null than the decoder would reject valid clients.
+    /// If the precheck rejected a null that the decoder accepts, valid requests would fail.
     #[test]
     fn null_rejected_by_the_precheck_is_also_rejected_by_the_decoder(seed in any::<u64>()) {
         let mut rng = Random(seed);
@@ -97,7 +97,7 @@ proptest! {
         }
     }
 
-    /// The precheck must not be more lenient than the decoder either.
+    /// The precheck must not accept a body that the decoder rejects.
     #[test]
     fn body_that_passes_the_precheck_always_decodes(seed in any::<u64>()) {
         let mut rng = Random(seed);
@@ -187,7 +187,8 @@ fn limit_errors_report_the_value_and_the_limit() {
     assert!(refused.contains("16777217 exceeds the limit of 16777216"), "{refused}");
 }
 
-/// A string from a flexible request must also fit in a response with 16-bit sizes.
+/// A response may repeat a string from a flexible request in an encoding with 16-bit sizes, so the string must fit that
+/// limit.
 #[test]
 fn strings_are_limited_to_32767_bytes_in_flexible_versions() {
     let group = |bytes: usize| {

@@ -126,7 +126,8 @@ fn is_connection_error(error: &io::Error) -> bool {
 pub struct Connection {
     stream: TcpStream,
     slot: ConnectionSlot,
-    /// The check of the HTTP/2 preface, until all of the preface has arrived.
+    /// The state of the check that the connection starts with the HTTP/2 preface. `None` if there is no check, or the
+    /// whole preface has arrived.
     preface: Option<Preface>,
     pub(crate) probation: Option<Probation>,
 }
@@ -171,8 +172,8 @@ impl Connection {
         self.peek(ClientProtocol::of).await
     }
 
-    /// Returns true if the first byte is `byte`, which identifies TLS or a Raft connection from another broker. A match
-    /// disables the check of the HTTP/2 preface.
+    /// Returns true if the connection's first byte is `byte`. Callers use this to recognise TLS, or a Raft connection
+    /// from another broker. After a match, the connection no longer has to start with the HTTP/2 preface.
     ///
     /// # Errors
     /// The same as [`Connection::detect_protocol`].

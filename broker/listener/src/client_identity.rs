@@ -14,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The identity of one connection's client, and the authentication that its listener requires.
 pub struct ClientIdentity {
-    /// The base context of each request: the listener, the address, and the certificate's principal.
+    /// The initial context for each request on this connection: the listener, the client's address, and the principal
+    /// from its certificate.
     pub client: RequestContext,
     pub policy: ListenerSecurity,
     pub has_tls: bool,
@@ -23,7 +24,8 @@ pub struct ClientIdentity {
     /// The peer protocol that the TLS handshake requested, if the other side claims to be a broker.
     pub peer_protocol: Option<PeerProtocol>,
     pub peer: PeerProof,
-    /// A token that is cancelled, as a signal, once the client has authenticated as the listener requires.
+    /// A cancellation token used as a signal. It is cancelled once the client has authenticated as the listener
+    /// requires.
     pub trusted: CancellationToken,
     is_certified: bool,
     /// The last accepted `Authorization` header, and the login that it produced.
@@ -54,7 +56,8 @@ impl ClientIdentity {
         }
     }
 
-    /// Decides whether the connection is rejected or trusted. Called after the TLS handshake, or at once without TLS.
+    /// Decides whether the connection is rejected, or already counts as authenticated. Called after the TLS handshake,
+    /// or immediately if there is no TLS.
     pub(crate) fn decide_trust(&mut self, config: &SecurityConfig) {
         if self.peer == PeerProof::Missing && config.accepts_uncertified_peers() {
             self.peer = PeerProof::NotNeeded;
@@ -81,7 +84,8 @@ impl ClientIdentity {
             && !(self.is_certified && self.policy.tls == TlsMode::Server)
     }
 
-    /// Returns the base context for requests between brokers, like [`ClientIdentity::client`] for clients.
+    /// Returns the initial context for a request from another broker. It is the counterpart of
+    /// [`ClientIdentity::client`], which is for requests from clients.
     pub fn as_broker(&self) -> RequestContext {
         let stranger = RequestContext::anonymous(BROKERS.into(), self.client.address);
         match self.peer {

@@ -28,11 +28,12 @@ pub struct SecuredConnection {
     pub identity: Arc<ClientIdentity>,
     stream: Box<dyn Duplex>,
     permit: Option<ConnectionPermit>,
-    /// The account of data read ahead of the request handlers. Present only if the connection speaks gRPC.
+    /// The count of bytes that were read from the socket but that no request handler has consumed yet. Present only if
+    /// the connection speaks gRPC.
     read_ahead: Option<Arc<ReadAhead>>,
 }
 
-/// The state of a gRPC connection that each of its requests can reach.
+/// The state of a gRPC connection that is shared with each request on that connection.
 #[derive(Clone)]
 pub struct ConnectionInfo {
     pub identity: Arc<ClientIdentity>,
@@ -74,7 +75,8 @@ pub async fn secure(
     ConnectionSetup::begin(broker, listener, policy, &mut connection).await?.finish(connection).await
 }
 
-/// The work of [`secure`] split into two steps, for a listener that inspects the connection's first bytes in between.
+/// The setup of a new connection in two steps: first the connection limits, then the TLS handshake. Unlike [`secure`],
+/// it lets a listener inspect the connection's first bytes in between.
 pub struct ConnectionSetup<'a> {
     broker: &'a Broker,
     identity: ClientIdentity,
@@ -213,8 +215,8 @@ impl<'a> ConnectionSetup<'a> {
         Ok(Box::new(stream))
     }
 
-    /// Takes the client's identity from a verified certificate. A certificate can identify a broker only in a TLS
-    /// handshake between brokers, which uses their own certificate authorities.
+    /// Takes the caller's identity from a verified certificate. The certificate can identify a broker only if the
+    /// handshake was one between brokers, because only such a handshake verifies it against the brokers' own CAs.
     fn adopt_certificate(&mut self, holder: &Holder) {
         if self.identity.peer_protocol.is_some() {
             self.identity.peer =

@@ -15,17 +15,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// One connection's count of the bytes that were read from the socket but not yet consumed by a request handler.
 pub struct ReadAhead {
-    /// One permit per [`READ_AHEAD_STEP_BYTES`], shared by all connections.
+    /// The read-ahead memory budget that all connections share. Each permit stands for [`READ_AHEAD_STEP_BYTES`].
     budget: Arc<Semaphore>,
     state: Mutex<Backlog>,
 }
 
 #[derive(Default)]
 struct Backlog {
-    /// An estimate of the bytes that no handler has consumed. It includes protocol overhead, which no handler ever
-    /// consumes, so it is reset whenever all handlers are waiting for data.
+    /// An estimate of the received bytes that no handler has consumed. It also counts HTTP/2 overhead, which handlers
+    /// never consume. To keep that error from growing, it is reset whenever all handlers are waiting for data.
     bytes: usize,
-    /// The number of request bodies whose handlers are not waiting for data. Only these can let data pile up.
+    /// The number of request bodies whose handlers are busy instead of waiting for data. Unread data can accumulate
+    /// only for these bodies.
     busy_bodies: usize,
     steps: Vec<OwnedSemaphorePermit>,
     paused: Option<Waker>,

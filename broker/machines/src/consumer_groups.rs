@@ -92,22 +92,22 @@ use record::GroupRecord;
 use store::Store;
 use types::{Answer, GroupError, GroupOutput, GroupRequest};
 
-/// The coordinator of all consumer groups that map to one partition of `__consumer_offsets`.
+/// The group coordinator for all consumer groups that map to one partition of `__consumer_offsets`.
 #[derive(Debug)]
 pub struct Groups {
     config: GroupsConfig,
-    /// The state built from committed records. Replicas that applied the same records have equal stores.
+    /// The state built from committed records. It is equal on all replicas that have applied the same records.
     store: Store,
     /// The cluster's topics. `None` until the first call of `topics_changed`.
     topics: Option<Topics>,
-    /// The leader-only state. `Some` exactly while this replica leads.
+    /// The state that only the partition's leader keeps. `Some` exactly while this replica leads.
     lead: Option<LeaderState>,
     /// The record keys in Raftline's legacy format that are still in the log and not yet deleted by a tombstone.
     legacy_keys: BTreeSet<Vec<u8>>,
 }
 
 impl Groups {
-    /// Creates a coordinator that has no state and does not lead.
+    /// Creates a group coordinator that has no state and is not yet the partition's leader.
     #[must_use]
     pub fn new(config: GroupsConfig) -> Self {
         Self { config, store: Store::default(), topics: None, lead: None, legacy_keys: BTreeSet::new() }
@@ -336,5 +336,5 @@ impl Machine for Groups {
     }
 }
 
-/// The delay before the next pass that deletes expired offsets, if the last pass reached its limit of deletions.
+/// The delay before expired offsets are deleted again, if the previous pass stopped at its limit of deletions.
 const EXPIRY_PAUSE: core::time::Duration = core::time::Duration::from_secs(1);

@@ -34,13 +34,14 @@ pub trait Machine {
     /// then.
     fn load(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String>;
 
-    /// Encodes about `bytes_max` of the committed state, starting after the cursor, or at the beginning for `None`.
+    /// Encodes the next part of a snapshot: about `bytes_max` bytes of the committed state. The part starts after the
+    /// cursor `after`, or at the beginning for `None`.
     ///
-    /// The state may change between parts. Restoring all parts, and then loading the log from the position of the first
-    /// part, must reproduce the state.
+    /// The state may change between parts. Restoring all parts, and then replaying the log from the position of the
+    /// first part, must reproduce the state.
     fn snapshot(&self, after: Option<&Self::Cursor>, bytes_max: usize) -> StatePart<Self::Cursor>;
 
-    /// Loads one part of a snapshot, and returns the number of records that it represents.
+    /// Loads one part of a snapshot, and returns the number of log records that the part stands for.
     ///
     /// # Errors
     /// The same as [`Machine::load`].
@@ -75,7 +76,8 @@ pub trait Machine {
     /// Applies one of this leader's own records after it has committed.
     fn apply(&mut self, now: Now, record: &Self::Record, outputs: &mut Outputs<Self>);
 
-    /// Rolls back to the committed state, because all records that are not applied yet were discarded.
+    /// Reverts to the committed state. The runtime calls this after it has discarded all of the state machine's
+    /// uncommitted records.
     fn roll_back(&mut self, now: Now, outputs: &mut Outputs<Self>);
 
     /// Handles the deadlines that have passed.
@@ -93,7 +95,7 @@ pub trait Machine {
 pub struct StatePart<P> {
     /// The state in the machine's own encoding.
     pub state: Vec<u8>,
-    /// The number of records that this part represents.
+    /// The number of log records that this snapshot part stands for.
     pub records: u64,
     /// The cursor for the next part, or `None` if this part is the last.
     pub next: Option<P>,
@@ -129,8 +131,8 @@ pub enum Freshness {
 /// The append timeout and snapshot interval of a runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RuntimeConfig {
-    /// The time after which an unfinished append is abandoned and its waiting requests fail. Without it, they would
-    /// wait forever if a majority of the disks were full.
+    /// The time after which the runtime abandons an unfinished append and fails the requests that wait for it. Without
+    /// this timeout, they would wait forever if a majority of the replicas had full disks.
     pub append_timeout: Duration,
     /// The minimum number of records appended between two snapshots; see
     /// [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
@@ -149,8 +151,9 @@ pub struct TopicSummary {
 /// Whether data may be deleted because of its age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// The wall clock is trusted.
+    /// Data may expire, because this broker's wall clock appears to be correct.
     Allowed,
-    /// This broker's wall clock has jumped or is skewed. A clock that is days ahead would make everything expire.
+    /// Nothing may expire, because this broker's wall clock has jumped or differs from the other brokers' clocks. A
+    /// clock that is days ahead would make everything expire.
     Paused,
 }

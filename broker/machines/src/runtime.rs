@@ -56,11 +56,11 @@ pub struct Runtime<M: Machine> {
 /// The runtime's progress in loading the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Waiting until the whole log is committed. `check_at` is the time of the next check, or `None` while one is in
-    /// flight.
+    /// The runtime is waiting until the whole log is committed. `check_at` is the time of the next check, or `None`
+    /// while a check is in flight.
     AwaitingCommit { check_at: Option<Monotonic> },
-    /// The runtime is loading the log up to offset `end`. So far it has read `parts` snapshot parts, which represent
-    /// `restored` records, and then `records` log records from offset `from`.
+    /// The runtime is loading the log up to offset `end`. So far it has read `parts` snapshot parts, which stand for
+    /// `restored` records. After those, it has replayed `records` log records, starting at offset `from`.
     Loading { since: Monotonic, end: Offset, parts: u32, restored: u64, from: Offset, records: u64 },
     /// The state machine is serving requests.
     Leading,
@@ -85,15 +85,16 @@ pub type Actions<M> = Vec<Action<<M as Machine>::Answer>>;
 pub enum LogRequest {
     /// Queries the leadership and commit status. The result goes to [`Runtime::state`].
     State,
-    /// Checks that a majority still follows this replica in the runtime's term. The result goes to
-    /// [`Runtime::confirmed`]. It does not wait for an append, which may be stuck on full disks.
+    /// Checks that a majority still accepts this replica as the leader in the runtime's term. The result goes to
+    /// [`Runtime::confirmed`]. The check does not wait for a pending append, which may be stuck because disks are full.
     Confirm,
     /// Reads a part of the last complete snapshot. The result goes to [`Runtime::restored`].
     Snapshot {
         /// The part's number, from 0.
         part: u32,
     },
-    /// Appends a snapshot part, under the same conditions as records. The result goes to [`Runtime::appended`].
+    /// Appends a snapshot part, if this replica still leads in the runtime's term. The result goes to
+    /// [`Runtime::appended`].
     WriteSnapshot {
         /// The part's number, from 0.
         part: u32,
@@ -123,7 +124,7 @@ pub enum RuntimeEvent {
     Leads {
         /// The number of records replayed from the log.
         records: u64,
-        /// The number of records that the snapshot represented.
+        /// The number of records that were restored from the snapshot.
         restored: u64,
         /// The time that loading took.
         took: Duration,
@@ -272,8 +273,8 @@ impl<M: Machine> Runtime<M> {
         self.machine.load(key, value).map_err(Halt::Log)
     }
 
-    /// Completes a read that ended at offset `next`, or at the end of the log for `None`. The read may have returned no
-    /// records, because of compaction.
+    /// Tells the runtime that a log read has delivered all its records. `next` is the offset at which to continue, or
+    /// `None` at the end of the log. The read may have delivered no records, because compaction removed them.
     pub fn read(&mut self, now: Now, next: Option<Offset>, actions: &mut Actions<M>) {
         let Stage::Loading { since, end, restored, records, .. } = self.stage else { return };
         match next {
@@ -311,7 +312,8 @@ impl<M: Machine> Runtime<M> {
     /// Handles the result of the append in flight.
     ///
     /// # Errors
-    /// Fails if the outcome is unknown, or if the append committed after it was rolled back.
+    /// Fails if the outcome is unknown, or if the append committed after the runtime had given up on it and rolled back
+    /// its changes.
     pub fn appended(
         &mut self,
         now: Now,
@@ -383,7 +385,7 @@ impl<M: Machine> Runtime<M> {
         self.perform(now, outputs, actions);
     }
 
-    /// Handles the deadlines that have passed. Expiry is paused while this broker's wall clock is not trusted.
+    /// Handles the deadlines that have passed. Nothing expires by age while this broker's wall clock may be wrong.
     pub fn tick(&mut self, now: Now, clock_is_doubted: bool, actions: &mut Actions<M>) {
         if let Stage::AwaitingCommit { check_at: look_at } = &mut self.stage
             && look_at.is_some_and(|at| at <= now.monotonic)
@@ -469,7 +471,8 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
-    /// Rolls back after a failed append. Queued records are dropped too, because they depend on it.
+    /// Reverts the state machine to its committed state after a failed append. Queued records are dropped too, because
+    /// they depend on the failed batch.
     fn roll_back(&mut self, now: Now, why: &str, outputs: &mut Outputs<M>, actions: &mut Actions<M>) {
         if self.writer.mark_unwritable() {
             actions.push(Action::Report(RuntimeEvent::CannotWrite { why: why.into() }));
@@ -510,8 +513,8 @@ impl AppendFailure {
     }
 }
 
-/// A detector of wall clock jumps. Brokers also detect jumps by comparing their clocks, but possibly only after data
-/// has expired by mistake.
+/// A detector of jumps in the local wall clock. Brokers also detect jumps by comparing their clocks, but that is
+/// slower, and data could expire by mistake in the meantime.
 #[derive(Clone, Copy, Debug)]
 struct ClockJumpDetector {
     /// The offset between the wall clock and the monotonic clock at the last check, in milliseconds.

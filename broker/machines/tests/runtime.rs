@@ -11,7 +11,8 @@ use raftline_shard::types::{FetchError, ProduceError, RequestId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A state machine that appends each request and responds with the number of committed records. It ticks once a second.
+/// A state machine that appends one record per request, and responds with the number of committed records. Its timer
+/// fires once a second.
 #[derive(Debug, Default)]
 struct CountingMachine {
     committed: u64,

@@ -19,8 +19,9 @@ pub fn free_addresses(count: usize) -> io::Result<Vec<String>> {
 
 /// Returns distinct unused loopback ports.
 ///
-/// Until this process exits, no other caller in any process gets the same ports. The ports lie below the ephemeral
-/// range, so outgoing connections do not take them either. A port obtained by binding port 0 has no such protection.
+/// Until this process exits, no other caller of this function in any process gets the same ports. The ports lie below
+/// the ephemeral range, so outgoing connections do not take them either. A port obtained by binding port 0 has no such
+/// protection.
 ///
 /// # Errors
 /// Fails if fewer than `count` ports are free.
@@ -37,8 +38,7 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
 /// A range below the ephemeral ports that systems use for outgoing connections.
 const PORTS: Range<u16> = 10_000..32_000;
 
-/// The UDP sockets that mark ports as reserved. Other callers skip a TCP port whose UDP port of the same number is
-/// bound.
+/// The UDP sockets that reserve TCP ports. A caller skips a TCP port if the UDP port with the same number is bound.
 static TAKEN: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
 fn take(port: u16) -> Option<u16> {

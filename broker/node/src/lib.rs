@@ -135,8 +135,8 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     }
 }
 
-/// Raises the soft descriptor limit to the hard limit. Segments and connections need more than the usual soft limit,
-/// and the hard limit is the administrator's real bound.
+/// Raises the soft limit on file descriptors to the hard limit. Segment files and connections need more descriptors
+/// than the usual soft limit allows, and the hard limit is the one that the administrator means to enforce.
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

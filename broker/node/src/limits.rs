@@ -17,12 +17,12 @@ pub const HTTP2_CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 /// The maximum size of an HTTP/2 frame.
 pub const HTTP2_FRAME_BYTES: u32 = 1 << 20;
 
-/// How often the rollback marker is rewritten, if more Raft terms and votes have been stored. The marker lets the next
-/// start detect a data directory that was restored from an older copy.
+/// How often the rollback marker is rewritten, if Raft terms or votes have been stored since the last rewrite. The
+/// marker is a file that lets the next start detect a data directory that was restored from an older copy.
 pub const ROLLBACK_MARKER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum concurrent HTTP/2 streams per connection. Clients rely on it: they keep 200 subscriptions on one
-/// connection.
+/// The maximum concurrent HTTP/2 streams per connection. Clients open up to 200 subscriptions on one connection, so the
+/// limit must stay above that.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 
 /// The number of threads for the few blocking disk calls of network tasks, such as writes of the identity file.
@@ -34,8 +34,8 @@ pub const SERVER_PING_INTERVAL: Duration = Duration::from_secs(10);
 /// A client that does not answer a ping within this time is disconnected.
 pub const SERVER_PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a shutdown waits for the shards to report that they are done, beyond their own time limit for leadership
-/// transfers.
+/// The extra time that a shutdown waits for the shards to finish, on top of their time limit for transferring
+/// leadership.
 pub const DRAIN_SLACK: Duration = Duration::from_millis(500);
 
 /// How long open connections get to finish when the process stops.

@@ -1,4 +1,5 @@
-//! Runs a whole broker. Startup opens the listeners last, and shutdown transfers leadership first.
+//! Starts, runs and stops a whole broker. The last step of startup opens the listeners, and the first step of shutdown
+//! transfers leadership to other brokers.
 
 use crate::limits;
 use crate::shutdown::Stop;
@@ -58,8 +59,8 @@ pub async fn serve(config: Config, asked: Stop) -> Result<(), ServeError> {
     serve_with(None, config, asked, |_| {}).await
 }
 
-/// Runs a broker whose requests must also pass the admission hook `gate`. Calls `ready` once the cluster has formed and
-/// registered this broker.
+/// Runs a broker that also passes every request to `gate`, a hook that can deny it. Calls `ready` once the cluster has
+/// formed and has registered this broker.
 ///
 /// # Errors
 /// As [`serve`].
@@ -152,7 +153,8 @@ async fn open_and_run(
     ended
 }
 
-/// Performs the startup steps that have no side effects, so that `--check` can run them beside a live broker.
+/// Performs the startup steps that have no side effects, so that `--check` can run them while a broker is running with
+/// the same configuration.
 pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
     listeners::check_exposure(config).await?;
     Ok(Security::load(config.security.clone(), &config.cluster_name, config.node)?)
@@ -222,8 +224,9 @@ async fn stop_engine(engine: Engine) {
     }
 }
 
-/// Saves the state that the next start needs, and unlocks the data directory. If the directory was found to be rolled
-/// back, its rollback marker is not updated, because the next start would then miss the rollback.
+/// Saves the state that the next start needs, and unlocks the data directory. If the directory turned out to be
+/// restored from an older copy, the marker file that reveals this is not updated, so that the next start detects the
+/// problem too.
 async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
     let own = Arc::clone(identity);
     let keeping = move || {
@@ -252,7 +255,7 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
     identity.release();
 }
 
-/// The identity, disk and clock of this process, as shared by the startup steps.
+/// The values that the startup steps share: the data directory's identity, the disk interface and the clock.
 #[derive(Clone, Copy)]
 struct StartupContext<'a> {
     identity: &'a Arc<Identity>,
@@ -260,9 +263,10 @@ struct StartupContext<'a> {
     security: &'a Arc<Security>,
     boot: BootId,
     clock: Clock,
-    /// Whether this broker or its disk is new to an existing cluster, and may not be registered yet.
+    /// Whether this broker, or its data directory, is new to an existing cluster and may not be registered yet.
     joins: bool,
-    /// The Raft terms and votes that shards lost with their state files, and must still learn from other brokers.
+    /// The shards whose file of Raft terms and votes was lost, each with the information that it still needs from other
+    /// brokers before its replicas can start.
     pending: &'a readmission::Pending,
 }
 
@@ -403,7 +407,7 @@ fn local_node(
     }
 }
 
-/// Sizes the connection pools by the descriptor limit and `--max-connections`.
+/// Computes the connection limits from the file descriptor limit and `--max-connections`.
 fn connection_limits(config: &Config) -> Connections {
     let limits = &config.security.connections.count;
     let of = |listener: &str| limits.get(listener).or_else(|| limits.get("")).copied();
@@ -411,8 +415,8 @@ fn connection_limits(config: &Config) -> Connections {
     Connections::of_this_process(&RequestedConnections { grpc: of(GRPC), kafka, http: of(HTTP) })
 }
 
-/// Waits until this node's replica of the metadata group is open. The metadata is published shortly afterwards, if it
-/// is recent enough.
+/// Waits until this broker's replica of the metadata group has loaded its log. The rest of the broker sees that
+/// metadata shortly afterwards, if it is recent enough.
 async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
     let mut changes = view.changes();
     loop {
@@ -427,8 +431,8 @@ async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeEr
     }
 }
 
-/// Saves the cluster's id and feature level in the identity file as soon as they are known. Returns only if the file
-/// has a different id, or cannot be written.
+/// Saves the cluster's id and feature level in the identity file as soon as they are known. Runs forever, unless the
+/// file already has a different cluster id or cannot be written.
 async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> IdentityError {
     let mut changes = view.changes();
     loop {

@@ -3,12 +3,12 @@
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// The two shutdown requests. Tests cancel the tokens directly.
+/// The tokens that request a graceful or an immediate shutdown. Signals cancel them, and tests cancel them directly.
 #[derive(Clone, Debug, Default)]
 pub struct Stop {
     /// Requests a graceful stop, which transfers leadership first.
     pub graceful: CancellationToken,
-    /// Requests that the stop no longer waits for leadership transfers.
+    /// Requests an immediate stop, which does not wait for leadership transfers.
     pub immediate: CancellationToken,
 }
 

@@ -15,7 +15,7 @@ fn of(topic: &str, partitions: &[u32]) -> Vec<TopicPartitions> {
     vec![TopicPartitions { topic: topic.to_owned(), partitions: partitions.to_vec() }]
 }
 
-/// Returns true for the retriable errors of a coordinator that is still starting.
+/// Returns true for the retriable errors of a group coordinator that is still starting.
 fn is_starting(code: Option<ErrorCode>) -> bool {
     matches!(code, Some(ErrorCode::Busy | ErrorCode::NotCoordinator))
 }

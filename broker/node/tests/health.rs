@@ -152,7 +152,7 @@ async fn grpc_health_service_reports_serving_and_unknown_services() {
     broker.stop().await.unwrap();
 }
 
-/// A supervisor whose liveness probe cannot connect would kill the broker.
+/// Health probes must be able to connect, because a supervisor kills a broker whose liveness probe fails.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_connections_do_not_block_health_probes() {
     let directory = tempfile::tempdir().unwrap();
@@ -181,7 +181,8 @@ async fn idle_connections_do_not_block_health_probes() {
     broker.stop().await.unwrap();
 }
 
-/// The partition has two replicas, so it cannot move until the replica that is being removed is back.
+/// The partition has two replicas, so its reassignment cannot finish while the broker that is being removed from it is
+/// down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
     let directory = tempfile::tempdir().unwrap();

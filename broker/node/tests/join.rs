@@ -131,7 +131,7 @@ async fn metadata_replica(broker: &RunningBroker) -> ReplicaStatus {
     broker.client.clone().node_status(request).await.unwrap().into_inner().replicas.remove(0)
 }
 
-/// The returning broker has never heard of the current controller.
+/// The broker that restarts does not know the current controller, which joined while it was down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
     let directory = tempfile::tempdir().unwrap();

@@ -317,7 +317,7 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
     broker.stop().await.unwrap();
 }
 
-/// A gate that denies every HTTP request.
+/// A request hook that denies every HTTP request.
 #[derive(Default)]
 struct DenyHttp(Mutex<BTreeSet<&'static str>>);
 
@@ -426,7 +426,8 @@ async fn concurrent_registrations_on_all_brokers_agree() {
     cluster.stop().await;
 }
 
-/// When the request resumes, another broker is the controller, and the stopping broker can still forward to it.
+/// The request is paused while its broker begins to stop. By the time it resumes, another broker is the controller, and
+/// the stopping broker must still forward the request there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_broker_finishes_requests_in_progress() {
     let directory = tempfile::tempdir().unwrap();
@@ -457,7 +458,7 @@ async fn stopping_broker_finishes_requests_in_progress() {
     cluster.stop().await;
 }
 
-/// Confluent's registry is lenient in lookups, and its serialisers rely on that.
+/// Confluent's registry finds a schema in all of these cases, and its serialisers rely on that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects() {
     let directory = tempfile::tempdir().unwrap();
@@ -498,7 +499,8 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
     broker.stop().await.unwrap();
 }
 
-/// Versions in different compatibility groups need not be compatible with each other.
+/// A compatibility group is a set of a subject's versions that share a metadata property's value. Versions in different
+/// groups need not be compatible.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compatibility_is_checked_within_a_compatibility_group() {
     let directory = tempfile::tempdir().unwrap();
@@ -519,7 +521,8 @@ async fn compatibility_is_checked_within_a_compatibility_group() {
     broker.stop().await.unwrap();
 }
 
-/// Without a CORS preflight, other origins can send only plain text and form data, so those must be rejected.
+/// Another website can make a browser send plain text or form data without a CORS preflight, so the registry must
+/// reject those media types.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_registry_media_types_are_accepted_and_returned() {
     let directory = tempfile::tempdir().unwrap();
@@ -556,7 +559,7 @@ async fn only_registry_media_types_are_accepted_and_returned() {
     broker.stop().await.unwrap();
 }
 
-/// Clients that register through another broker do not notice that the controller stops.
+/// A client that registers a schema through another broker gets no error when the controller stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registrations_wait_for_the_next_controller() {
     let directory = tempfile::tempdir().unwrap();

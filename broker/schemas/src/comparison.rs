@@ -1,8 +1,8 @@
-//! The language-independent algorithm for comparing two schemas whose types may be recursive.
+//! The algorithm for comparing two schemas whose types may be recursive, shared by all schema languages.
 //!
-//! Each pair of types is compared once per round. A pair that is still being compared is assumed to be compatible, so a
-//! recursive type is compatible if everything else is. If that assumption proves wrong, results that relied on it may
-//! be wrong too. The comparison then repeats with the known incompatibilities, until it finds no new ones.
+//! Each pair of types is compared once per pass over the schemas. A pair that is still being compared is assumed to be
+//! compatible, so a recursive type is compatible if everything else is. If that assumption proves wrong, results that
+//! relied on it may be wrong too. The pass then repeats with the known incompatibilities, until it finds no new ones.
 
 use crate::limits::{DEPTH_MAX, INCOMPATIBILITIES_MAX, STACK_BYTES, WORK_MAX};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,8 @@ use std::rc::Rc;
 pub struct Incompatibility {
     /// The code that Confluent's registry uses, such as `MISSING_UNION_BRANCH`.
     pub code: &'static str,
-    /// The location: a JSON pointer into the reader's schema for Avro and JSON Schema, or field numbers for Protobuf.
+    /// The location of the incompatibility: a JSON pointer into the reader's schema for Avro and JSON Schema, or field
+    /// numbers for Protobuf.
     pub path: String,
     /// The details, such as the name of the missing field.
     pub detail: String,
@@ -108,7 +109,7 @@ impl<R: Rules> Comparison<'_, R> {
         if *self.work > WORK_MAX { Err(TooComplex) } else { Ok(()) }
     }
 
-    /// Runs `judge` with `part` appended to the current path.
+    /// Runs `judge` with `part` appended to the current location in the schema, which incompatibilities report.
     pub(crate) fn below<T>(&mut self, part: impl Into<String>, judge: impl FnOnce(&mut Self) -> T) -> T {
         self.path.push(part.into());
         let found = judge(self);

@@ -74,8 +74,8 @@ fn graph_of(schema: &Value, references: &[Reference<'_>], draft: Draft) -> Resul
     Ok(read(false).or_else(|error| read(true).map_err(|_| error))?)
 }
 
-/// A resolver of external references that fetches nothing. It substitutes a placeholder for each missing document,
-/// which fails only if a reference to it is followed.
+/// A resolver of external schema references that never fetches anything. It returns a placeholder for each missing
+/// document, so an error arises only if a reference into that document is followed.
 struct MissingResources;
 
 impl Retrieve for MissingResources {
@@ -115,8 +115,8 @@ impl From<referencing::Error> for SchemaError {
     }
 }
 
-/// Returns the largest total length of nested `$id` values. Lengths add up, because a relative `$id` extends the
-/// enclosing one.
+/// Returns the greatest total length of the `$id` values along any chain of nested schemas. The lengths add up because
+/// a relative `$id` extends the enclosing one.
 fn base_uri_bytes(value: &Value) -> usize {
     match value {
         Value::Array(items) => items.iter().map(base_uri_bytes).max().unwrap_or(0),
@@ -174,5 +174,5 @@ fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
     })
 }
 
-/// The limit on the library's error text, which quotes the invalid value in full.
+/// The maximum characters kept from the JSON Schema library's error text, which quotes the invalid value in full.
 const ERROR_CHARACTERS_MAX: usize = 300;

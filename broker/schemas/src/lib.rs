@@ -90,7 +90,8 @@ pub enum ParsedSchema {
     Avro(AvroSchema),
     Json(JsonSchema),
     Protobuf(ProtobufSchema),
-    /// The syntax is valid but the types cannot be resolved, so the schema cannot be compared. Only a lenient parse returns this.
+    /// A schema whose syntax is valid but whose types cannot be resolved, so it cannot be compared. Only lenient
+    /// parsing returns this.
     Unresolved {
         language: Language,
         normal_form: String,
@@ -110,10 +111,11 @@ pub fn parse(
     parse_with(language, text, references, Validation::Strict)
 }
 
-/// Parses like [`parse`], with a choice of checks. References are always read leniently.
+/// Parses a schema like [`parse`], but lets the caller choose strict or lenient validation. References are always
+/// validated leniently.
 ///
 /// # Errors
-/// The schema fails a check.
+/// Fails if the schema does not pass the chosen validation.
 pub fn parse_with(
     language: Language,
     text: &str,
@@ -131,12 +133,13 @@ pub fn parse_with(
 }
 
 /// Returns a text that is equal for two schemas that mean the same, however their authors or serialisers spell them.
+/// For Avro, the text includes the types that the schema uses from its references.
 ///
-/// It is for comparing in memory and may change between releases. Stored digests use [`ParsedSchema::normal_form`], which must not.
-/// An Avro schema's form includes the types that it uses from its references.
+/// The text is only for comparing schemas in memory, and may change between releases. Stored digests use
+/// [`ParsedSchema::normal_form`], which must never change.
 ///
 /// # Errors
-/// The schema cannot be parsed or resolved.
+/// Fails if the schema cannot be parsed or resolved.
 pub fn canonical_form(
     language: Language,
     text: &str,

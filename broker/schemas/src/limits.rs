@@ -7,7 +7,8 @@ pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 /// accepts packages of up to 511 bytes.
 pub const NAME_BYTES_MAX: usize = 512;
 
-/// The most parts in a Protobuf full name or option name. Each part is a scope to search or a level of recursion.
+/// The most dot-separated parts in a Protobuf full name or option name. The limit bounds the work, because each part
+/// adds a scope to search or a level of recursion.
 pub const NAME_PARTS_MAX: usize = 64;
 
 /// The longest `$id` of a JSON Schema, including the enclosing ids. Every reference inside it is resolved against that
@@ -25,8 +26,8 @@ pub const DEPTH_MAX: usize = 1000;
 /// small. One level of recursion uses 2 KiB, or 8 KiB in debug builds. Untouched pages cost no memory.
 pub const STACK_BYTES: usize = 32 << 20;
 
-/// The most incompatibilities reported for one type, including its nested types. Without a limit, a chain of types that
-/// each use the next one twice would double the count at every level.
+/// The most incompatibilities reported for one type, including its nested types. Without a limit, the count could grow
+/// exponentially: if each type in a chain uses the next one twice, it doubles at every level.
 pub const INCOMPATIBILITIES_MAX: usize = 100;
 
 /// The most type pairs, fields, symbols and incompatibilities that one comparison processes. Real schemas need a few

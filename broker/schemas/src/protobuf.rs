@@ -107,7 +107,8 @@ pub fn file(text: &str, references: &[Reference<'_>]) -> Result<FileDescriptor, 
     })
 }
 
-/// Returns the full name of a message by its index in the file, then in that message, and so on. No index means the first message.
+/// Returns the full name of the message that a list of indexes selects: first an index among the file's messages, then
+/// among that message's nested ones, and so on. An empty list selects the first message.
 pub(crate) fn message_name(
     text: &str,
     references: &[Reference<'_>],
@@ -123,10 +124,11 @@ pub fn text(schema: &str) -> String {
     printed_without_options(schema).unwrap_or_else(|| without_byte_order_mark(schema).to_owned())
 }
 
-/// Returns a predicate that recognises the texts which release 0.1 stored for the descriptor `sent`, or `None` if
-/// `sent` is not a descriptor.
+/// Returns a predicate that recognises the text which Raftline 0.1 would have stored for the descriptor `sent`. Returns
+/// `None` if `sent` is not a descriptor.
 ///
-/// That release dropped custom options. The serialiser that registered such a schema must still find it.
+/// That release dropped custom options from the text. A serialiser that registered such a schema must still be able to
+/// look it up.
 pub fn is_printed_without_options(sent: &str) -> Option<impl Fn(&str) -> bool + use<>> {
     let printed = printed_without_options(sent)?;
     let normal_form = order::ordered(&printed);

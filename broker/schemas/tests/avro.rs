@@ -210,8 +210,8 @@ fn null_namespace_survives_normalisation() {
     assert_eq!(misfits(&schema(&form), &schema(text)), []);
 }
 
-/// B refers to A, and is first compared while A is assumed to be compatible. A turns out incompatible, and the union
-/// falls back to Z. B has no such fallback, so it must be compared again.
+/// Type B refers to type A, and is first compared while A is assumed to be compatible. A turns out to be incompatible,
+/// which the enclosing union tolerates by using its branch Z. B has no such alternative, so it must be compared again.
 #[test]
 fn wrong_assumption_about_a_recursive_type_is_rechecked() {
     let a = |of: &str| {

@@ -357,8 +357,8 @@ proptest! {
         prop_assert_eq!(schema.incompatibilities(&schema).unwrap(), []);
     }
 
-    /// If the schemas are compatible, no value may be valid only under the old one. `oneOf` is excluded, because a
-    /// value that also matches a second subschema becomes invalid.
+    /// If the schemas are compatible, every value that is valid under the old schema must be valid under the new one.
+    /// The test excludes `oneOf`, where adding a subschema can make a value match twice and so become invalid.
     #[test]
     fn compatible_schema_accepts_every_previously_valid_value(
         old in schemas(),

@@ -40,7 +40,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The service that decides whether and when a request is served, and records the decision.
+/// The service that authenticates, authorises and throttles every request, and records the result in the metrics and
+/// the audit log.
 pub struct Admission {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
@@ -48,7 +49,7 @@ pub struct Admission {
     stop: CancellationToken,
     security: Arc<Security>,
     audit: Arc<AuditLog>,
-    /// The admission hook (gate) of a program that embeds the broker, if there is one.
+    /// An optional hook that sees every request and can deny it. Only a program that embeds the broker installs one.
     gate: Option<Arc<dyn Gate>>,
     decisions: permissions::DecisionCache,
     pub(crate) logins: logins::Logins,
@@ -81,11 +82,11 @@ impl Admission {
         }
     }
 
-    /// Admits a request that arrived at `now`, without waiting. The caller must then read nothing more from the client
-    /// for the time in [`RequestContext::throttled`].
+    /// Accepts a request that arrived at `now`, without waiting for its client's throttle time. The caller must then
+    /// stop reading from the client for the time in [`RequestContext::throttled`].
     ///
     /// # Errors
-    /// Fails if the embedding program's hook (the gate) denies the request.
+    /// Fails if a program that embeds the broker has installed a hook, and that hook denies the request.
     pub fn admit(
         self: &Arc<Self>,
         request: &mut Arc<RequestContext>,
@@ -95,10 +96,10 @@ impl Admission {
         Ok(self.admitted(request, now))
     }
 
-    /// Admits a request after waiting for its client's throttle time.
+    /// Accepts a request after waiting for its client's throttle time.
     ///
     /// # Errors
-    /// Fails if the embedding program's hook (the gate) denies the request.
+    /// Fails if a program that embeds the broker has installed a hook, and that hook denies the request.
     pub async fn admit_after_throttle(
         self: &Arc<Self>,
         request: &mut Arc<RequestContext>,
@@ -108,11 +109,11 @@ impl Admission {
         Ok(self.admitted(request, self.clock.monotonic()))
     }
 
-    /// Asks the embedding program's hook (the gate), if there is one, whether to allow the request. Opening a stream
-    /// needs only this check, because each message is admitted separately.
+    /// Checks the request only with the hook that a program embedding the broker may have installed. That is enough for
+    /// opening a stream, because each message on the stream gets the full checks.
     ///
     /// # Errors
-    /// Fails if the gate denies the request.
+    /// Fails if the hook denies the request.
     pub fn ask_gate(&self, request: &RequestContext) -> Result<(), Denied> {
         let Some(gate) = &self.gate else { return Ok(()) };
         let verdict = gate.authorize(request);
@@ -128,7 +129,8 @@ impl Admission {
         self.on_behalf(request, self.metered(request, work)).await
     }
 
-    /// Attributes the changes that `work` makes to the request's client in the audit log. Each spawned task needs its own call.
+    /// Wraps `work` so that the audit log attributes its changes to the request's client. A task that `work` spawns
+    /// must be wrapped again.
     pub fn on_behalf<F: Future>(
         &self,
         request: &Arc<RequestContext>,
@@ -143,7 +145,8 @@ impl Admission {
         self.metrics.count_error(request);
     }
 
-    /// Counts a request that was rejected before admission, as an error that took no time.
+    /// Counts a request that was rejected before the admission checks ran. The metrics record it as an error with zero
+    /// duration.
     #[cold]
     pub fn count_unadmitted(&self, request: &RequestContext) {
         self.metrics.measure(request, Duration::ZERO, None);
@@ -168,7 +171,8 @@ impl Admission {
     }
 }
 
-/// An admitted request. Dropping it, once the response is ready, records the request's duration.
+/// A guard for a request that passed the admission checks. Drop it once the response is ready, which records the
+/// request's duration.
 pub struct Admitted {
     admission: Arc<Admission>,
     request: Arc<RequestContext>,

@@ -1,9 +1,9 @@
 //! The audit log of changes and rejected requests. Each event becomes a log line and a JSON record in the topic
 //! `__audit`.
 //!
-//! `AuditLog::on_behalf` keeps a request's client in a task-local, and code that makes a change calls [`recorded`]. No
-//! function in between has to pass the client along, so none can forget to. Changes that brokers make by themselves
-//! have no client and are not audited.
+//! `AuditLog::on_behalf` stores a request's client in a task-local variable, and code that makes a change calls
+//! [`recorded`], which reads it. The functions in between need no parameter for the client. Changes that brokers make
+//! by themselves have no client and are not audited.
 
 pub mod changes;
 mod refusal_limit;
@@ -71,8 +71,8 @@ tokio::task_local! {
     static CLIENT: (Arc<AuditLog>, Arc<RequestContext>);
 }
 
-/// Runs `work` and audits `changes` with the outcome, if the task serves a client. Waits briefly for the events to
-/// commit.
+/// Runs `work`. If the current task serves a client's request, also writes audit events for `changes` with the outcome,
+/// and waits briefly for those events to commit.
 pub async fn recorded<T>(
     changes: impl FnOnce() -> Vec<AuditedChange>,
     work: impl Future<Output = T>,
@@ -91,8 +91,8 @@ pub async fn recorded<T>(
     done
 }
 
-/// A guard that audits the changes with an unknown outcome when it is dropped. This covers a client's disconnect, which
-/// cancels the request's task but not the change.
+/// A guard that audits changes with an unknown outcome if it is dropped before their result is known. That happens when
+/// a client disconnects: the request's task is cancelled, but the change may still take effect.
 struct PendingChanges {
     log: Arc<AuditLog>,
     request: Arc<RequestContext>,
@@ -144,7 +144,8 @@ impl AuditLog {
         })
     }
 
-    /// Attributes the changes that `work` makes to the request's client. Each spawned task needs its own call.
+    /// Wraps `work` so that the audit log attributes its changes to the request's client. A task that `work` spawns
+    /// must be wrapped again.
     pub(crate) fn on_behalf<F: Future>(
         self: &Arc<Self>,
         request: &Arc<RequestContext>,

@@ -64,32 +64,33 @@ pub struct Broker {
     forwarder: Arc<Forwarder>,
 
     pub identity: Arc<Identity>,
-    /// The state that the shards publish.
+    /// The state that the shard threads publish for the rest of the broker, such as the metadata and the partition
+    /// leaders.
     pub view: Arc<NodeView>,
     pub peers: Peers,
     pub clock: Clock,
     pub security: Arc<Security>,
     /// The broker's configuration as the operator gave it.
     pub settings: Values,
-    /// The disk space that is kept free.
+    /// The free disk space, in bytes, below which produce requests are rejected.
     pub reserve_bytes: u64,
-    /// Cancelled when the process stops.
+    /// A token that is cancelled when the process stops.
     pub stop: CancellationToken,
 }
 
 /// The parts of a broker's configuration that the services need.
 pub struct ServiceOptions {
     pub security: Arc<Security>,
-    /// The admission hook of a program that embeds the broker, if there is one.
+    /// An optional hook that sees every request and can deny it. Only a program that embeds the broker installs one.
     pub gate: Option<Arc<dyn Gate>>,
     pub slots: ListenerSlots,
     pub new_topics: NewTopicDefaults,
     pub groups: GroupsConfig,
     /// How long a broker that is down stays in the metadata that clients receive.
     pub broker_session: Duration,
-    /// The number of topics, and of groups, that get their own metric series.
+    /// The number of topics, and of consumer groups, that get their own metric series.
     pub metrics_series_max: usize,
-    /// One request in this many is traced; 0 disables tracing.
+    /// The sampling interval for tracing: one request in this many is traced. 0 disables tracing.
     pub trace_every: u32,
     /// Every configured value, for display.
     pub settings: Values,

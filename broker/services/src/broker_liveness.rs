@@ -30,7 +30,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct LivenessSnapshot {
     own: NodeId,
-    /// The peers whose heartbeats arrive.
+    /// The other brokers from which this broker receives heartbeats.
     heard: BTreeSet<NodeId>,
     /// The peers whose hosts refuse connections, which shows that the broker process is not running.
     gone: BTreeSet<NodeId>,
@@ -38,14 +38,15 @@ pub struct LivenessSnapshot {
     fenced: BTreeSet<NodeId>,
 }
 
-/// How a client's leader epoch differs from the term that this broker knows.
+/// Whether the leader epoch that a client sent is older or newer than the Raft term that this broker knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TermMismatch {
     Earlier,
     Later,
 }
 
-/// The service that tracks which brokers are up, and so which leaders and replicas clients are sent to.
+/// The service that tracks which brokers are up. From that, it decides which leaders and replicas are reported to
+/// clients.
 pub struct BrokerLiveness {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
@@ -53,10 +54,11 @@ pub struct BrokerLiveness {
     clock: Clock,
     /// How long a broker that is down stays in clients' metadata.
     session_timeout: Duration,
-    /// When this service started, just before the peers were first dialled. A peer that never sent a heartbeat counts
-    /// as silent since then.
+    /// The time at which this service started, just before the broker first connected to its peers. A peer that has
+    /// never sent a heartbeat counts as silent since this time.
     opened: Monotonic,
-    /// The cached snapshot, with the time and the count of `NodeView` changes at which it was taken.
+    /// The cached snapshot of which brokers are up, with the `NodeView` change count and the time at which it was
+    /// taken.
     last: Mutex<Option<(u64, Monotonic, Arc<LivenessSnapshot>)>>,
 }
 
@@ -107,10 +109,10 @@ impl BrokerLiveness {
         outlook
     }
 
-    /// Compares a client's leader epoch with the partition's latest known term.
+    /// Compares a client's leader epoch with the partition's latest known Raft term.
     ///
     /// # Errors
-    /// Fails if they differ: the side that is behind must refresh its metadata before the read.
+    /// Fails if they differ. The client or this broker, whichever has the older value, must catch up before the read.
     pub fn check_term(&self, record: &PartitionRecord, known: Term) -> Result<(), TermMismatch> {
         let latest = self.view.leader_and_epoch(record.group).map_or(Term(0), |(_, epoch)| epoch);
         if known < latest {
@@ -138,7 +140,8 @@ impl BrokerLiveness {
         (leader, epoch)
     }
 
-    /// Like [`Self::advertised_leader`], but never guesses a leader among the unreachable brokers.
+    /// Returns the partition's known leader, if any, and its latest known term. Unlike [`Self::advertised_leader`],
+    /// this never guesses a leader among the unreachable brokers.
     pub fn known_leader(
         &self,
         outlook: &LivenessSnapshot,
@@ -184,7 +187,7 @@ impl LivenessSnapshot {
         replicas(view, (self.own, &self.heard), record, leader)
     }
 
-    /// Returns whether the broker sends heartbeats, or is this one.
+    /// Returns true for this broker, and for any other broker whose heartbeats arrive.
     pub fn is_up(&self, node: NodeId) -> bool {
         node == self.own || self.heard.contains(&node)
     }
@@ -199,9 +202,9 @@ impl LivenessSnapshot {
         node != self.own && !self.heard.contains(&node) && self.gone.contains(&node)
     }
 
-    /// Guesses the leader of a partition whose majority is unreachable from here: the last leader if it is in that
-    /// majority, otherwise each member in rotation. A wrongly guessed broker redirects the client to the real leader,
-    /// with a later epoch.
+    /// Guesses the leader of a partition when a majority of its replicas is unreachable from this broker. The guess is
+    /// the last known leader if that is among them, and otherwise changes between them over time. If the guess is
+    /// wrong, that broker redirects the client to the real leader, with a later epoch.
     fn guess_unreachable_leader(
         &self,
         replicas: &[NodeId],
@@ -228,8 +231,8 @@ impl LivenessSnapshot {
     }
 }
 
-/// Returns the brokers that have been silent for `session_timeout`. Returns an empty set unless they are a minority,
-/// since this broker may be the isolated one.
+/// Returns the brokers that have sent no heartbeat for `session_timeout`, provided that they are a minority. Otherwise
+/// returns an empty set, because this broker may be the one that is isolated.
 fn timed_out(
     brokers: &BTreeSet<NodeId>,
     session_timeout: Duration,
@@ -240,22 +243,23 @@ fn timed_out(
     if lapsed.len() * 2 < brokers.len() { lapsed } else { BTreeSet::new() }
 }
 
-/// The number of partitions after which a scan yields to other tasks, because clients would notice milliseconds of
-/// delay.
+/// The number of partitions that a loop processes before it yields to other tasks. A longer run would delay client
+/// requests by milliseconds.
 pub(crate) const PARTITIONS_AT_ONCE: usize = 256;
 
 /// How long a liveness snapshot is reused while no leader, peer or metadata changes.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// How long one unreachable broker is named as the guessed leader before the next one is.
+/// How long, in microseconds, one unreachable broker is reported as a partition's guessed leader before the guess moves
+/// to the next.
 const TURN_MICROS: u64 = 2_000_000;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Asserts the leader that broker 3 guesses after `seconds`. It hears brokers 4 and 5, and knows that the process
-    /// of broker 6 is gone.
+    /// Asserts which leader broker 3 guesses after `seconds`. Broker 3 receives heartbeats from brokers 4 and 5, and
+    /// knows that broker 6 is not running.
     fn check_out_of_reach(replicas: &[u32], last: Option<u32>, seconds: u64, expected: Option<u32>) {
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
         let outlook = LivenessSnapshot {
@@ -283,7 +287,8 @@ mod tests {
         check_out_of_reach(&[1, 6, 2], Some(6), 0, Some(1));
     }
 
-    /// Asserts which of the brokers 1, 2, … are fenced after these silences, in seconds.
+    /// Asserts which brokers are fenced. `silences` gives the seconds since the last heartbeat of brokers 1, 2, and so
+    /// on.
     fn check(silences: &[u64], expected: &[u32]) {
         let brokers = (1..).zip(silences).map(|(node, _)| NodeId(node)).collect();
         let silence = |node: NodeId| Duration::from_secs(silences[node.0 as usize - 1]);

@@ -8,13 +8,13 @@ use tokio::sync::Semaphore;
 
 /// The memory that all clients share.
 pub struct Budgets {
-    /// KiB of batches that wait for a quorum.
+    /// The memory budget for produced batches that wait for a majority, with one permit per KiB.
     pub produce: Arc<Semaphore>,
-    /// Bytes of large Kafka requests that are arriving or being served.
+    /// The memory budget, in bytes, for large Kafka requests that are arriving or being served.
     pub kafka_frames: FairBudget,
-    /// Bytes of large gRPC messages that are arriving or being served.
+    /// The memory budget, in bytes, for large gRPC messages that are arriving or being served.
     pub grpc_messages: FairBudget,
-    /// Bytes of large HTTP bodies that are arriving or being served.
+    /// The memory budget, in bytes, for large HTTP bodies that are arriving or being served.
     pub http_bodies: FairBudget,
     /// The budget for data that gRPC connections buffer for their handlers, with one permit per
     /// [`limits::READ_AHEAD_STEP_BYTES`].
@@ -47,9 +47,9 @@ impl Budgets {
     }
 }
 
-/// One subscription's share of [`limits::SUBSCRIBED_BYTES`]. Each share shrinks as the number of subscriptions grows. A
-/// semaphore would not work: a reply occupies memory until its client reads it, so one stalled client could block all
-/// others.
+/// One subscription's share of the memory in [`limits::SUBSCRIBED_BYTES`]. Each share shrinks as the number of
+/// subscriptions grows. A shared semaphore would let one stalled client block all others, because a reply occupies
+/// memory until its client reads it.
 pub struct SubscriptionShare<'a>(&'a AtomicU64);
 
 impl SubscriptionShare<'_> {

@@ -1,4 +1,5 @@
-//! Lets an operator confirm a wall clock that the broker distrusts, which resumes time-based retention.
+//! Lets an operator declare the broker's wall clock correct after the broker has suspected it of being wrong. That
+//! resumes time-based retention.
 
 use super::audit::{self, Outcome, changes};
 use super::local_node::LocalNode;
@@ -19,7 +20,7 @@ impl ClockTrust {
         Self { node: node.identity.node(), clock: node.clock, pulse: node.pulse.clone() }
     }
 
-    /// Trusts the machine's wall clock again and audits the change. Returns the clock's time.
+    /// Marks the machine's wall clock as correct again, and audits the change. Returns the clock's current time.
     pub async fn restore(&self) -> Timestamp {
         let change = || changes::one("trust-clock", format!("broker:{}", self.node), serde_json::json!({}));
         let trust = async {

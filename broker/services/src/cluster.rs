@@ -71,7 +71,8 @@ pub struct Cluster {
     forwarder: Arc<Forwarder>,
     new_topics: NewTopicDefaults,
     producer_ids: ProducerIds,
-    /// Limits the warnings about internal topics, because every request retries their creation.
+    /// A rate limit for warnings about a failure to create an internal topic, because every request that needs the
+    /// topic tries again.
     internal_topic_lines: LogLimit,
     stop: CancellationToken,
 }
@@ -185,8 +186,8 @@ impl Cluster {
         }
     }
 
-    /// Rejects an assignment to a broker that is down, for which the controller would wait indefinitely. Unknown
-    /// brokers are left for the controller to reject.
+    /// Rejects a command that assigns replicas to a broker that is down, because the reassignment would wait for that
+    /// broker indefinitely. Unknown brokers pass this check, and the controller rejects them.
     fn check_brokers_are_up(&self, command: &ControllerCommand) -> Result<(), Refused> {
         let (own, alive, image) = (self.identity.node(), self.view.alive(), self.view.image());
         let coming;
@@ -362,7 +363,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits briefly until this broker's view reflects a committed change, so that the client can find the result here.
+    /// Waits briefly until `is_there` reports that this broker has learned of a committed change, so that the client's
+    /// next request to this broker sees it.
     async fn wait_until(&self, is_there: impl Fn() -> bool) {
         let mut changes = self.view.changes();
         let ready = async { while !is_there() && changes.changed().await.is_ok() {} };
@@ -370,7 +372,7 @@ impl Cluster {
         drop(tokio::time::timeout(TOPIC_READY_WAIT, ready).await);
     }
 
-    /// Returns whether this broker's view shows the effect of the command.
+    /// Returns whether this broker's copy of the cluster state already shows the effect of the command.
     fn is_visible(&self, command: &ControllerCommand) -> bool {
         match command {
             ControllerCommand::CreateTopic { name, .. } => self.has_leaders(name),
@@ -411,7 +413,7 @@ impl Cluster {
         let _ = self.producer_ids.stock(self.block_of_ids()).await;
     }
 
-    /// Has the controller allocate [`PRODUCER_IDS_BLOCK`] ids to this broker.
+    /// Asks the controller to allocate [`PRODUCER_IDS_BLOCK`] producer ids to this broker.
     async fn block_of_ids(&self) -> Result<Range<u64>, Refused> {
         match self.execute(ControllerCommand::AllocateProducerIds, None).await? {
             ControllerReply::ProducerId(first) => Ok(first.0..first.0 + PRODUCER_IDS_BLOCK),

@@ -1,7 +1,8 @@
-//! Limits on the number of open connections. Each connection occupies one slot of a fixed pool.
+//! Limits on the number of open connections. Each connection occupies one slot of a fixed-size pool.
 //!
-//! When no slot is free, the connection that has been idle for longest is closed, so forgotten connections lock nobody
-//! out. Connections that have yet to authenticate have a pool of their own, and so can only evict each other.
+//! When no slot is free, the connection that has been idle for longest is closed, so abandoned connections cannot lock
+//! out new clients. Connections that have not authenticated yet have a separate pool, so they can evict only each
+//! other.
 
 use crate::limits;
 use crate::limits::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
@@ -61,7 +62,8 @@ struct SlotPool {
 #[derive(Debug)]
 pub struct ConnectionSlot {
     holder: Arc<SlotState>,
-    /// The API's pool, while this connection still counts as unauthenticated.
+    /// The pool of established connections that this connection will move to. Set only while the connection is
+    /// unauthenticated.
     pending_in: Option<Arc<ConnectionSlots>>,
 }
 
@@ -93,12 +95,14 @@ impl ConnectionSlots {
         }
     }
 
-    /// Takes a slot for a connection that needs no authentication, evicting an idle connection if necessary.
+    /// Counts a connection that needs no authentication against the connection limit, evicting an idle connection if
+    /// necessary. Returns `None` if the connection must be refused.
     pub fn take(&self) -> Option<ConnectionSlot> {
         Some(ConnectionSlot { holder: self.take_from(&self.established)?, pending_in: None })
     }
 
-    /// Takes a slot for a connection that has yet to authenticate, evicting the oldest such connection if necessary.
+    /// Counts a connection against the limit on unauthenticated connections, evicting the oldest such connection if
+    /// necessary. Returns `None` if the connection must be refused.
     pub fn take_pending(self: &Arc<Self>) -> Option<ConnectionSlot> {
         Some(ConnectionSlot { holder: self.take_from(&self.pending)?, pending_in: Some(Arc::clone(self)) })
     }
@@ -185,15 +189,16 @@ impl SlotState {
 }
 
 impl ConnectionSlot {
-    /// Records that the connection has read or written bytes, which protects it from eviction. This has no effect on an
-    /// unauthenticated connection, so trickling bytes does not protect it.
+    /// Records that the connection has read or written bytes, which protects it from eviction. An unauthenticated
+    /// connection gets no such protection, so a client cannot keep one open by sending a few bytes at a time.
     pub fn mark_active(&self) {
         if self.pending_in.is_none() {
             *self.holder.last_active.lock() = Instant::now();
         }
     }
 
-    /// Moves a connection that has authenticated to the established pool. Returns false if that pool is full.
+    /// Moves a connection that has authenticated from the limit on unauthenticated connections to the normal connection
+    /// limit. Returns false if that limit is reached.
     pub fn promote(&mut self) -> bool {
         let Some(slots) = &self.pending_in else { return true };
         slots.take().map(|slot| *self = slot).is_some()

@@ -1,8 +1,8 @@
-//! Verifies the replicas that will remain before a partition's replication factor is lowered.
+//! Checks the replicas that will remain for corruption, before a partition's replication factor is lowered.
 //!
 //! The partition's leader asks each remaining broker to scrub its log, that is, to verify all checksums. A corrupt
-//! replica closes and repairs itself from the replicas that are about to be deleted, and is then scrubbed again. The
-//! reassignment continues once every remaining broker that is up reports an intact log.
+//! replica goes offline and repairs itself from the replicas that are about to be deleted, and is then scrubbed again.
+//! The reassignment continues once every remaining broker that is up reports an intact log.
 
 use super::forward::Forwarder;
 use super::inquiry::{Inquiry, OTHER_VERSION};
@@ -32,21 +32,22 @@ use tokio_util::sync::CancellationToken;
 pub(crate) enum ScrubState {
     Running,
     Intact,
-    /// The replica is closed, corrupt or unreadable. The next request starts another scrub.
+    /// The replica is offline, corrupt or unreadable. The next request starts another check of its checksums.
     Failed,
 }
 
-/// The service that requests scrubs for the partitions led here, and runs those that leaders request.
+/// The service that verifies replicas' checksums before a replication factor is lowered. It requests these checks for
+/// the partitions that this broker leads, and runs those that other leaders request.
 pub(crate) struct CopyChecks {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
     shards: Shards,
     stop: CancellationToken,
     forwarder: Arc<Forwarder>,
-    /// The requested scrubs, by Raft group and assignment epoch (the count of changes to the partition's desired
-    /// replicas).
+    /// The requested checksum checks, by Raft group and assignment epoch (the number of changes to the partition's
+    /// desired replicas).
     states: Mutex<BTreeMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
-    /// Allows one scrub at a time.
+    /// A semaphore that allows only one log to be verified at a time.
     disk: Semaphore,
 }
 
@@ -105,7 +106,8 @@ impl CopyChecks {
         }
     }
 
-    /// Requests a scrub from any broker, including this one.
+    /// Asks any broker, including this one, to verify the checksums of its replica, and returns the state of that
+    /// check.
     async fn scrub_state_on(
         self: &Arc<Self>,
         node: NodeId,
@@ -137,8 +139,8 @@ impl CopyChecks {
                 .is_some_and(|known| known.role == Role::Leader && known.term == check.term)
     }
 
-    /// Starts a scrub of this broker's replica, unless one was already started for this reassignment, and waits briefly
-    /// for its result.
+    /// Starts verifying the checksums of this broker's replica, unless that was already started for this reassignment.
+    /// Waits briefly for the result.
     pub(crate) async fn scrub_state(self: &Arc<Self>, group: GroupId, assignment: u64) -> ScrubState {
         if self.view.failure(group).is_some() {
             return ScrubState::Failed;
@@ -166,7 +168,7 @@ impl CopyChecks {
         state
     }
 
-    /// Reads the whole log. Returns false if it is corrupt or not open.
+    /// Reads the whole log to verify its checksums. Returns false if the log is corrupt or the replica is not running.
     async fn scrub(&self, group: GroupId) -> io::Result<bool> {
         let _turn = self.disk.acquire().await;
         let directory = self.identity.directory().to_owned();
@@ -195,17 +197,18 @@ impl CopyChecks {
     }
 }
 
-/// The number of partitions whose scrubs a leader polls concurrently.
+/// The number of partitions for which a leader polls the checksum checks concurrently.
 const REQUESTS_MAX: usize = 16;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How long a request waits for a scrub to finish. It must be shorter than `INQUIRY_WAIT`, after which the asking
-/// broker gives up.
+/// How long a request waits for a log's checksum check to finish. It must be shorter than `INQUIRY_WAIT`, after which
+/// the asking broker gives up.
 const RESULT_WAIT: Duration = Duration::from_millis(300);
 
-/// How long a successful scrub is remembered: long enough for a leader with thousands of partitions to ask again.
+/// How long a successful checksum check is remembered. A leader with thousands of partitions must have time to ask for
+/// the result again.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
 
 /// The maximum number of bytes that one blocking call reads.

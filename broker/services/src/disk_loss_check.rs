@@ -17,7 +17,7 @@ use raftline_shard::types::{ControllerCommand, ControllerError, Removal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long to wait for running elections.
+/// How long the check before removing a broker waits for leader elections that are in progress.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
 /// The service that checks whether a broker can be removed without losing acknowledged records.
@@ -47,8 +47,8 @@ impl DiskLossCheck {
         }
     }
 
-    /// Checks that each partition with a replica on the lost disk is led by another broker. No record is lost then,
-    /// because a leader holds every committed record.
+    /// Checks that every partition with a replica on the lost disk has a leader on another broker. A leader holds every
+    /// committed record, so removing the disk then loses none.
     ///
     /// # Errors
     /// Fails if a partition has no other leader, or this broker cannot confirm the list of partitions.
@@ -78,8 +78,9 @@ impl DiskLossCheck {
         Ok(())
     }
 
-    /// Returns why the lost disk is still needed, if it is. Asks the brokers directly instead of trusting known
-    /// leaders: a broker that was paused may believe that it leads a partition which the lost broker has led since.
+    /// Returns the reason why the lost disk cannot be given up, or `None` if it can. Asks the brokers directly instead
+    /// of trusting this broker's list of leaders. That list may be stale: a broker that was paused may still claim to
+    /// lead a partition that the lost broker has led since.
     async fn why_irreplaceable(&self, node: NodeId, incarnation: Incarnation) -> Option<String> {
         let image = self.view.image();
         image.brokers.get(&node).filter(|broker| broker.incarnation == incarnation)?;

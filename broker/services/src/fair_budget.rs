@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A number of permits with a limit for each principal.
+/// A semaphore with a total number of permits, and a lower limit on the permits that one principal may hold.
 ///
-/// A principal queues for its own share first, so a backlog of its requests does not delay other principals.
+/// A principal waits for its own share before it waits for the total, so a backlog of its requests does not delay other
+/// principals.
 pub struct FairBudget {
     total: Arc<Semaphore>,
     capacity: usize,

@@ -44,7 +44,8 @@ impl Forwarder {
         }
     }
 
-    /// Returns the group's leader. Waits for an election for up to `at_most`, capped by a fixed limit.
+    /// Returns the location of the Raft group's leader. If there is none, waits for an election for up to `at_most`,
+    /// capped by a fixed limit.
     pub(crate) async fn leader(&self, group: GroupId, at_most: Duration) -> Result<LeaderRoute, Refused> {
         let mut changes = self.view.changes();
         let known = async {
@@ -110,7 +111,7 @@ impl Forwarder {
         }
     }
 
-    /// Sends a JSON query about its state to another broker. Returns the answer with any record batches, or an error
+    /// Asks another broker about its state, with a JSON query. Returns the answer and any record batches, or an error
     /// message for operators.
     pub(crate) async fn inquire<T: DeserializeOwned>(
         &self,

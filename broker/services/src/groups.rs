@@ -32,7 +32,7 @@ pub struct GroupCoordinators {
     pub(crate) commits: Commits,
 }
 
-/// Describes the group coordinator to the generic state machine runner.
+/// Returns the name, topic and constructor with which the generic state machine runner starts group coordinators.
 fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
     let of_each = config.clone();
     MachineKind {
@@ -70,7 +70,8 @@ impl GroupCoordinators {
         self.ask_with(request.freshness(), request).await
     }
 
-    /// Sends a request and states how fresh the answer must be, for internal callers that accept a stale answer.
+    /// Sends a request to its group coordinator on this broker, with the given consistency level. Internal callers use
+    /// this when a stale answer is acceptable.
     pub(crate) async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
         match request.group().and_then(|group| self.partition_of(group)) {
             Some(partition) => self.ask_one(partition.group, request, freshness).await,

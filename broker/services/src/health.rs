@@ -24,7 +24,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// The maximum number of partitions that one reason names.
+/// The maximum number of partitions that are listed in one message of a failed health check.
 const PARTITIONS_NAMED_MAX: usize = 3;
 
 /// How often a broker that has just started checks whether its replicas have caught up.
@@ -40,7 +40,8 @@ pub struct Health {
     liveness: Arc<BrokerLiveness>,
     replicas: Arc<ReplicaQueries>,
     slots: ListenerSlots,
-    /// Cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its leaderships.
+    /// A token that is cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its
+    /// leaderships.
     pub stopping: CancellationToken,
     /// The names of the replicas that have not caught up since the start. `None` before the first check.
     behind: Mutex<Option<BTreeMap<GroupId, String>>>,
@@ -198,9 +199,9 @@ impl Health {
         last.into_iter().chain(majority).chain(unknown).collect()
     }
 
-    /// Asks the other brokers in which groups they can vote now, omitting brokers that hang or do not respond. The
-    /// in-sync lists are not enough: a replica that lost its votes can still be in sync, and the metadata group has no
-    /// in-sync list.
+    /// Asks the other brokers in which Raft groups they can vote now, omitting brokers that hang or do not respond. The
+    /// lists of in-sync replicas cannot answer this. A replica can be in sync but barred from voting because its stored
+    /// Raft votes were lost, and the metadata group has no in-sync list.
     async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
         let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
         let told = self.replicas.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
@@ -211,8 +212,8 @@ impl Health {
         votes.collect()
     }
 
-    /// Tracks this broker's replicas after the start until each has caught up once or is closed. A closed replica shows
-    /// in the cluster's health, and does not keep this broker from being ready.
+    /// Tracks this broker's replicas after a start, until each has caught up once or has gone offline after an error.
+    /// An offline replica is reported in the cluster's health, but does not keep this broker from being ready.
     pub(crate) async fn catch_up(self: Arc<Self>) {
         self.view.current().await;
         let (own, image) = (self.identity.node(), self.view.image());
@@ -280,8 +281,8 @@ impl Health {
 /// The Raft groups in which a broker can vote.
 enum Votes {
     In(BTreeSet<GroupId>),
-    /// The broker can vote in all its groups. It runs an older version, which would not have started if it had lost its
-    /// votes.
+    /// The broker can vote in all its Raft groups. It runs an older version that does not report this, but that version
+    /// refuses to start if its stored Raft votes are lost.
     NeverLost,
 }
 
@@ -298,7 +299,7 @@ impl Votes {
 enum Progress {
     CaughtUp,
     Behind,
-    /// The partition has too few open replicas to elect a leader. This does not keep the broker from being ready.
+    /// The partition has too few running replicas to elect a leader. This does not keep the broker from being ready.
     Leaderless,
 }
 

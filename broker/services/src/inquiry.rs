@@ -13,8 +13,8 @@ pub enum Inquiry {
     /// Asks for the log state of these Raft groups. The answer has one item per group, null if the broker has no
     /// replica.
     Replicas(Vec<u64>),
-    /// Asks for up to `records_max` records from each of these Raft groups, which the broker leads. The answer covers
-    /// the first few groups, each with an `Excerpt` or an error.
+    /// Asks for up to `records_max` records from each of these partitions, which the receiving broker leads. The answer
+    /// may cover only the first few partitions, each with an `Excerpt` or an error.
     Excerpts {
         places: Vec<(u64, BrowseFrom)>,
         records_max: u64,
@@ -26,7 +26,8 @@ pub enum Inquiry {
     },
     /// Asks for the state of the broker's replica of this Raft group. The answer is a `CopyState`.
     Copy(u64),
-    /// Asks the controller to check an unsafe recovery. The answer is its reason to reject the recovery, or null.
+    /// Asks the controller whether a partition may be forcibly recovered from one replica (unsafe recovery). The answer
+    /// is the reason to refuse, or null.
     Recovery {
         topic: String,
         partition: u32,
@@ -47,8 +48,8 @@ pub enum BrowseFrom {
 /// The error text for a broker that does not understand a query, or whose answer this broker does not understand.
 pub const OTHER_VERSION: &str = "the broker runs a different version of Raftline";
 
-/// Serialises `value`. Pass long lists as typed structs: a `Value` tree allocates for each field and `json!` copies it
-/// at each level, all on a thread that serves clients.
+/// Serialises `value` as JSON. Pass long lists as typed structs, because this runs on a thread that serves clients. A
+/// `Value` tree is slower: it allocates for each field, and `json!` copies it at each nesting level.
 pub fn json_text(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("it has no map whose keys are not strings")
 }

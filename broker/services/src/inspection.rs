@@ -1,5 +1,5 @@
-//! Answers and sends queries about brokers, replicas and records, for the console and for the checks before data is
-//! deleted.
+//! Sends and answers queries about brokers, replicas and records. The web console uses them, and so do the safety
+//! checks that run before replicas are deleted.
 //!
 //! `overview` summarises all brokers, [`excerpts`] reads records, and [`answer_cache`] caches answers for the console's
 //! pages.

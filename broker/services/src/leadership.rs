@@ -20,7 +20,8 @@ use tokio::time::timeout;
 pub enum TransferFailure {
     /// The requested new leader has no replica of the partition. These brokers have one.
     NoReplica(Vec<NodeId>),
-    /// The requested new leader's replica is closed. The cause is known only if that replica is on this broker.
+    /// The requested new leader's replica is offline after a failure. The cause is included only if that replica is on
+    /// this broker.
     Closed(Option<String>),
     /// The requested broker is already the leader.
     AlreadyLeader(NodeId),
@@ -28,7 +29,7 @@ pub enum TransferFailure {
     NoCandidate,
     /// No leader is known, or the given leader is unreachable or no longer leads.
     NotLeader(Option<NodeId>),
-    /// The leader's shard is overloaded, and did nothing.
+    /// The shard thread that runs the leader is overloaded, and did not start the transfer.
     Busy,
 }
 
@@ -50,8 +51,8 @@ impl LeaderTransfers {
         }
     }
 
-    /// Asks the group's leader, on any broker, to transfer its leadership to `to`, or else to the most up-to-date
-    /// replica. Returns the old leader once the transfer has started.
+    /// Asks the Raft group's leader, on any broker, to transfer its leadership to `to`, or to the most up-to-date
+    /// replica if `to` is `None`. Returns the old leader once the transfer has started.
     ///
     /// # Errors
     /// Fails if the transfer is not known to have started.
@@ -121,7 +122,7 @@ impl LeaderTransfers {
         Ok(successor())
     }
 
-    /// Checks that `node` has an open replica, as far as this broker knows.
+    /// Checks that `node` has a replica of the partition that is not offline, as far as this broker knows.
     fn check_replica(&self, group: GroupId, node: NodeId) -> Result<(), TransferFailure> {
         let image = self.view.image();
         let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);

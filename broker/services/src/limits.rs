@@ -7,14 +7,16 @@ pub(crate) use raftline_peer::limits::{FORWARD_TIMEOUT, PEER_BULK_BYTES_MAX, PEE
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// How often a broker whose metadata replica is closed fetches the metadata from another broker.
+/// How often a broker fetches the metadata from another broker while its own metadata replica is offline after a
+/// failure.
 pub const REMOTE_METADATA_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The minimum time between two metadata fetches by a broker whose metadata replica is closed.
+/// The minimum time between two fetches of the metadata by a broker whose own metadata replica is offline after a
+/// failure.
 pub const REMOTE_METADATA_PAUSE: Duration = Duration::from_millis(50);
 
-/// The memory that all subscription streams together may use for one reply each. A stream whose client does not read
-/// holds two replies.
+/// The memory that is divided among all subscription streams to set the size limit of their replies. Actual use can be
+/// double, because a stream whose client does not read holds two replies.
 pub const SUBSCRIBED_BYTES: u64 = 32 << 20;
 
 /// The smallest size limit of a subscription's reply, however many subscriptions exist. One batch always fits.
@@ -27,7 +29,7 @@ pub const CONNECTION_IDLE_MIN: Duration = Duration::from_secs(30);
 /// A broker that finds no majority then serves the metadata that it has.
 pub const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
 
-/// How long a broker waits for a leader to forward a request to.
+/// How long a broker waits for a leader to be elected, when it must forward a request to that leader.
 pub const FORWARD_LEADER_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a leadership transfer waits for the new leader. A transfer takes at most one election.
@@ -36,8 +38,8 @@ pub const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);
 /// How long metrics wait for another broker's high watermarks before omitting them.
 pub const ENDS_WAIT: Duration = Duration::from_secs(1);
 
-/// Consumer groups that have no metric series of their own are reported with one summed lag, if there are at most this
-/// many.
+/// The most consumer groups whose lag is added up in the shared metric series for groups without their own series. With
+/// more such groups, that sum is not reported.
 pub const OTHER_LAGS_MAX: usize = 1000;
 
 /// The maximum partitions whose high watermark is queried for consumer lag metrics.
@@ -63,8 +65,9 @@ pub const NEW_LEADER_WAIT: Duration = Duration::from_secs(10);
 /// The maximum size of an HTTP request body. A schema has up to 1 MiB, which may double when escaped as JSON.
 pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Like `CONNECTION_IDLE_MIN`, for HTTP. It is short because HTTP clients simply reconnect, and idle connections must
-/// not lock out health checks.
+/// When the HTTP listener is at its connection limit, a connection that has been idle this long is closed to admit a
+/// new one. The time is short because HTTP clients simply reconnect, and idle connections must not lock out health
+/// checks.
 pub const HTTP_IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// The maximum schemas that are parsed or compared concurrently.
@@ -81,14 +84,15 @@ pub const DECOMPRESSED_BYTES_BASE: usize = 64 << 20;
 /// ratios never exhaust it.
 pub const DECOMPRESSED_BYTES_PER_BYTE: usize = 16;
 
-/// The decompressed bytes of one request that may be validated on a socket thread, which saves two thread switches.
+/// The most decompressed bytes of one request that are validated on the connection's own thread. Avoiding the thread
+/// pool saves two thread switches.
 pub const INLINE_DECOMPRESSED_BYTES: usize = 64 << 10;
 
-/// Compressed batches larger than this are always validated on the thread pool, never on a socket thread.
+/// Compressed batches larger than this are always validated on the thread pool, never on the connection's own thread.
 pub const INLINE_BATCH_BYTES_MAX: usize = 8 << 10;
 
-/// A batch validated on a socket thread counts at least this many bytes toward `INLINE_DECOMPRESSED_BYTES`, to account
-/// for setting up its decompressor.
+/// The minimum that a batch counts toward `INLINE_DECOMPRESSED_BYTES` when it is validated on the connection's own
+/// thread. It accounts for the cost of setting up a decompressor.
 pub const INLINE_SETUP_BYTES: usize = 4 << 10;
 
 /// One principal's share of the memory for Kafka requests: one request of the maximum size.
@@ -100,10 +104,11 @@ pub const GRPC_MESSAGES_BYTES: usize = 256 << 20;
 /// One principal's share of `GRPC_MESSAGES_BYTES`: two messages of the maximum size.
 pub const GRPC_MESSAGES_SHARE_BYTES: usize = 2 * raftline_proto::limits::MESSAGE_BYTES_MAX;
 
-/// The bytes that a gRPC connection may always read ahead of its request handlers.
+/// The bytes that a gRPC connection may always buffer for request handlers that have not read them yet.
 pub const READ_AHEAD_STEP_BYTES: usize = 1 << 20;
 
-/// The memory that all gRPC connections share for reading ahead by more than `READ_AHEAD_STEP_BYTES`.
+/// The memory that all gRPC connections share for buffering unread request data beyond their first
+/// `READ_AHEAD_STEP_BYTES`.
 pub const READ_AHEAD_BYTES: usize = 128 << 20;
 
 /// The memory for the bodies of HTTP requests, over all connections.
@@ -134,7 +139,8 @@ pub const PASSWORD_THREADS: usize = 1;
 /// The maximum verified passwords that are cached to avoid PBKDF2.
 pub const PASSWORDS_CACHED_MAX: usize = 10_000;
 
-/// The number of login failure counters. Addresses share them through a hash that clients cannot predict.
+/// The number of counters of failed logins. Each client address is mapped to one counter by a hash that clients cannot
+/// predict.
 pub const LOGIN_QUEUES: usize = 4096;
 
 /// The response delay after an address's first failed login. It doubles with each further failure.
@@ -153,15 +159,15 @@ pub const LOGIN_FAILURES_EXPIRY: Duration = Duration::from_secs(60);
 /// A login that has waited this long to be checked gets a retriable error.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long the gRPC API accepts the login ticket that it issued after a SCRAM exchange, unless the session limit is
-/// shorter.
+/// How long the gRPC API accepts the token (ticket) that it issues after a SCRAM login, unless the configured session
+/// lifetime is shorter.
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// The maximum cached authorisation decisions. A full cache is cleared.
 pub const DECISIONS_MAX: usize = 100_000;
 
-/// How much unused quota a client can save up for a burst, as the time that it would take to use at the quota's rate: 5
-/// % of ten seconds.
+/// How much unused quota a client can save up for a burst, measured as time at the quota's rate. Half a second's worth
+/// adds at most 5 % to the usage over ten seconds.
 pub const QUOTA_BURST: Duration = Duration::from_millis(500);
 
 /// The longest single throttle of a client. Any excess usage that remains counts toward its next throttle.
@@ -191,14 +197,15 @@ pub const SAME_REFUSAL_EVERY: Duration = Duration::from_secs(600);
 /// The maximum denials audited per minute for one principal at one address.
 pub const REFUSALS_PER_CLIENT_MAX: usize = 10;
 
-/// The maximum changes that were allowed but failed that are audited per minute, for one principal at one address.
+/// The maximum number of failed changes that are audited per minute, for one principal at one address. A failed change
+/// is one that the client had permission to make.
 pub const FAILURES_PER_CLIENT_MAX: usize = 50;
 
 /// The limit on audited denials or failures for all clients together, as a multiple of the limit for one client.
 pub const REFUSAL_SHARES: usize = 10;
 
-/// The maximum number of open console pages with live updates. The last quarter is reserved for users who may describe
-/// the cluster.
+/// The maximum number of open console pages with live updates. A quarter of this number is reserved for users who may
+/// describe the cluster.
 pub const STREAMS_MAX: usize = 64;
 
 /// How long console pages share a cached answer from another broker. It is below the refresh interval, so each refresh
@@ -208,11 +215,12 @@ pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
 /// The maximum rows of a list in one response.
 pub const ROWS_MAX: usize = 100;
 
-/// The timeout for another broker's answer. A hung broker must show as down within three seconds.
+/// The timeout for another broker's answer to a query about its state. It is short so that the console shows a hung
+/// broker as down within three seconds.
 pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
 
-/// How long the verdict on whether a broker is safe to stop is cached, unless a leader, replica or broker changes.
-/// Computing it examines every replica of the cluster.
+/// How long the result of the check whether a broker is safe to stop is cached, unless a leader, replica or broker
+/// changes. The check is costly, because it examines every replica in the cluster.
 pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The maximum partitions that one leader reads for one request of the message browser.
@@ -221,6 +229,6 @@ pub const EXCERPTS_MAX: usize = 8;
 /// The initial estimate of the bytes to read per displayed record.
 pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
 
-/// The read limit of the console's message browser. Beyond it, the browser reads no further batch of a partition, and
-/// no further partition for a request.
+/// The most bytes that the console's message browser reads at once. After reaching the limit, it reads no further batch
+/// of the partition, and no further partition for that request.
 pub const BROWSED_BYTES: u64 = 256 << 10;

@@ -13,14 +13,15 @@ use tokio_util::sync::CancellationToken;
 /// This broker's identity, engine, peer connections and clock.
 pub struct LocalNode {
     pub identity: Arc<Identity>,
-    /// The state that the shards publish.
+    /// The state that the shard threads publish for the rest of the broker, such as the metadata and the partition
+    /// leaders.
     pub view: Arc<NodeView>,
     pub shards: Shards,
     pub peers: Peers,
     pub pulse: HeartbeatSender,
     pub clock: Clock,
-    /// The disk space that is kept free.
+    /// The free disk space, in bytes, below which produce requests are rejected.
     pub reserve_bytes: u64,
-    /// Cancelled when the process stops.
+    /// A token that is cancelled when the process stops.
     pub stop: CancellationToken,
 }

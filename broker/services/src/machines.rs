@@ -30,7 +30,7 @@ pub(crate) struct MachineKind<M> {
     pub(crate) topic: &'static str,
     /// The timeouts and snapshot interval of each partition's state machine.
     pub(crate) pace: RuntimeConfig,
-    /// Creates a machine with empty state.
+    /// A function that creates a state machine with empty state.
     pub(crate) make: Box<dyn Fn() -> M + Send + Sync>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Machines<M: Machine> {
     running: Mutex<HashMap<GroupId, RunningMachine<M>>>,
 }
 
-/// The engine handles that a machine's task uses.
+/// The handles to the shards and their published state that a state machine's task uses.
 #[derive(Clone)]
 pub(crate) struct EngineHandles {
     pub(crate) shards: Shards,
@@ -63,11 +63,11 @@ impl EngineHandles {
     }
 }
 
-/// The handle of one partition's running machine.
+/// The handle of the state machine task that runs for one partition.
 struct RunningMachine<M: Machine> {
     term: Term,
     requests: mpsc::Sender<QueuedRequest<M>>,
-    /// Cancelled to stop the task.
+    /// A token that is cancelled to stop the state machine's task.
     ended: CancellationToken,
 }
 
@@ -88,12 +88,13 @@ where
     M::Record: Send,
     M::Cursor: Send,
 {
-    /// Creates the set without machines. [`Machines::follow_leaderships`] starts them.
+    /// Creates the set with no running state machines. [`Machines::follow_leaderships`] starts them.
     pub(crate) fn new(links: EngineHandles, kind: MachineKind<M>, stop: CancellationToken) -> Self {
         Self { links, kind, stop, running: Mutex::default() }
     }
 
-    /// Starts and stops machines as this broker gains and loses partitions, until the process stops.
+    /// Starts and stops state machines as this broker gains and loses the leadership of partitions, until the process
+    /// stops.
     pub(crate) async fn follow_leaderships(self: Arc<Self>) {
         let mut changes = self.links.view.changes();
         loop {
@@ -112,7 +113,7 @@ where
         }
     }
 
-    /// Makes the running machines match the current leaderships and terms.
+    /// Starts and stops state machines so that one runs for each partition that this broker leads, in its current term.
     pub(crate) fn reconcile(self: &Arc<Self>) {
         let topic = self.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);

@@ -43,7 +43,7 @@ pub struct Metrics {
     shares: parking_lot::Mutex<TrafficShares>,
     /// The start time of the process, in seconds since 1970.
     began: OnceLock<f64>,
-    /// The number of topics, and of groups, that get their own series.
+    /// The number of topics, and of consumer groups, that get their own metric series.
     series_max: usize,
 }
 

@@ -46,8 +46,8 @@ pub struct Partitions {
     pub(crate) traffic: Traffic,
 }
 
-/// Proof that a topic may be written, which for clients excludes internal topics. Every method that changes records
-/// requires it.
+/// A topic that has been checked to be writable. Clients may not write to internal topics. Every method that changes
+/// records takes this type, so the check cannot be skipped.
 #[derive(Clone, Copy, Debug)]
 pub struct Writable<'a>(&'a TopicImage);
 
@@ -134,13 +134,14 @@ impl Partitions {
         }
     }
 
-    /// Returns one connection's account in the produce window, the broker's limit on produced bytes that wait for a
-    /// majority.
+    /// Returns a handle through which one connection counts its batches against the broker-wide limit on produced bytes
+    /// that wait for a majority.
     pub fn produce_flow(&self) -> ProduceFlow {
         self.view.window.flow()
     }
 
-    /// Frees the counters and histograms of deleted topics, whether or not the metrics are ever scraped.
+    /// Frees the counters and histograms of deleted topics in the background, so that they are freed even if the
+    /// metrics are never scraped.
     pub(crate) async fn forget_deleted_traffic(self: Arc<Self>) {
         let (mut changes, mut known) = (self.view.changes(), self.view.image());
         while changes.changed().await.is_ok() {
@@ -206,8 +207,8 @@ impl Partitions {
         let _ = self.shards.submit(Event::CompleteFetch { group, request });
     }
 
-    /// Ends a waiting fetch like `end_wait`, but waits for space in the shard's inbox. One request for thousands of
-    /// partitions can fill that inbox by itself.
+    /// Makes a fetch that is waiting for records respond now. If the shard's event queue is full, waits for space,
+    /// because a single request for thousands of partitions can fill that queue.
     pub(crate) async fn end_wait_with_backpressure(&self, group: GroupId, request: RequestId) {
         // This fails only when the process is stopping.
         let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
@@ -245,8 +246,8 @@ impl Partitions {
         .await
     }
 
-    /// Retries `ask` while a new leader does not know its commit index. Each attempt waits inside the shard, so this
-    /// does not spin.
+    /// Repeats `ask` while the partition's new leader does not know its commit index yet. This is not a busy loop,
+    /// because each attempt waits inside the shard.
     async fn retry_for_new_leader<T, F>(&self, ask: impl Fn() -> F) -> Result<T, FetchError>
     where
         F: Future<Output = Result<T, FetchError>>,
@@ -290,8 +291,8 @@ impl Partitions {
         replies.into_iter().map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?)).collect()
     }
 
-    /// Waits until this broker's replica has every entry that is committed now (a read barrier), and returns the level
-    /// of assurance reached. It also works for the metadata group.
+    /// Waits until this broker's replica has every entry that is committed now (a read barrier). Returns how that was
+    /// established: by a leader lease, or by a majority's confirmation. It also works for the metadata group.
     pub async fn barrier(&self, group: GroupId, assurance: Assurance) -> Result<Assurance, FetchError> {
         match self.shards.ask(|request| Event::Barrier { request, group, assurance }).await {
             Ok(OutReply::Shard(Reply::Assured(assured))) => assured,
@@ -357,8 +358,8 @@ impl Partitions {
 
 /// Sets the batch's timestamp if the topic uses `LogAppendTime`.
 ///
-/// The time is taken before the batch is queued. Concurrent batches of two connections can therefore reach the log with
-/// their timestamps out of order, by up to the queueing time of the shard's inbox.
+/// The time is taken before the batch is queued for its shard. Concurrent batches of two connections can therefore
+/// reach the log with their timestamps out of order, by up to the time that they spend in that queue.
 fn stamp(
     configs: &BTreeMap<String, String>,
     clock: &Clock,

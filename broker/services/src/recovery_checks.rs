@@ -1,7 +1,7 @@
-//! The controller's check before a partition is recovered without a majority.
+//! The controller's check before a partition is forcibly recovered from one replica, without a majority.
 //!
-//! The operator's tool chooses the surviving replica among the brokers that the tool can reach. The controller may
-//! reach more brokers, and rejects a recovery that would delete a working partition or a more complete replica.
+//! The operator's CLI chooses the surviving replica among the brokers that it can reach. The controller may reach more
+//! brokers. It rejects the recovery if the partition still works, or if a more complete replica would be deleted.
 
 use super::audit::{self, changes};
 use super::cluster::Cluster;
@@ -22,20 +22,20 @@ use std::sync::Arc;
 /// The state of a broker's own copy of a partition. The names are part of the protocol between brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CopyState {
-    /// The broker has no copy, or the copy is closed.
+    /// The broker has no replica of the partition, or the replica is offline after a failure.
     Unusable,
-    /// The copy is being opened, or its shard does not respond.
+    /// The replica is still starting, or its shard thread does not respond.
     Unknown,
     /// The broker runs a version that does not support this inquiry.
     Unsupported,
     Readable {
-        /// The term and the index of its last entry.
+        /// The term and the index of the replica's last entry.
         last: (u64, u64),
         leads: bool,
     },
 }
 
-/// The service that checks an unsafe recovery against the copies that are still reachable.
+/// The service that checks a forced (unsafe) recovery of a partition against the replicas that are still reachable.
 pub struct RecoveryCheck {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
@@ -60,7 +60,8 @@ impl RecoveryCheck {
         }
     }
 
-    /// Has the controller check a `RecoverPartition` command, and audits a rejection. Other commands always pass.
+    /// Asks the controller whether a `RecoverPartition` command is allowed, and audits a rejection. Other commands
+    /// always pass.
     ///
     /// # Errors
     /// Fails if the controller objects or cannot be reached.

@@ -28,8 +28,8 @@ impl Addresses {
     }
 }
 
-/// Registers this broker at these addresses, and again whenever the metadata differs. Returns only if the controller
-/// rejects it permanently, with the error message.
+/// Registers this broker's addresses with the controller, and registers them again whenever the metadata shows
+/// different ones. Returns only if the controller rejects the broker permanently, with the error message.
 pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
     let mut changes = cluster.view.changes();
     loop {

@@ -1,6 +1,6 @@
-//! Keeps the metadata current on a broker whose own replica of the metadata group is closed. Whenever a peer reports
-//! newer metadata, the broker reads it from the controller, so that clients see the current topics. The shards keep
-//! only the partitions that they already have.
+//! Keeps the metadata current on a broker whose own replica of the metadata group is offline after a failure. Whenever
+//! a peer reports newer metadata, the broker fetches it from the controller, so that clients see the current topics.
+//! The broker starts no new partition replicas from that metadata.
 
 use super::forward::{Forwarder, LeaderRoute};
 use crate::limits;
@@ -11,8 +11,8 @@ use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use std::sync::Arc;
 
-/// Waits until the local metadata replica is closed, then keeps fetching the metadata from the controller until the
-/// process stops.
+/// Waits until this broker's metadata replica goes offline after a failure. Then keeps fetching the metadata from the
+/// controller until the process stops.
 pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwarder>) {
     let mut changes = view.changes();
     loop {

@@ -21,19 +21,20 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
 
-/// The number of replicas that are queried at once: a twelfth of the clients' share of a shard's inbox.
+/// The number of replicas that are queried at once. It is a twelfth of the space for client requests in a shard's event
+/// queue.
 const QUERIES_AT_ONCE: usize = 256;
 
-/// How long to wait for another broker to report its terms. It is shorter than the time for which `raftline cluster
-/// health --broker` waits for this broker's response.
+/// How long to wait for another broker to report its replicas' Raft terms. It must be shorter than the timeout of
+/// `raftline cluster health --broker`, which is waiting for this broker meanwhile.
 const TERMS_WAIT: Duration = Duration::from_millis(1500);
 
 /// A partition's in-sync and offline replicas, each in assignment order.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ReplicaSets {
-    /// Replicas that are open on live brokers, and caught up according to the last leader.
+    /// The replicas that are running on live brokers, and that the last leader reported as caught up.
     pub in_sync: Vec<NodeId>,
-    /// Replicas that are closed, lost, or on brokers that are down.
+    /// The replicas that are offline after a failure, are lost, or are on brokers that are down.
     pub offline: Vec<NodeId>,
 }
 
@@ -41,11 +42,11 @@ pub struct ReplicaSets {
 #[derive(Debug)]
 pub enum ReplicaReport {
     Open(Box<ReplicaDescription>),
-    /// The replica is being opened, or is closed.
+    /// The replica is still starting, or is offline after a failure.
     Opening,
     /// The thread or disk of the replica's shard hangs.
     Stuck,
-    /// The shard's inbox is full.
+    /// The event queue of the replica's shard is full, so the replica could not be queried.
     Busy,
 }
 
@@ -72,8 +73,8 @@ impl ReplicaQueries {
         self.report_of(self.shards.ask(|request| Event::Describe { request, group }).await)
     }
 
-    /// Returns the states of many replicas, in order. They are queried in batches, because each separate query would
-    /// wait in a busy shard's inbox again.
+    /// Returns the states of many replicas, in order. The queries are submitted in batches, so that they wait in a busy
+    /// shard's event queue together instead of one after another.
     pub async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
         let mut reports = Vec::with_capacity(groups.len());
         for some in groups.chunks(QUERIES_AT_ONCE) {
@@ -84,7 +85,8 @@ impl ReplicaQueries {
         reports
     }
 
-    /// Returns the state of this broker's replica and the size of its log in bytes, or `None` if it is not open.
+    /// Returns the state of this broker's replica and the size of its log in bytes, or `None` if the replica is not
+    /// running.
     pub async fn describe_with_size(&self, group: GroupId) -> Option<(Box<ReplicaDescription>, u64)> {
         let reply = self.shards.ask(|request| Event::Describe { request, group }).await.ok()?;
         let OutReply::Described { description, log_bytes } = reply else { return None };
@@ -101,7 +103,8 @@ impl ReplicaQueries {
         }
     }
 
-    /// Returns the terms of this broker's open replicas, or `None` if its metadata has not reached `applied`.
+    /// Returns the Raft terms of this broker's running replicas. Returns `None` if this broker has not applied the
+    /// metadata through the index `applied`.
     pub async fn terms_here(&self, applied: Index) -> Option<ReplicaTerms> {
         let (image, own) =
             (Some(self.view.image()).filter(|image| image.applied >= applied)?, self.identity.node());
@@ -138,7 +141,7 @@ impl ReplicaQueries {
         asked.join_all().await.into_iter().flatten().flatten().collect()
     }
 
-    /// Returns the high watermarks of the partitions that have an open replica on this broker.
+    /// Returns the high watermarks of those partitions that have a running replica on this broker.
     pub async fn ends_here(&self, partitions: impl Iterator<Item = GroupId>) -> Vec<(GroupId, Offset)> {
         let (partitions, mut ends): (Vec<GroupId>, _) = (partitions.collect(), Vec::new());
         for report in self.reports(&partitions).await {

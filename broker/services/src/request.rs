@@ -27,7 +27,7 @@ pub struct RequestContext {
     pub work: Work,
     /// When the client stops waiting, if it sent a timeout. The broker does not retry after this time.
     pub deadline: Option<Monotonic>,
-    /// The time for which the client is throttled. Admission sets it.
+    /// The time for which the client is throttled because of its quotas. The admission checks set it.
     pub throttled: Duration,
     /// When the login expires, which also ends a stream.
     pub expires: Option<Monotonic>,
@@ -74,11 +74,11 @@ pub const GRPC: &str = "GRPC";
 /// The listener name of the HTTP API: schemas, metrics, health and the console.
 pub const HTTP: &str = "HTTP";
 
-/// The listener name for other brokers, which use the gRPC port to replicate and to forward requests that they have
-/// admitted.
+/// The listener name for connections from other brokers. They use the gRPC port to replicate, and to forward client
+/// requests that they have already authorised.
 pub const BROKERS: &str = "BROKERS";
 
-/// The category of a request, for metrics and for the decisions of an embedding program's admission hook.
+/// The category of a request. The metrics use it, and so can the request hook of a program that embeds the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     /// A request that appends records, or prepares a producer to append them.

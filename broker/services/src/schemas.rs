@@ -46,7 +46,7 @@ pub struct SchemaRegistry {
     cluster: Arc<Cluster>,
     view: Arc<NodeView>,
     clock: Clock,
-    /// Limits how many schemas are parsed or compared at once, because a hostile one can take long.
+    /// A limit on how many schemas are parsed or compared at once, because a malicious schema can take a long time.
     readers: Arc<Semaphore>,
     /// Cached record type names, for the subject naming strategies that use them.
     names: record_subjects::RecordNames,
@@ -122,7 +122,7 @@ impl SchemaRegistry {
         Ok(self.cluster.confirmed_image(Some(deadline)).await?.ok_or_else(stale_metadata)?)
     }
 
-    /// Returns the schema with this GUID, and its id in each context that has it.
+    /// Returns the schema with this GUID, and its id in each schema context (namespace) that has it.
     ///
     /// # Errors
     /// Fails if no schema has the GUID.
@@ -168,9 +168,9 @@ impl SchemaRegistry {
         self.run_blocking(describe).await?
     }
 
-    /// Returns the definition with which the console decodes records. For Protobuf that is an outline of the schema;
-    /// otherwise it is the texts of the referenced schemas, then the schema's own text. Also returns every reference
-    /// used, for the permission check.
+    /// Returns the definition with which the web console decodes records. For Protobuf, that is a JSON summary of the
+    /// schema. Otherwise it is the texts of the referenced schemas, followed by the schema's own text. Also returns all
+    /// references used, so that the caller can check permissions on them.
     pub async fn decoder_definition(
         &self,
         id: SchemaId,
@@ -235,8 +235,8 @@ impl SchemaRegistry {
             .await
     }
 
-    /// Runs slow work on a blocking thread. The token is cancelled if the caller stops waiting, and the work keeps its
-    /// permit until it ends.
+    /// Runs slow schema work on a blocking thread. The work receives a token that is cancelled if the caller stops
+    /// waiting. It counts against the concurrency limit until it actually ends.
     async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&CancellationToken) -> T + Send + 'static,

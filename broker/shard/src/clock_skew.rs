@@ -25,12 +25,12 @@ pub struct ClockDoubt {
     pub ahead: Option<i64>,
 }
 
-/// The time that a peer reported.
+/// The wall clock time that another broker reported in a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerTime {
     /// How far the peer's time is ahead of the local wall clock, in milliseconds.
     pub ahead: i64,
-    /// Whether the peer distrusts its own clock, and so reports a corrected time.
+    /// Whether the peer suspects that its own clock is wrong, and therefore reports a corrected time.
     pub is_doubted: bool,
 }
 
@@ -39,8 +39,8 @@ pub(crate) struct PeerTime {
 pub(crate) struct WallClock {
     /// The wall clock's offset from the monotonic clock at the last check, in milliseconds.
     distance: Option<i64>,
-    /// The expected offset of the wall clock from the monotonic clock, and when it was last adjusted. It follows the
-    /// actual offset only slowly, so that many small steps add up to a detectable jump.
+    /// The expected offset of the wall clock from the monotonic clock, and when that expectation was last adjusted. The
+    /// expectation follows the actual offset only slowly, so that many small clock steps add up to a detectable jump.
     right: Option<(i64, Monotonic)>,
     doubt: Option<Doubt>,
 }
@@ -120,7 +120,8 @@ impl WallClock {
         self.doubt = Some(Doubt { right_since: None, ahead: found.ahead });
     }
 
-    /// Marks the wall clock as correct at an operator's request. It is distrusted again if two peers disagree with it.
+    /// Marks the wall clock as correct at an operator's request. The clock is marked as wrong again if two peers
+    /// disagree with it.
     pub fn trust(&mut self, now: Now) {
         *self = Self::right(now);
     }
@@ -136,7 +137,7 @@ impl WallClock {
     }
 }
 
-/// Normal adjustments move a clock by less than one part in this many, which is 43 s a day.
+/// The bound on normal clock adjustments, as a divisor of the elapsed time. One part in 2000 is 43 s a day.
 const DRIFT_DIVISOR: i64 = 2000;
 
 /// Returns the wall clock's offset from the monotonic clock, in milliseconds. It changes only when the wall clock is
@@ -176,19 +177,21 @@ mod tests {
         peers.iter().map(|ahead| PeerTime { ahead: *ahead, is_doubted }).collect()
     }
 
-    /// Checks the clock against peers that trust their own, and returns whether it is distrusted.
+    /// Checks the local clock against peers that consider their own clocks correct. Returns whether the local clock is
+    /// then suspected to be wrong.
     fn doubted(clock: &mut WallClock, now: Now, peers: &[i64]) -> bool {
         clock.check(now, &told(peers, false), &Timings::default());
         clock.is_doubted()
     }
 
-    /// Checks the clock against peers that distrust their own, and returns whether it is distrusted.
+    /// Checks the local clock against peers that suspect their own clocks to be wrong. Returns whether the local clock
+    /// is then suspected too.
     fn doubted_by_doubted(clock: &mut WallClock, now: Now, peers: &[i64]) -> bool {
         clock.check(now, &told(peers, true), &Timings::default());
         clock.is_doubted()
     }
 
-    /// A process that is paused during startup may run its first check days late.
+    /// A process that is paused during startup may run its first clock check days later.
     #[test]
     fn a_jump_before_the_first_check_is_detected() {
         let mut clock = WallClock::right(at(0, 0));

@@ -21,8 +21,8 @@ pub struct ShardConfig {
     pub boot: BootId,
     /// The cluster's founding brokers, identical on every broker. They are the metadata group's initial voters.
     pub peers: Vec<NodeId>,
-    /// The metadata group's term and index when this broker joined. Set only if it joined an existing cluster, or
-    /// rejoined with a new disk.
+    /// The metadata group's term and log index at the time when this broker joined. Set only if the broker joined an
+    /// existing cluster, or rejoined with a new disk.
     pub joined: Option<Joined>,
     /// The configured cluster name, which is written to the first metadata record.
     pub cluster_name: String,
@@ -31,7 +31,8 @@ pub struct ShardConfig {
     /// The random seed for election timeouts. It must differ between brokers.
     pub seed: u64,
     pub timings: Timings,
-    /// The limit on unacknowledged bytes sent to one follower of a group. One entry may always be sent.
+    /// The limit on unacknowledged bytes that a Raft leader has sent to one follower. One entry may be sent even if it
+    /// exceeds the limit.
     pub in_flight_bytes_max: u64,
     /// The number of metadata changes between snapshots: see [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
     pub snapshot_after: usize,
@@ -68,8 +69,8 @@ impl ShardConfig {
     }
 }
 
-/// The metadata group's position when this broker joined with an empty disk. The broker may have been a member before,
-/// on a disk that is now lost, and older metadata still describes that membership.
+/// The metadata group's term and log index at the time when this broker joined with an empty disk. The broker must
+/// ignore older metadata, which may describe its earlier membership with a disk that is now lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// The metadata group's term at the join.
@@ -87,12 +88,14 @@ pub struct Timings {
     pub heartbeat_timeout: Duration,
     /// A shard is considered stuck once handling one batch of events, or one fsync, takes this long.
     pub stuck: Duration,
-    /// A wall clock is distrusted if it jumps by more than this, or differs by more from the median of the brokers'
-    /// clocks.
+    /// The wall clock is considered wrong if it jumps by more than this, or differs by more than this from the median
+    /// of the brokers' clocks.
     pub clock_off_max: Duration,
-    /// A distrusted clock is trusted again after staying within `clock_off_max` for this long.
+    /// A wall clock that was considered wrong is trusted again after it has stayed within `clock_off_max` of the other
+    /// brokers' clocks for this long.
     pub clock_settle: Duration,
-    /// A peer is considered down this long after its connection breaks, unless it is heard from first.
+    /// A peer is considered down this long after its connection breaks, unless a heartbeat from it arrives in the
+    /// meantime.
     pub disconnect_grace: Duration,
     /// The minimum election timeout.
     pub election_min: Duration,
@@ -106,12 +109,14 @@ pub struct Timings {
     pub commit_hint_interval: Duration,
     /// The time limit for transferring all leaderships during shutdown.
     pub drain_limit: Duration,
-    /// How long a broker must be healthy before it regains the partitions for which it is the preferred leader. `None`
-    /// disables this.
+    /// How long a broker must be healthy before it again leads the partitions for which it is the preferred leader.
+    /// With `None`, leadership is not moved back.
     pub preferred_after: Option<Duration>,
-    /// How long a metadata voter may be down before another broker replaces it. `None` disables this.
+    /// How long a voter of the metadata group may be down before another broker replaces it as a voter. With `None`,
+    /// voters are not replaced automatically.
     pub voter_replaced_after: Option<Duration>,
-    /// How much faster one broker's monotonic clock may run than another's. `None` means unknown, and disables leases.
+    /// How much faster one broker's monotonic clock may run than another's, in percent. `None` means unknown, and
+    /// disables leader leases.
     pub clock_drift_percent: Option<u8>,
 }
 

@@ -43,18 +43,18 @@ use snapshots::{Snapshots, apply_entry};
 pub(crate) struct Controller {
     /// The cluster metadata that results from applying all committed records.
     pub image: Arc<MetadataImage>,
-    /// The metadata image with uncommitted records applied too. Invariant: `Some` exactly while this replica leads.
+    /// The cluster metadata with uncommitted records applied too. Invariant: `Some` exactly while this replica leads.
     planned: Option<MetadataImage>,
     snapshots: Snapshots,
-    /// For each metadata voter that is down: when to replace it, or `None` if that time has passed. Used only by the
-    /// leader.
+    /// For each voter of the metadata group that is down: when to replace it, or `None` if its replacement is already
+    /// due. Used only by the leader.
     down_voters: BTreeMap<NodeId, Option<Monotonic>>,
-    /// When to check next for replica rebuilds that a down broker blocks, and the brokers that were down at the last
-    /// check. Set only on the leader, and only if some were down.
+    /// The time of the next check for replica rebuilds that are blocked by a down broker, with the brokers that were
+    /// down at the previous check. Set only on the leader, and only if some brokers were down.
     rebuild_check: Option<(Monotonic, BTreeSet<NodeId>)>,
     /// When the controller next checks that preferred leaders are spread evenly. `None` until the metadata changes.
     balance_due: Option<Monotonic>,
-    /// The metadata index of the last change that scheduled a check of the preferred leaders' balance.
+    /// The index of the last metadata change after which a check of the preferred leaders' balance was scheduled.
     balanced: Index,
     /// Commands that wait for their entry to commit.
     pub parked: Parking<ControllerReply>,
@@ -64,13 +64,14 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    /// Returns the state to use after the metadata log is discarded. The current metadata image is kept until the new
-    /// log has a newer one.
+    /// Returns the controller state to use after the metadata log is discarded. It keeps the current cluster metadata
+    /// until the new log provides newer metadata.
     pub fn for_empty_log(&self) -> Self {
         Self { image: Arc::clone(&self.image), ..Self::default() }
     }
 
-    /// Applies a committed entry. Every replica skips the same invalid records.
+    /// Applies a committed entry to the cluster metadata. Invalid records are skipped, in the same way on every
+    /// replica.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         apply_entry(Arc::make_mut(&mut self.image), &mut self.snapshots, entry, |reason| {
             context.alarm(ShardAlarm::RecordIgnored { entry: entry.id, reason });
@@ -88,7 +89,7 @@ impl Controller {
         self.planned = (planned.applied == tail.last_index()).then_some(planned);
     }
 
-    /// Returns the image that results if the whole log commits.
+    /// Returns the cluster metadata as it would be if every entry in the log committed.
     fn with_pending(&self, tail: &Tail) -> MetadataImage {
         let (mut planned, mut snapshots) = ((*self.image).clone(), self.snapshots.clone());
         for entry in tail.pending() {
@@ -176,8 +177,8 @@ impl Controller {
     }
 }
 
-/// Encodes the number of a leadership check as an entry id, so that requests can wait for it in the same queue type as
-/// for entries. Both increase monotonically.
+/// Converts the number of a leadership check (Raft's ReadIndex round) to an entry id. Requests can then wait for the
+/// check in the same queue type that is used to wait for entries, since both numbers only increase.
 pub(crate) fn at_round(round: Round) -> EntryId {
     EntryId::new(Term::ZERO, Index(round.0))
 }

@@ -55,26 +55,27 @@ pub(crate) struct Group {
     /// The term in which this replica leads, as Raft last reported. Invariant: requests wait for a commit only while
     /// this is `Some`.
     pub leading: Option<Term>,
-    /// The deadline that is registered in the shard's timers for this group.
+    /// The time for which this Raft group's timer is currently set in the shard.
     pub armed: Option<Monotonic>,
     /// The commit index last saved to disk, so that a restart knows which entries were committed.
     pub saved_commit: Index,
-    /// An error from a proposal. It closes the group as soon as the proposing code returns.
+    /// An error from a proposal. The replica is taken offline with this error as soon as the proposing code returns.
     failure: Option<Box<ShardAlarm>>,
     /// The group's initial voters.
     first: Vec<NodeId>,
     /// The partition's replicas according to the metadata.
     replicas: Vec<NodeId>,
-    /// When to tell the other replicas that this one is back online after a repair, unless a leader has contacted it by
-    /// then.
+    /// The time at which to tell the other replicas that this replica is back online after a repair. The message is not
+    /// sent if a leader contacts this replica first.
     pub reopened: Option<Monotonic>,
     /// The preferred leader, if there is one.
     preferred: Option<NodeId>,
-    /// Set if this broker had an earlier replica of the group that was removed: the term in which the group last
-    /// completed a membership change.
+    /// The term in which the Raft group last completed a membership change. Set only if this broker had an earlier
+    /// replica of the group, which was removed.
     pub rejoin_term: Option<Term>,
-    /// The desired Raft membership, if a reassignment ever set one. It stays set afterwards, because a leader that
-    /// knows only the previous reassignment may have started a change that must be reverted.
+    /// The desired Raft membership, if a reassignment ever set one. It stays set after the reassignment completes. A
+    /// leader with outdated metadata may still start a change for an earlier reassignment, and that change must then be
+    /// reverted.
     wanted: Option<Box<Membership>>,
     /// The reassignment whose completion must be reported to the controller, identified by its assignment epoch: see
     /// [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
@@ -85,19 +86,19 @@ pub(crate) struct Group {
     copy_check: Option<Box<PendingCopyCheck>>,
     /// The term in which this replica reported the reassignment as complete.
     reported: Option<Term>,
-    /// Waiting linearizable reads, oldest first. Invariant: empty unless the group is open.
+    /// The waiting linearizable reads, oldest first. Invariant: empty unless the replica is running.
     barriers: Vec<Barrier>,
     shipments: Vec<Shipment>,
 }
 
-/// A group's lifecycle stage.
+/// The lifecycle stage of a replica: starting, running, or offline after a failure.
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// The executor is replaying the log.
+    /// The replica is starting, and its log is being replayed.
     Opening(Replayed),
     /// The replica takes part in Raft.
     Open(Box<Raft>),
-    /// The replica is quarantined after a failure.
+    /// The replica is offline after a storage error or a broken invariant.
     Closed(Box<Closed>),
 }
 
@@ -107,17 +108,18 @@ impl Stage {
     }
 }
 
-/// The membership entries and the last entry that the replay has found so far.
+/// The information collected so far while a replica's log is replayed at startup: its membership entries and its last
+/// entry.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     memberships: Vec<(Index, Membership)>,
     last: Option<EntryId>,
 }
 
-/// The state of a quarantined replica.
+/// The state of a replica that is offline after a storage error or a broken invariant.
 #[derive(Debug)]
 pub(crate) struct Closed {
-    /// The repair's progress. `None` unless the replica was closed for corruption.
+    /// The progress of the replica's repair. `None` unless the replica went offline because of corruption.
     repair: Option<Box<RepairProgress>>,
     /// The assignment epoch (the partition's reassignment counter) at which the corruption was last reported to the
     /// controller.
@@ -133,24 +135,24 @@ pub(crate) struct Closed {
     pub again: (Monotonic, Duration),
 }
 
-/// The broker state that determines whether writes are accepted.
+/// The broker-wide conditions, such as shutdown and free disk space, that determine whether writes are accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WriteAdmission {
     pub disk: DiskSpace,
     pub draining: bool,
 }
 
-/// The reason why a replayed log cannot be opened.
+/// The reason why a replica cannot start after its log was replayed.
 pub(crate) enum ReplayError {
-    /// An error during the replay closed the group.
+    /// An error during the replay has already taken the replica offline.
     Closed,
-    /// The group is already open, so its log was replayed twice.
+    /// The replica is already running, so its log was replayed twice.
     Twice,
     /// The replayed entries do not match the log's bounds.
     Wrong(&'static str),
 }
 
-/// The shard state that a group needs while it handles an event.
+/// The shard state that a Raft group needs while it handles an event.
 pub(crate) struct Turn<'a, P> {
     pub now: Now,
     pub config: &'a ShardConfig,
@@ -232,7 +234,8 @@ impl Group {
         is_news || is_another
     }
 
-    /// Records the next replayed entry. Returns false if the group is not opening, so that the entry must be ignored.
+    /// Records the next entry that is replayed at startup. Returns false if the replica is not starting, in which case
+    /// the caller must ignore the entry.
     pub fn replaying(&mut self, entry: &EntryInfo) -> bool {
         let Stage::Opening(replayed) = &mut self.stage else { return false };
         if replayed.last.is_none() {
@@ -248,7 +251,7 @@ impl Group {
         true
     }
 
-    /// Checks the finished replay against the opened log, and returns the log's membership entries.
+    /// Checks that the replayed entries match the log bounds in `found`, and returns the log's membership entries.
     pub fn replayed(&mut self, found: &OpenedGroup) -> Result<Vec<(Index, Membership)>, ReplayError> {
         let replayed = match &mut self.stage {
             Stage::Opening(replayed) => replayed,
@@ -326,8 +329,8 @@ impl Group {
     }
 
     /// Updates the metadata group's desired membership: the chosen voters, and all other brokers as learners. Returns
-    /// whether it changed. A membership set by an unsafe recovery stays in force until `image` records that recovery,
-    /// because its `wish` counter is higher.
+    /// whether it changed. A membership from an unsafe recovery has a higher `wish` (change counter) than the metadata,
+    /// so it stays in force until `image` records that recovery.
     pub fn follow_brokers(&mut self, image: &MetadataImage) -> bool {
         let voters =
             image.metadata_voters.as_ref().map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
@@ -339,23 +342,23 @@ impl Group {
         is_news
     }
 
-    /// Returns whether the replica on `node` is a witness, which votes but stores no records. Both the metadata and
-    /// every Raft membership that contains the replica mark it as one, from its creation.
+    /// Returns whether the replica on `node` is a witness, which votes but stores no records. A witness is marked as
+    /// such from its creation, both in the metadata and in every Raft membership that contains it.
     pub fn is_witness(&self, node: NodeId) -> bool {
         let is_by_log =
             matches!(&self.stage, Stage::Open(raft) if raft.membership().witnesses.contains(&node));
         is_by_log || self.wanted.as_ref().is_some_and(|wanted| wanted.witnesses.contains(&node))
     }
 
-    /// Returns whether a reassignment is in progress, according to the metadata or to a membership entry in the log
-    /// that is newer than the metadata.
+    /// Returns whether a reassignment is in progress. Checks the cluster metadata, and also this log's latest
+    /// membership entry if that is newer than the metadata.
     pub fn is_moving(&self) -> bool {
         let known = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
         self.pending_assignment.is_some()
             || matches!(&self.stage, Stage::Open(raft) if raft.membership().wish > known)
     }
 
-    /// Returns whether the group is open and has a member on `node`.
+    /// Returns whether this replica is running and its Raft membership includes `node`.
     pub fn has_member(&self, node: NodeId) -> bool {
         match &self.stage {
             Stage::Open(raft) => raft.membership().contains(node),
@@ -363,18 +366,18 @@ impl Group {
         }
     }
 
-    /// Returns whether Raft considers `node` to be up. Raft must also learn when a non-member goes down, because a
-    /// leader that removes itself is not a member.
+    /// Returns whether Raft considers `node` to be up. This also covers brokers outside the membership: a leader that
+    /// is removing itself is not a member, but Raft must still learn when it goes down.
     pub fn counts_as_up(&self, node: NodeId) -> bool {
         matches!(&self.stage, Stage::Open(raft) if raft.is_up(node))
     }
 
-    /// Returns the preferred leader, if this replica leads although another one is preferred.
+    /// Returns the preferred leader, if this replica is the leader but another replica is the preferred one.
     pub fn displaced_leader(&self) -> Option<NodeId> {
         self.preferred.filter(|preferred| self.leading.is_some() && *preferred != self.node)
     }
 
-    /// Returns the Raft status, or `None` unless the group is open.
+    /// Returns the Raft status, or `None` if the replica is still starting or is offline.
     pub fn status(&self) -> Option<RaftStatus<'_>> {
         match &self.stage {
             Stage::Open(raft) => Some(RaftStatus::of(raft, self.leading, self.node)),
@@ -382,7 +385,7 @@ impl Group {
         }
     }
 
-    /// Notes the term of an incoming message, and returns whether the group is open.
+    /// Records the term of an incoming message, and returns whether the replica is running.
     pub fn observe_term(&mut self, term: Term) -> bool {
         if let Stage::Closed(closed) = &mut self.stage {
             // A higher term means that another replica campaigns or leads, so the followers no longer wait for this
@@ -431,8 +434,8 @@ impl Group {
         turn.effects.push(Effect::Closed { group, reason: reason.to_owned() });
     }
 
-    /// Returns the current assignment epoch (the partition's reassignment counter) if this replica must be reported to
-    /// the controller as corrupt, which happens once per epoch. A replica that is being removed is reported too,
+    /// Decides whether to report this replica to the controller as corrupt. Returns the partition's current assignment
+    /// epoch (its reassignment counter) if so, at most once per epoch. A replica that is being removed is reported too,
     /// because its removal may take a long time.
     pub fn take_corruption_report(&mut self) -> Option<u64> {
         let Some(Closed { repair: Some(healing), reported, .. }) = self.stage.closed_mut() else {
@@ -442,9 +445,9 @@ impl Group {
         (healing.is_exhausted() && reported.replace(wish) != Some(wish)).then_some(wish)
     }
 
-    /// Tells the followers that this leader stepped down because its replica failed. They still receive its broker's
-    /// heartbeats, and would otherwise never start an election. The message may be lost, so it is repeated: soon at
-    /// first, since the group has no leader, and then with backoff.
+    /// Tells the followers that this leader stepped down because its replica failed. They still receive heartbeats from
+    /// this broker, so they would otherwise never start an election. The message may be lost, so it is repeated:
+    /// quickly at first, because the Raft group has no leader, and then with backoff.
     pub fn announce_step_down<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(Closed { led: Some(term), membership, again, .. }) = self.stage.closed_mut() else {
             return;
@@ -460,7 +463,8 @@ impl Group {
         }
     }
 
-    /// Returns when a replicated partition's Raft instance will next campaign or probe, unless a message arrives first.
+    /// Returns when Raft will next start an election or probe a follower, unless a message arrives first. Applies only
+    /// to partitions with several replicas.
     pub fn raft_request_deadline(&self) -> Option<Monotonic> {
         let Stage::Open(raft) = &self.stage else { return None };
         raft.deadline().filter(|_| self.id != GroupId::COORDINATOR && self.replicas.len() > 1)
@@ -484,12 +488,12 @@ impl Group {
         }
     }
 
-    /// Returns the highest index that is both committed and durable in this log, and so is safe to save as a hint.
-    /// After a crash, a hint beyond the durable end could cover an older, divergent tail:
+    /// Returns the commit index that is safe to save for use after a restart: the highest index that is both committed
+    /// and fsynced in this log. A higher index could mark stale entries as committed after a crash:
     ///
     /// 1. A deposed leader's entries 9 and 10 are truncated, and 9' and 10' arrive and commit.
-    /// 2. The hint "committed through 10" reaches the disk, but the truncation and the new entries do not. Power fails.
-    /// 3. The log comes back with 9 and 10, which the hint would mark as committed.
+    /// 2. "Committed through 10" reaches the disk, but the truncation and the new entries do not. Power fails.
+    /// 3. The log comes back with the old 9 and 10, which the saved index would mark as committed.
     pub fn commit_hint(&self) -> Index {
         match &self.stage {
             Stage::Open(raft) => raft.commit().min(raft.durable()),

@@ -1,9 +1,9 @@
 //! Heartbeats and failure detection between brokers (docs/decisions/0003). Each broker sends each peer one small
-//! message per interval, however many groups they share.
+//! message per interval, however many Raft groups they share.
 //!
-//! Heartbeats run outside the shards. A shard whose thread or disk hangs must neither silence the other shards nor be
-//! hidden by their heartbeats. Each heartbeat lists the sender's stuck shards, and the receiver lets only those shards'
-//! groups elect new leaders.
+//! Heartbeats run outside the shards (the threads that run the Raft groups). If one shard's thread or disk hangs, peers
+//! must notice that, but must not consider the broker's other shards down. Each heartbeat therefore lists the sender's
+//! stuck shards, and the receiver starts elections only for the Raft groups on those shards.
 
 use crate::clock_skew::{self, ClockDoubt, PeerTime, WallClock};
 use crate::config::Timings;
@@ -18,10 +18,10 @@ use raftline_proto::time::{Monotonic, Now, Timestamp};
 /// The content of one heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeartbeatPayload {
-    /// The sender's wall clock time, corrected by the estimated error while that clock is distrusted.
+    /// The sender's wall clock time. If the sender suspects that its clock is wrong, it subtracts the estimated error.
     pub wall: Timestamp,
-    /// The number of records written to the sender's Raft state files since its data directory was created. If a peer
-    /// returns with a lower number, its disk was restored from an older copy.
+    /// The number of records that the sender has written to its files of Raft terms and votes since its data directory
+    /// was created. If a peer returns with a lower number, its disk was restored from an older copy.
     pub recorded: u64,
     /// True if the sender has received nothing from the receiver for the heartbeat timeout. The sender then does not
     /// accept the receiver as a leader, and votes for other brokers.
@@ -50,13 +50,15 @@ pub struct Vitals<'a> {
     pub shards: &'a [ShardVitals],
     /// When the disk last completed any fsync.
     pub synced: Option<Monotonic>,
-    /// When the pending probe fsync started. A probe is an fsync whose only purpose is to check that the disk responds.
+    /// The start time of the pending probe, if there is one. A probe is an fsync whose only purpose is to check that
+    /// the disk responds.
     pub probe: Option<Monotonic>,
     /// Whether the disk is too full to accept records.
     pub full: bool,
-    /// See [`Condition::metadata_closed`].
+    /// Whether this broker's replica of the metadata is offline after a failure; see [`Condition::metadata_closed`].
     pub metadata_closed: bool,
-    /// See [`HeartbeatPayload::recorded`].
+    /// The number of records written to this broker's files of Raft terms and votes; see
+    /// [`HeartbeatPayload::recorded`].
     pub recorded: u64,
 }
 
@@ -96,16 +98,16 @@ pub struct HeartbeatMonitor {
     condition: Condition,
     wall: WallClock,
     next_beat: Monotonic,
-    /// The time since which the monitor's timer has fired on time. Before that, the whole process may have been starved
-    /// of CPU, so a peer's silence proves nothing.
+    /// The time since which the monitor's timer has fired without delay. A peer's silence counts only from then on,
+    /// because this process may have been paused or starved of CPU before.
     awake_since: Monotonic,
-    /// When each disconnected peer will be considered down, unless it is heard from first. Invariant: one item for each
-    /// peer in such a grace period.
+    /// The time at which each disconnected peer will be considered down, unless a heartbeat from it arrives first.
+    /// Invariant: one item for each peer in such a grace period.
     graces: BTreeSet<(Monotonic, NodeId)>,
-    /// When the monitor started listening.
+    /// The time at which the monitor started to wait for heartbeats.
     began: Monotonic,
-    /// For each shard with waiting events: the number of event batches that it has started, and the time since which
-    /// that number has not changed.
+    /// For each shard that has waiting events: the number of event batches that it has started, and since when that
+    /// number is unchanged. This detects a shard that has stopped taking events.
     waiting: Vec<Option<(u64, Monotonic)>>,
     /// A measure of how slow the disk is, from 0 to [`SLOW_BEATS`]. It rises with each tick that finds an overdue
     /// fsync, and falls with each tick that finds none.
@@ -117,19 +119,19 @@ pub struct HeartbeatMonitor {
 struct Peer {
     /// The boot id in the peer's last heartbeat, which changes when the peer restarts.
     boot: Option<BootId>,
-    /// When the peer was last heard from, or `None` while it is silent.
+    /// When the peer's last heartbeat arrived, or `None` if the peer has timed out or was never heard from.
     heard: Option<Monotonic>,
-    /// Whether the peer last reported that it does not hear this broker.
+    /// Whether the peer's last heartbeat said that it receives no heartbeats from this broker.
     deaf: bool,
-    /// True if this broker and the peer hear each other.
+    /// True if this broker and the peer each receive the other's heartbeats.
     is_up: bool,
     grace: Option<Monotonic>,
     condition: Condition,
     /// The offset of the peer's reported time from the local monotonic clock, in milliseconds. A jump of the local wall
     /// clock does not affect it.
     wall: Option<i64>,
-    /// When the peer's last heartbeat was sent, by its clock, and when it arrived. Cleared once the next heartbeat has
-    /// returned these times to the peer.
+    /// The send time (on the peer's clock) and the arrival time of the peer's last heartbeat. This broker's next
+    /// heartbeat echoes them for the round-trip measurement, and then clears them.
     sign: Option<(Monotonic, Monotonic)>,
 }
 
@@ -179,7 +181,8 @@ impl HeartbeatMonitor {
         Self { replicas_max, ..self }
     }
 
-    /// Starts with a distrusted wall clock, because it was found wrong or was changed before this process started.
+    /// Marks the wall clock as suspect from the start, because it was found to be wrong, or was changed, before this
+    /// process started.
     #[must_use]
     pub fn with_clock_doubt(mut self, found: ClockDoubt) -> Self {
         self.wall.doubt(found);
@@ -234,7 +237,7 @@ impl HeartbeatMonitor {
         self.mark_heard(from, now.monotonic, restarted, beats);
     }
 
-    /// Handles a new connection to a peer, which proves that both sides hear each other.
+    /// Handles a new connection to a peer, which proves that messages pass in both directions.
     pub fn connected(&mut self, to: NodeId, now: Monotonic, beats: &mut Vec<HeartbeatAction>) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.deaf = false;
@@ -253,7 +256,8 @@ impl HeartbeatMonitor {
         }
     }
 
-    /// Starts a short grace period for a peer whose connection broke.
+    /// Handles a broken connection to a peer. The peer is considered down after a short grace period, unless it is
+    /// heard from again.
     pub fn disconnected(&mut self, from: NodeId, now: Monotonic) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if peer.heard.is_some() && peer.grace.is_none() {
@@ -385,8 +389,8 @@ impl HeartbeatMonitor {
         stuck
     }
 
-    /// Returns whether the disk is slow, meaning that fsyncs are overdue most of the time. It takes as many ticks to be
-    /// considered fast again as to be considered slow.
+    /// Returns whether the disk is slow, meaning that its fsyncs have recently exceeded the expected time on most timer
+    /// ticks. A slow disk needs as many good ticks to count as fast again.
     fn is_slow(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> bool {
         let oldest = vitals.shards.iter().filter_map(|shard| shard.sync).min();
         let is_overdue = oldest.is_some_and(|since| {
@@ -425,9 +429,11 @@ impl Peer {
     }
 }
 
-/// An fsync is overdue after the stuck-shard timeout divided by this number: 100 ms by default.
+/// The divisor that gives the longest normal fsync time from the timeout for a stuck shard. By default, an fsync is
+/// overdue after 100 ms.
 const OVERDUE_FRACTION: u32 = 20;
-/// A disk is considered slow once ticks with an overdue fsync outnumber the other ticks by this many: 5 s by default.
+/// A disk counts as slow once the timer ticks that find an overdue fsync outnumber the other ticks by this many. By
+/// default, that takes at least 5 s.
 const SLOW_BEATS: u32 = 50;
 
 /// The number of heartbeat intervals between ticks when there are no peers.

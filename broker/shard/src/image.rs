@@ -39,7 +39,7 @@ pub struct MetadataImage {
     /// The number of unsafe recoveries of the metadata group.
     pub recoveries: u64,
     pub topics: Topics,
-    /// The next group id to allocate. Invariant: above every group id ever used.
+    /// The next Raft group id to allocate. Invariant: above every group id ever used.
     pub next_group: GroupId,
     /// The Raft groups of deleted topics, whose files may be removed. Some deleted groups may be missing from the set.
     pub deleted_groups: GroupRanges,
@@ -61,9 +61,9 @@ pub struct MetadataVoters {
 }
 
 impl MetadataImage {
-    /// Returns the number of brokers, including the cluster's initial brokers that have not registered yet. Counting
-    /// those makes a topic creation fail temporarily while they start, instead of giving the topic too few replicas
-    /// permanently.
+    /// Returns the number of brokers, including the cluster's initial brokers that have not registered yet. While those
+    /// are starting, a topic creation then fails temporarily. Without them in the count, it would succeed and leave the
+    /// topic with too few replicas permanently.
     #[must_use]
     pub fn brokers_expected(&self, founders: &[NodeId]) -> usize {
         let is_expected = |node: &&NodeId| !self.brokers.contains_key(node) && !self.was_removed(**node);
@@ -100,7 +100,7 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
-    /// Creates a topic in which the controller may change every partition's preferred leader.
+    /// Creates a topic in which no partition has a preferred leader that an operator chose.
     #[must_use]
     pub const fn new(
         id: TopicId,

@@ -60,7 +60,7 @@ impl GroupKind {
         }
     }
 
-    /// Resumes any unfinished removal of old segments, once the log is open.
+    /// Resumes any unfinished removal of old segments, once the replica has loaded its log.
     pub fn opened<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.trim_applied(context),
@@ -86,7 +86,8 @@ impl GroupKind {
         }
     }
 
-    /// Fails the requests that wait for entries at `lost` or later, which the leader's disk rejected.
+    /// Fails the requests that wait for entries at index `lost` or later, because the leader's disk rejected those
+    /// entries.
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refused_by_disk(lost, context),
@@ -133,8 +134,8 @@ impl GroupKind {
         }
     }
 
-    /// Acknowledges the writes that the local disk or the followers now hold. Runs after the Raft outputs of each event
-    /// are processed.
+    /// Acknowledges the writes that have now reached the durability that they asked for, on the local disk or on
+    /// followers. Runs after the Raft outputs of each event are processed.
     pub fn settled<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.acknowledge_held(context),
@@ -150,7 +151,7 @@ impl GroupKind {
         }
     }
 
-    /// Makes a new leader's first proposals, after the outputs of its election are processed.
+    /// Lets a newly elected leader propose its first entries, after Raft's outputs from the election are processed.
     pub fn elected<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(_) => {}
@@ -184,7 +185,7 @@ impl GroupKind {
         }
     }
 
-    /// Fails all waiting requests, because the group is being closed or deleted.
+    /// Fails all waiting requests, because the replica is being taken offline or deleted.
     pub fn refuse_all<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refuse_all(context.effects()),
@@ -240,8 +241,8 @@ impl GroupKind {
         }
     }
 
-    /// Returns whether the in-sync replicas need not be recomputed until their next scheduled check. Called after every
-    /// batch of events of a busy group.
+    /// Returns whether recomputing the in-sync replicas can be skipped until their next scheduled check. A busy Raft
+    /// group calls this after every batch of events.
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
         match self {
             Self::Partition(partition) => partition.is_in_sync_known(group, is_due_later),

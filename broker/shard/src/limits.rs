@@ -6,16 +6,16 @@ use core::time::Duration;
 pub use raftline_proto::limits::{BATCHES_REMEMBERED, PRODUCERS_MAX};
 pub use raftline_raft::limits::IN_FLIGHT_BYTES_MAX;
 
-/// The maximum number of produces that wait for their acknowledgement, per partition.
+/// The maximum number of produce requests that wait for their acknowledgement, per partition.
 pub const PARKED_PRODUCES_MAX: usize = 16_384;
 
-/// The maximum number of uncommitted entries, per group that this broker leads.
+/// The maximum number of uncommitted entries in each Raft group that this broker leads.
 pub const PENDING_ENTRIES_MAX: usize = 16_384;
 
 /// The maximum number of fetches that wait for records, per partition.
 pub const PARKED_FETCHES_MAX: usize = 4_096;
 
-/// The maximum number of queries that wait for confirmed leadership, per partition.
+/// The maximum number of queries per partition that wait for a majority to confirm that this replica still leads.
 pub const PARKED_QUERIES_MAX: usize = 4_096;
 
 /// The maximum number of record deletions that wait for their commit, per partition.
@@ -50,11 +50,12 @@ pub const RETENTION_CHECKS_AT_ONCE: usize = 8;
 /// The pause between two batches of retention checks.
 pub const RETENTION_PACE: Duration = Duration::from_millis(50);
 
-/// The maximum number of partitions in one batch, when a shard transfers leadership to preferred leaders or the
-/// controller changes preferred leaders.
+/// The maximum number of partitions handled at once, both when leadership is transferred to preferred leaders and when
+/// the controller chooses new preferred leaders.
 pub const PREFERRED_AT_ONCE: usize = 16;
 
-/// The number of batches of preferred-leader transfers or changes in each period of `Timings::preferred_after`.
+/// How many times in each period of `Timings::preferred_after` a batch of partitions is moved to its preferred leaders,
+/// or is given new preferred leaders.
 pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/decisions/0013 lists the data formats that each level
@@ -80,7 +81,7 @@ pub const RECOVERY_LEVEL: u32 = 7;
 /// The feature level from which the controller balances preferred leaders, except those that an operator chose.
 pub const BALANCING_LEVEL: u32 = 8;
 
-/// The feature level from which a reassignment continues even if a replica that it adds is lost or rebuilt.
+/// The feature level from which a reassignment continues even if one of its new replicas is lost or must be rebuilt.
 pub const ADDING_REPLICAS_LEVEL: u32 = 8;
 
 /// The feature level from which an entry counts as durable once it is fsynced in the shard's write-ahead journal,
@@ -97,8 +98,8 @@ pub const ACCESS_RECORDS_MAX: usize = 100_000;
 /// The maximum number of credentials, ACLs and quotas changed in one entry: about 2 MiB with the longest names.
 pub const ACCESS_CHANGES_MAX: usize = 1_000;
 
-/// The amount by which an unsafe recovery raises its group's Raft term. Ordinary elections never add even half as much,
-/// so a replica can tell from a message's term that it missed a recovery.
+/// The amount by which an unsafe recovery raises its Raft group's term. Ordinary elections never raise a term by even
+/// half this amount, so a replica can tell from a message's term that it missed a recovery.
 pub const RECOVERY_TERMS: u64 = 1 << 24;
 
 /// The default number of metadata voters, if the cluster has that many brokers.
@@ -107,18 +108,21 @@ pub const METADATA_VOTERS: usize = 3;
 /// The maximum number of versions of one subject, including soft-deleted ones.
 pub const SUBJECT_VERSIONS_MAX: usize = 10_000;
 
-/// Memory that the registry may use on each broker: texts, metadata, rules, references, names, settings and their indexes.
+/// The maximum memory of the schema registry on each broker, counting texts, metadata, rules, references, names,
+/// settings and their indexes.
 pub const SCHEMAS_BYTES_MAX: u64 = 256 << 20;
 
-/// Subjects in all contexts, including those that have settings but no version.
+/// The maximum number of subjects in all schema contexts (namespaces), including subjects that have settings but no
+/// version.
 pub const SUBJECTS_MAX: usize = 100_000;
 
-/// Named schema contexts. A context is never deleted, because it must not reuse its ids.
+/// The maximum number of named schema contexts (namespaces). A context is never deleted, so that its schema ids are
+/// never reused.
 pub const SCHEMA_CONTEXTS_MAX: usize = 1_000;
 
-/// The number of metadata changes, counting each partition as one, after which the controller writes a snapshot. If the
-/// metadata has more items than this, their number is the threshold. A restart thus replays at most a few times the
-/// metadata's size.
+/// The number of metadata changes after which the controller writes a snapshot. Each changed partition counts as one
+/// change. If the metadata has more items than this, the snapshot waits for that many changes instead. A restart thus
+/// replays at most a few times the metadata's size.
 pub const SNAPSHOT_AFTER: usize = 1_000;
 
 /// The approximate size of one snapshot entry.
@@ -128,14 +132,14 @@ const _: () =
     assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
-/// How long the rebuild of a replica waits for a down broker that a reassignment is adding, in maximum election
-/// timeouts. The actual wait can be up to twice as long.
+/// How long a replica's rebuild stays blocked by a down broker that a reassignment is adding, before the controller
+/// drops that broker. The unit is the maximum election timeout. The actual wait can be up to twice as long.
 pub const ADDING_REPLICA_WAIT_TIMEOUTS: u32 = 5;
 
 /// The number of concurrent leadership transfers during shutdown. More start when half of them have completed.
 pub const DRAIN_WINDOW: usize = 128;
 
-/// The time after which more transfers start, even if the earlier ones have not completed.
+/// The time after which a shutdown starts more leadership transfers, even if the earlier ones have not completed.
 pub const DRAIN_WINDOW_WAIT: Duration = Duration::from_millis(50);
 
 /// The number of segment files that are copied to one follower concurrently, each with one chunk in flight.
@@ -145,8 +149,9 @@ pub const SHIPPED_AT_ONCE: usize = 8;
 /// consecutive timeouts.
 pub const SHIPPING_FAILURES_MAX: u32 = 3;
 
-/// The number of a shard's partitions that may campaign or probe a silent follower per [`STAGGER_INTERVAL`]: 3,200 a
-/// second. Without a bound, thousands of groups with late responses keep retrying, which delays the responses further.
+/// The number of a shard's partitions that may start an election or probe a silent follower per [`STAGGER_INTERVAL`]:
+/// 3,200 a second. Without a bound, thousands of Raft groups with late responses would keep retrying, and the retries
+/// would delay the responses further.
 pub const STAGGERED_AT_ONCE: usize = 64;
 
 /// The period to which [`STAGGERED_AT_ONCE`] applies.

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::time::Monotonic;
 
-/// A token bucket whose rate adapts to the commit latency. All groups that a shard leads share one.
+/// A token bucket that limits how fast lagging replicas catch up. Its rate adapts to the commit latency. All Raft
+/// groups that a shard leads share one bucket.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     /// The refill rate, in bytes per second.
@@ -19,7 +20,8 @@ pub(crate) struct Pacer {
     window_began: Monotonic,
     latencies: Vec<Duration>,
     baseline: Option<Latency>,
-    /// Whether a request to send was denied in the current measurement period, or `None` if there was no request.
+    /// Whether the rate limit delayed any message in the current measurement period. `None` if no replica needed to
+    /// catch up in that period.
     was_refused: Option<bool>,
 }
 
@@ -37,14 +39,15 @@ impl Latency {
         Some(Self { p99, mean: latencies.iter().sum::<Duration>() / u32::try_from(latencies.len()).ok()? })
     }
 
-    /// Updates a moving average that spans about eight seconds.
+    /// Returns this moving average of the latency, updated with the `latest` measurement. The average spans about eight
+    /// seconds.
     fn towards(self, latest: Self) -> Self {
         Self { p99: (self.p99 * 31 + latest.p99) / 32, mean: (self.mean * 31 + latest.mean) / 32 }
     }
 
-    /// Returns whether the p99 or the mean commit latency is well above the baseline. The mean matters because
-    /// producers limit their requests in flight, so a higher mean lowers their throughput. The delayed records then
-    /// queue in the producer, where no broker can measure them.
+    /// Returns whether the p99 or the mean commit latency is well above the baseline. The mean is checked too, because
+    /// producers limit their requests in flight, so a higher mean lowers their throughput. Their records then queue
+    /// inside the producer, and that delay does not show in the broker's p99.
     fn exceeds(self, baseline: Self) -> bool {
         self.p99 > baseline.p99 * 3 / 2 + SLACK || self.mean > baseline.mean * 9 / 8 + SLACK
     }
@@ -91,8 +94,8 @@ impl Pacer {
         self.tokens = self.tokens.saturating_sub_unsigned(bytes);
     }
 
-    /// Raises the catch-up allowance by the bytes newly written to a log that a replica is catching up with. Otherwise
-    /// a busy log could grow faster than the replica may copy it.
+    /// Allows `bytes` more to be sent to lagging replicas, because that many bytes were newly written to a log that one
+    /// of them is copying. Otherwise a busy log could grow faster than the rate limit lets the replica copy it.
     pub fn credit(&mut self, bytes: u64) {
         self.tokens = self.tokens.saturating_add_unsigned(bytes).min(CREDIT_MAX.max(self.tokens));
     }
@@ -124,8 +127,8 @@ const WINDOW: Duration = Duration::from_millis(250);
 const LATENCIES_MAX: usize = 4096;
 /// A fixed amount of commit latency that is tolerated in addition to the allowed multiple of the baseline.
 const SLACK: Duration = Duration::from_millis(1);
-/// Unused catch-up allowance accumulates for at most this long. A leader whose request to send was denied asks again
-/// within this time.
+/// The longest time for which the catch-up rate limiter saves up unused bytes. It need not be longer, because a leader
+/// that was denied asks again within this time.
 const BURST: Duration = Duration::from_millis(50);
 /// The size limit of a message to a replica that is catching up under the rate limit. New appends wait behind at most
 /// one such message.

@@ -47,11 +47,11 @@ pub(crate) struct Partition {
     pub producers: Producers,
     /// Samples of when this replica reached each commit index, used to expire the state of idle idempotent producers.
     pub producer_ages: Marks,
-    /// Produces that wait for the commit.
+    /// The produce requests that wait for their batch to commit.
     pub quorum: Parking<Receipt>,
-    /// Produces that wait until a majority has their batch in memory.
+    /// The produce requests that wait until a majority has their batch in memory.
     pub memory: Parking<Receipt>,
-    /// Produces that wait for the leader's own fsync.
+    /// The produce requests that wait for the leader's own fsync.
     pub leader: Parking<Receipt>,
     /// The last entry that a majority holds in memory. Maintained only while leading.
     pub received: Index,
@@ -60,8 +60,8 @@ pub(crate) struct Partition {
     pub queries: ParkedQueries,
     /// Record deletions that wait for the commit.
     pub deletions: Parking<()>,
-    /// The bytes of all batches committed since the replica opened. Each waiting fetch is served when this count
-    /// reaches the value that it needs.
+    /// The total bytes of all batches committed since the replica started. Each waiting fetch stores the total at which
+    /// enough bytes will be available, and is served when this count reaches it.
     pub committed_bytes: u64,
     pub retention: RetentionState,
     pub compaction: Compaction,
@@ -158,13 +158,13 @@ impl Partition {
         self.refuse_queries(&why, effects);
     }
 
-    /// Fails the waiting produces because the topic was deleted. Their batches will never be read.
+    /// Fails the waiting produce requests because the topic was deleted. Their batches will never be read.
     pub fn refuse_writers<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.refuse_produces(&ProduceError::UnknownGroup, context.effects());
     }
 
-    /// Fails all waiting requests because the replica is being closed or removed. The other replicas may still commit
-    /// its appended entries.
+    /// Fails all waiting requests because the replica is being taken offline or removed. The other replicas may still
+    /// commit the entries that this replica appended.
     pub fn refuse_all<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.refuse_produces(&ProduceError::LeadershipLost { leader: None }, effects);
         self.refuse_fetches(&FetchError::UnknownGroup, effects);

@@ -17,7 +17,7 @@ pub(crate) struct Peers {
     healthy_since: BTreeMap<NodeId, Monotonic>,
     /// The offset of this broker's wall clock from its monotonic clock at the last check, in milliseconds.
     wall_distance: Option<i64>,
-    /// The time until which the wall clock is distrusted, after a jump.
+    /// The time until which the wall clock must not be used for time-based decisions, because it has jumped.
     clock_doubted: Option<Monotonic>,
 }
 
@@ -31,7 +31,7 @@ impl Peers {
         &self.alive
     }
 
-    /// Returns whether the broker is up and its shard for `group` is not stuck.
+    /// Returns whether the broker is up, and the thread and disk that run its replica of `group` do not hang.
     pub fn reaches(&self, node: NodeId, group: GroupId) -> bool {
         let is_stuck = |condition: &Condition| condition.is_stuck(group);
         self.alive.contains(&node) && !self.conditions.get(&node).is_some_and(is_stuck)
@@ -47,9 +47,9 @@ impl Peers {
         self.conditions.get(&node).is_none_or(|condition| !condition.full)
     }
 
-    /// Returns whether this broker's wall clock can be trusted, according to the heartbeat thread,
-    /// [`Peers::watch_clock`] and `now`. `now` is checked for a jump too, because a commit can trigger a retention
-    /// check without a preceding call of `watch_clock`.
+    /// Returns whether this broker's wall clock can be trusted. It cannot if the heartbeat thread or
+    /// [`Peers::watch_clock`] has found it wrong, or if `now` shows a new jump. `now` must be checked because a commit
+    /// can trigger a retention check before `watch_clock` runs.
     pub fn is_clock_trusted(&self, own: NodeId, now: Now, timings: &Timings) -> bool {
         self.clock_doubted.is_none()
             && !self.has_clock_jumped(now, timings)
@@ -67,8 +67,8 @@ impl Peers {
         self.wall_distance.get_or_insert_with(|| clock_skew::distance(now));
     }
 
-    /// Checks for a wall clock jump before a time-based decision. The heartbeat thread also reports jumps, but possibly
-    /// a moment later.
+    /// Checks for a wall clock jump before a time-based decision. The heartbeat thread also reports jumps, but its
+    /// report could arrive after the decision.
     pub fn watch_clock(&mut self, now: Now, timings: &Timings) {
         if self.has_clock_jumped(now, timings) {
             self.clock_doubted = Some(now.monotonic + timings.clock_settle);

@@ -141,8 +141,8 @@ impl Replica {
         self.process_outputs(None, turn);
     }
 
-    /// Returns the partition's preferred leader, if this replica leads although another one is preferred. The metadata
-    /// group has no preferred leader.
+    /// Returns the partition's preferred leader, if this replica is the leader but another replica is the preferred
+    /// one. The metadata group has no preferred leader.
     pub fn displaced_leader(&self) -> Option<NodeId> {
         match self.kind {
             GroupKind::Partition(_) => self.group.displaced_leader(),
@@ -284,7 +284,8 @@ impl Replica {
         self.kind.describe(&self.group)
     }
 
-    /// Replays log entries in order while the group opens. Entries through `commit_hint` are applied immediately.
+    /// Replays log entries in order while the replica starts. Entries through `commit_hint`, an index that is known to
+    /// be committed, are applied immediately.
     pub fn replay<P>(&mut self, entries: &[EntryInfo], commit_hint: Index, turn: &mut Turn<'_, P>) {
         for entry in entries {
             if !self.group.replaying(entry) {
@@ -350,7 +351,7 @@ impl Replica {
         self.step(Input::AppendFailed { last }, turn);
     }
 
-    /// Closes the group after a storage error or a broken invariant.
+    /// Takes the replica offline after a storage error or a broken invariant.
     pub fn close<P>(&mut self, cause: FailureCause, reason: &str, turn: &mut Turn<'_, P>) {
         if self.group.is_closed() {
             return;
@@ -484,8 +485,8 @@ mod tests {
     const NODE: NodeId = NodeId(1);
     const REQUEST: RequestId = RequestId(1);
 
-    /// Runs `act` on a newly elected single replica whose record of the log's end disagrees with Raft's, so that any
-    /// proposal takes the replica offline. Returns the replica and the effects.
+    /// Runs `act` on the newly elected leader of a single-replica group. The replica's own record of the log's end is
+    /// made to disagree with Raft's, so any proposal takes the replica offline. Returns the replica and the effects.
     fn with_diverged_tail(
         id: GroupId,
         kind: GroupKind,
@@ -527,7 +528,7 @@ mod tests {
         effects.iter().filter_map(reply).collect()
     }
 
-    /// Nothing was written, so the client may retry on another broker.
+    /// The produce request must get an error that lets the client retry on another broker, because nothing was written.
     #[test]
     fn a_produce_that_closes_the_group_is_answered() {
         for durability in [Durability::Quorum, Durability::Memory, Durability::Leader, Durability::None] {

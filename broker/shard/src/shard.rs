@@ -42,7 +42,7 @@ use timers::Timers;
 pub struct Shard {
     pub(crate) config: ShardConfig,
     pub(crate) groups: BTreeMap<GroupId, Box<Replica>>,
-    /// The groups that had an event since the last [`Shard::end_turn`].
+    /// The Raft groups that have handled an event since the last [`Shard::end_turn`].
     pub(crate) dirty: BTreeSet<GroupId>,
     pub(crate) timers: Timers,
     pub(crate) peers: Peers,
@@ -50,18 +50,19 @@ pub struct Shard {
     /// The Raft groups whose files were found at startup, and that the metadata has not yet shown to be in use or
     /// deleted.
     pub(crate) found: BTreeSet<GroupId>,
-    /// The highest metadata index at which this broker, before its last restart, deleted a replica or created one
-    /// again. Older metadata images are ignored, so that those steps are not undone.
+    /// The highest metadata index at which this broker deleted or recreated a replica before its last restart. Metadata
+    /// older than this index is ignored, because acting on it would undo those steps.
     pub(crate) followed: Index,
-    /// The last metadata image that was ignored because it is older than the index `followed`.
+    /// The last version of the metadata that was ignored because it is older than the index `followed`.
     pub(crate) ignored_image: Option<Arc<MetadataImage>>,
-    /// The metadata image according to which this shard's groups were last opened, configured and deleted.
+    /// The version of the cluster metadata according to which this shard's replicas were last started, configured and
+    /// deleted.
     pub(crate) image: Arc<MetadataImage>,
     /// The partitions that still await their retention check in the current pass over all partitions.
     retaining: BTreeSet<GroupId>,
     pub(crate) disk: DiskSpace,
-    /// When to try again to transfer leaderships away, while this broker's disk is full or slow, or its leader priority
-    /// is 0.
+    /// The time of the next attempt to transfer this broker's leaderships to other brokers. Set while its disk is full
+    /// or slow, or its leader priority is 0.
     pub(crate) shedding_due: Option<Monotonic>,
     pub(crate) preferred_transfers: PreferredTransfers,
     pub(crate) drain: Option<Drain>,
@@ -72,9 +73,9 @@ pub struct Shard {
 /// The counts of messages that were dropped without a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Messages for groups that are not on this shard, either yet or any more.
+    /// The number of messages for Raft groups that have no replica on this shard, either yet or any more.
     pub messages_to_unknown_groups: u64,
-    /// Messages for groups that are not open.
+    /// The number of messages for replicas that were still starting or were offline.
     pub messages_to_closed_groups: u64,
 }
 
@@ -103,9 +104,9 @@ impl Shard {
         }
     }
 
-    /// Registers the groups whose files are on disk. Must be called before [`Shard::start`]. Groups of deleted topics
-    /// are removed later, in case the last process stopped before removing them. `followed` is the highest index from
-    /// any earlier [`Effect::Delete`] or [`Effect::Followed`].
+    /// Registers the Raft groups whose files are on disk. Must be called before [`Shard::start`]. Files of deleted
+    /// topics are removed later, in case the previous process stopped before removing them. `followed` is the highest
+    /// metadata index that an earlier [`Effect::Delete`] or [`Effect::Followed`] saved, and older metadata is ignored.
     pub fn found(&mut self, groups: impl IntoIterator<Item = GroupId>, followed: Index) {
         self.found.extend(groups.into_iter().filter(|group| *group != GroupId::COORDINATOR));
         self.followed = self.followed.max(followed);
@@ -256,7 +257,8 @@ impl Shard {
         self.tick_drain(now, effects);
     }
 
-    /// Updates the group's timer, and schedules its retention check and the saving of its commit index.
+    /// Sets the Raft group's timer to its next deadline. Also schedules its retention check, and the saving of its
+    /// commit index to disk.
     fn rearm(&mut self, now: Now, id: GroupId) {
         let Some(replica) = self.groups.get_mut(&id) else { return };
         let deadline = replica.deadline();
@@ -352,7 +354,7 @@ impl Shard {
         }
     }
 
-    /// Runs `act` on a group, and marks the group so that its queued messages are sent after this batch of events.
+    /// Runs `act` on a Raft group, and marks the group so that its queued messages are sent after this batch of events.
     /// Returns whether the group exists.
     pub(crate) fn touch<P>(
         &mut self,

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 struct World {
     image: MetadataImage,
-    /// The digest of the schema that each id was ever allocated to.
+    /// The digest of the schema that each id was allocated to, including ids whose schemas were deleted since.
     given: BTreeMap<(String, SchemaId), [u8; 32]>,
 }
 

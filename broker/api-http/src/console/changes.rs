@@ -30,8 +30,8 @@ pub(super) async fn alter_topic(
     }
 }
 
-/// Transfers a partition's leadership to the best candidate. Responds once that replica leads, and names the preferred
-/// leader, which may take the leadership back.
+/// Transfers a partition's leadership to the most suitable other replica, and responds once that replica leads. The
+/// response also names the preferred leader, which may later take the leadership back.
 pub(super) async fn transfer(
     Extension(viewer): Extension<Viewer>,
     QueryParams(query): QueryParams<ViewQuery>,

@@ -1,4 +1,5 @@
-//! Serves a view as one JSON document or, if the client accepts them, as server-sent events with one event per change.
+//! Serves the data of a console page, either as one JSON document or as server-sent events with one event per change.
+//! The client's `Accept` header decides.
 
 use super::{ConsoleView, ViewQuery, Viewer, unavailable};
 use crate::header_text;
@@ -63,8 +64,8 @@ fn acquire_stream_slot(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
         .inspect(|place| streams.push(Arc::downgrade(place)))
 }
 
-/// Sends a server-sent event whenever the view changes, and an SSE comment when it has not. Stops at the first error or
-/// when the login ends; the browser learns the reason when it reconnects.
+/// Sends a server-sent event whenever the page's data changes, and otherwise an SSE comment line. Stops at the first
+/// error or when the login ends. The browser then reconnects, and learns the reason from that request.
 async fn send_updates(
     view: ConsoleView,
     viewer: &Viewer,

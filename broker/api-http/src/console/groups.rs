@@ -14,11 +14,11 @@ use raftline_proto::ids::GroupId;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The console's group list shows lag only if it has at most this many groups, because each group's offsets need a
-/// round trip to a majority of replicas.
+/// The most consumer groups for which the console's group list shows lag. A longer list shows none, because reading
+/// each group's offsets takes a round trip to a majority of replicas.
 const LAGS_MAX: usize = 20;
 
-/// A group's progress, keyed by topic and partition.
+/// A consumer group's progress on each partition, keyed by topic and partition.
 type GroupProgress = BTreeMap<(String, i32), PartitionProgress>;
 
 #[derive(Default)]
@@ -150,8 +150,8 @@ async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) 
     }
 }
 
-/// Returns the group's total lag, or `None` if any part is unknown, as for an assigned partition without a committed
-/// offset.
+/// Returns the consumer group's total lag, or `None` if any partition's lag is unknown. An assigned partition without a
+/// committed offset has unknown lag.
 fn total_lag(progress: &GroupProgress) -> Option<u64> {
     let counted = progress.values().filter(|it| it.committed.is_some() || it.member.is_some());
     counted.map(PartitionProgress::lag).reduce(|sum, lag| Some(sum? + lag?))?

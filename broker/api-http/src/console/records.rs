@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The scan of one partition for one response.
+/// The state of the record browser's scan of one partition, while one response is built.
 struct PartitionScan {
     partition: usize,
     group: u64,
@@ -137,8 +137,8 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpEr
     })
 }
 
-/// Parses a cursor, which holds the position at which to continue in each partition. It is keyed by Raft group, so that
-/// it does not apply to a recreated topic, which has new groups.
+/// Parses a cursor, which holds the position at which to continue reading each partition. Partitions are identified by
+/// Raft group id. A recreated topic has new ids, so an old cursor does not apply to it.
 fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpError> {
     let places = text.split_terminator(',').map(|place| {
         let (group, next) = place.split_once(':')?;
@@ -162,7 +162,8 @@ fn write_cursor(cursor: &BTreeMap<u64, BrowseFrom>) -> String {
     places.collect::<Vec<_>>().join(",")
 }
 
-/// Runs all scans. An unresponsive leader costs one timeout, however many partitions it leads.
+/// Runs the scans of all partitions, one leader at a time. After a leader fails to respond, its remaining scans fail at
+/// once, so each leader causes at most one timeout.
 async fn scan_all(
     viewer: &Viewer,
     by_leader: BTreeMap<Option<NodeId>, VecDeque<PartitionScan>>,
@@ -179,7 +180,8 @@ async fn scan_all(
     outcomes
 }
 
-/// Removes and runs as many of `scans` as the leader serves in one response, which is at least one.
+/// Sends one request for `scans` to the leader. Removes and completes the scans that the response covers, of which
+/// there is at least one.
 async fn scan_first(
     viewer: &Viewer,
     leader: Option<NodeId>,

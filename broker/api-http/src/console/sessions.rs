@@ -24,12 +24,14 @@ pub(crate) struct BrowserSession {
     /// The user's login, which expires together with the session.
     pub(crate) login: Login,
     cookie: Secret,
-    /// A token that only the console's own page can read, and that it must send with every change.
+    /// A token against cross-site request forgery. Only the console's own page can read it, and every request that
+    /// changes something must carry it.
     csrf_token: Secret,
 }
 
 impl Console {
-    /// Returns the request's session, if it has a valid one. Rejects a change that lacks the session's CSRF token.
+    /// Returns the request's session, if it has a valid one. Fails if the request changes something and lacks the
+    /// session's CSRF token.
     pub(crate) fn find_session(
         &self,
         broker: &Broker,
@@ -106,8 +108,8 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
     }))
 }
 
-/// Starts a session for a password or token that admission has already verified. An existing session cookie cannot be
-/// used to start a new session.
+/// Starts a session for a user whose password or token the middleware has already verified. An existing session cookie
+/// cannot be used to start a new session.
 pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpError> {
     let lacking =
         || HttpError::malformed("a login needs an Authorization header, and a listener with SASL enabled");

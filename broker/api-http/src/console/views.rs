@@ -57,8 +57,8 @@ pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &View
     Ok(list_view(rows, json!({ "total": total })))
 }
 
-/// Lists a topic's partitions. Viewers that may describe the cluster see the state that each replica reports. Others
-/// see only offsets, as with ListOffsets.
+/// Lists a topic's partitions. Users that may describe the cluster see the state that each replica reports. Other users
+/// see only the offsets that ListOffsets would return.
 pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (broker, topic) = (&viewer.broker, viewer.topic(Operation::Describe, &query.name)?);
     let (total, shown) = query.window(topic.partitions.iter().enumerate());

@@ -59,7 +59,7 @@ fn guid_of(text: &str) -> Result<Guid, HttpError> {
         .map_err(|()| HttpError::malformed(format!("`{text}` is not a GUID: expected 32 hexadecimal digits")))
 }
 
-/// Returns the schema with this GUID. A schema has the same GUID in every context.
+/// Returns the schema with this GUID. A schema has the same GUID in every schema context (namespace).
 pub(super) async fn by_guid(
     State(broker): BrokerState,
     context: Context,
@@ -73,7 +73,7 @@ pub(super) async fn by_guid(
     Ok(RegistryJson(SchemaResponse::new(&schema, text)))
 }
 
-/// A schema id and the context that it belongs to.
+/// A schema id and the schema context (namespace) that it belongs to.
 #[derive(Debug, Serialize)]
 pub(super) struct ContextId {
     context: String,

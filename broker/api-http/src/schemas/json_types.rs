@@ -174,7 +174,7 @@ impl ListParams {
         self.page_of(all, usize::MAX)
     }
 
-    /// Like `page`, with at most `at_most` items.
+    /// Returns the requested page of `all`, limited to `at_most` items.
     pub(super) fn page_of<T>(&self, all: impl Iterator<Item = T>, at_most: usize) -> Vec<T> {
         let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         all.skip(self.offset).take(limit.min(at_most)).collect()

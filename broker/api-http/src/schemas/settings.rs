@@ -1,5 +1,5 @@
 //! The routes for subject settings: `/config` (the compatibility that new versions need) and `/mode` (the changes that
-//! are allowed). Without a subject, they apply to the default context.
+//! are allowed). Without a subject, they apply to the default schema context (namespace).
 
 use super::{BrokerState, Context, JsonResult};
 use crate::json::{HttpError, JsonBody, QueryParams, RegistryJson, flag};

@@ -1,5 +1,6 @@
-//! The cache of fetch sessions. A new session takes a free slot, or evicts an idle session, or evicts a smaller session
-//! that is no longer new. If none of that is possible, its consumer sends full fetches.
+//! The cache of fetch sessions. If the cache is full, a new session evicts an idle session, or else a smaller session
+//! that has reached a minimum age. If no session can be evicted, the consumer gets no session and sends full fetch
+//! requests.
 
 use super::ConnectionId;
 use super::session::Session;
@@ -14,11 +15,11 @@ use std::collections::{BTreeSet, HashMap};
 #[derive(Default)]
 pub(super) struct Cache {
     slots: HashMap<i32, CachedSession>,
-    /// Invariant: contains each session exactly once, ordered by its last use.
+    /// The session ids, ordered by the time of their last use. Invariant: contains each session exactly once.
     by_use: BTreeSet<(Monotonic, i32)>,
     /// The sessions that are old enough to be evicted by a larger one, ordered by size.
     displaceable: BTreeSet<(usize, i32)>,
-    /// Invariant: the sessions that each connection started, oldest first. No list is empty.
+    /// The ids of the sessions that each connection started, oldest first. Invariant: no list is empty.
     by_connection: HashMap<ConnectionId, Vec<i32>>,
     /// The total size of the cached sessions. Invariant: the sum of each entry's `bytes`.
     bytes: usize,
@@ -57,8 +58,8 @@ impl Cache {
         fits
     }
 
-    /// Inserts a session under a random id from `draw`. Returns `None` if the session is empty or too large, or if no
-    /// other can be evicted for it.
+    /// Inserts a session under a random id from `draw`, and returns the id. Returns `None` if the session is empty or
+    /// too large, or if the cache is full and no session can be evicted.
     pub(super) fn insert(
         &mut self,
         now: Monotonic,
@@ -130,7 +131,8 @@ impl Cache {
     }
 }
 
-/// Returns true if `moment` is more than `KAFKA_SESSION_EVICTION_AGE` ago, which allows eviction.
+/// Returns true if `moment` is more than `KAFKA_SESSION_EVICTION_AGE` ago. A session can make way for a new one once
+/// its creation or last use is this old.
 fn is_old(moment: Monotonic, now: Monotonic) -> bool {
     now > moment + KAFKA_SESSION_EVICTION_AGE
 }

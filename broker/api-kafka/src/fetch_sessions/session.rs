@@ -121,8 +121,9 @@ impl Session {
             .collect()
     }
 
-    /// Returns true if the response must include this partition, and records the offsets as sent. A partition that
-    /// returned records moves to the end, so that the others are not starved when a response cannot hold everything.
+    /// Returns true if the response must include this partition, and records its offsets as sent. A partition that
+    /// returned records moves to the end of the fetch order, so that other partitions are not starved when responses
+    /// are full.
     pub(super) fn record_result(&mut self, found: &FetchedPartition) -> bool {
         let key = (found.topic.clone(), found.answer.index);
         let Some(place) = self.positions.get_mut(&key) else { return true };

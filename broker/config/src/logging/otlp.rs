@@ -38,7 +38,8 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
     Some(layer.with_filter(Targets::new().with_target(super::SPAN_TARGET, LevelFilter::INFO)))
 }
 
-/// Connects through the broker's resolver. tonic's own connector would resolve the name on tokio's blocking pool.
+/// Opens a gRPC channel to the collector, using the broker's own DNS resolver. tonic's connector would resolve the name
+/// on tokio's blocking pool.
 fn channel(url: String) -> anyhow::Result<Channel> {
     const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
     let connector = tower::service_fn(|uri: Uri| async move {

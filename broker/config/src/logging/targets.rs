@@ -26,8 +26,8 @@ const MOVED: [(&str, &str); 19] = [
     ("services", "raftline_services"),
 ];
 
-/// Copies each log directive for `raftline_broker`, or for one of its former modules, to the crates that now contain
-/// that code.
+/// Returns `filter` with extra directives. Each directive for `raftline_broker`, or for one of its former modules, is
+/// repeated for the crate that now contains that code.
 pub(super) fn with_moved_modules(filter: &Targets) -> Targets {
     let mut directives: Vec<_> = filter.iter().collect();
     // A later directive replaces an earlier one for the same target, so the most specific one must come last.

@@ -42,7 +42,7 @@ pub enum ClientCertificate {
 pub(super) struct LoadedFiles {
     /// The hash of the files' contents just before they were loaded.
     digest: [u8; 32],
-    /// One configuration per [`ClientCertificate`] variant, in order.
+    /// The TLS configurations for client connections: one per [`ClientCertificate`] variant, in the enum's order.
     for_clients: [ServerConfig; 3],
     for_peers: Option<ServerConfig>,
     pub(super) to_peers: Option<PeerCredentials>,

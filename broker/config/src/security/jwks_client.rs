@@ -14,7 +14,8 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// An HTTP proxy that tunnels HTTPS with `CONNECT`. It cannot change the keys, because TLS ends at the issuer.
+/// An HTTP proxy that tunnels HTTPS with `CONNECT`. The proxy cannot alter the downloaded token keys, because the TLS
+/// session ends at the token issuer.
 pub(super) struct Proxy {
     /// The proxy's `HOST:PORT`.
     address: String,
@@ -141,8 +142,8 @@ async fn get(url: &Uri, tls: Arc<ClientConfig>, proxy: Option<&Proxy>) -> anyhow
     tokio::join!(exchange, connection).0
 }
 
-/// Resolves a `Location` header. Anyone who can change the keys in transit can log in as any user, so the target must use HTTPS
-/// unless both URLs are plain HTTP on loopback.
+/// Resolves the `Location` header of a redirect. The new URL must use HTTPS, unless both URLs are plain HTTP on
+/// loopback. Anyone who could alter the token keys in transit could log in as any user.
 fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
     let scheme = from.scheme_str().unwrap_or("https");
     let server = from.authority().context("the URL has no host")?;

@@ -1,4 +1,4 @@
-//! Connects to other brokers, over mutual TLS if configured. A broker is identified by the node in its certificate,
+//! Connects to other brokers, over mutual TLS if configured. A broker is identified by the node id in its certificate,
 //! because its address may change.
 
 use super::{Certificates, PeerTls};
@@ -21,8 +21,8 @@ use tonic::transport::{Channel, Endpoint, Uri};
 #[derive(Clone, Debug, Default)]
 pub struct PeerConnector(pub Option<Arc<Certificates>>);
 
-/// The protocol that a broker requests by ALPN. It distinguishes brokers from clients on the same port before any
-/// certificate is sent.
+/// The protocol that a connecting broker requests through TLS ALPN. The request lets the listener tell brokers from
+/// clients on the same port, before any certificate is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerProtocol {
     Frames,
@@ -69,7 +69,7 @@ impl PeerConnector {
         }
     }
 
-    /// Like `connect`, but returns a gRPC channel, which reconnects automatically.
+    /// Opens a gRPC channel to another broker, over mutual TLS if configured. The channel reconnects automatically.
     pub async fn channel(
         &self,
         endpoint: Endpoint,

@@ -28,11 +28,11 @@ pub struct SecurityConfig {
     pub acls: AclMode,
     /// The principals that bypass all ACLs.
     pub super_users: Vec<String>,
-    /// Kafka's `allow.everyone.if.no.acl.found`.
+    /// Whether every user may access a resource that has no ACL, like Kafka's `allow.everyone.if.no.acl.found`.
     pub allows_without_acl: bool,
     /// Whether ACLs are on, or any listener uses SASL or client certificates.
     pub identifies_users: bool,
-    /// Whether changes and denied requests are written to `__audit`.
+    /// Whether administrative changes and denied requests are written to the `__audit` topic.
     pub audits: bool,
     pub connections: ConnectionLimits,
     /// Whether a listener without authentication may bind an address other than loopback.
@@ -45,7 +45,8 @@ pub struct ListenerSecurity {
     pub tls: TlsMode,
     /// Whether clients authenticate with SASL.
     pub sasl: bool,
-    /// Whether clients may omit TLS and SASL, for use during a migration.
+    /// Whether the listener also accepts clients that use neither TLS nor SASL. This is meant for the time in which
+    /// clients migrate to them.
     pub is_optional: bool,
 }
 
@@ -58,7 +59,8 @@ pub enum TlsMode {
     Mutual,
 }
 
-/// The use of TLS between brokers. Two brokers can connect if their settings are equal or adjacent in this list.
+/// Whether connections between brokers use TLS. Two brokers can connect if they have the same variant, or variants that
+/// are next to each other in this enum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerTls {
     #[default]
@@ -97,7 +99,8 @@ pub struct TlsFiles {
 pub struct OAuthConfig {
     /// The path or URL of the issuer's public keys.
     pub jwks: String,
-    /// The CAs for verifying that URL. `None` means the system's CAs.
+    /// The CAs that verify the HTTPS server from which the token issuer's keys are downloaded. `None` means the
+    /// system's CAs.
     pub jwks_authorities: Option<PathBuf>,
     pub rules: TokenRules,
 }
@@ -114,9 +117,9 @@ pub struct ConnectionLimits {
 }
 
 impl SecurityConfig {
-    /// Returns whether a caller without a broker certificate is accepted as a broker if it knows the cluster's name.
-    /// This is never allowed when clients of the gRPC port are restricted, because brokers have all permissions and a
-    /// client could pose as one.
+    /// Returns whether a caller that knows the cluster's name is accepted as a broker without a broker certificate.
+    /// This is never allowed if the gRPC port requires authentication or enforces ACLs. Brokers have all permissions,
+    /// so a client could otherwise bypass those checks by posing as a broker.
     #[must_use]
     pub fn accepts_uncertified_peers(&self) -> bool {
         self.peers != PeerTls::Required && self.acls != AclMode::Enforce && !self.grpc.authenticates()

@@ -1,5 +1,5 @@
-//! The public keys of the token issuer, from a file or a URL. If they cannot be read, the last ones stay in use. If the issuer
-//! publishes an empty set, every token is rejected.
+//! The public keys of the token issuer, from a file or a URL. If a reload fails, the previous keys stay in use. If the
+//! issuer publishes an empty key set, every token is rejected.
 
 use super::jwks_client::{self, Proxy};
 use super::{LastReloadError, OAuthConfig};
@@ -93,7 +93,8 @@ fn is_url(config: &OAuthConfig) -> bool {
     config.jwks.contains("://")
 }
 
-/// Treats an empty file as an empty set: truncating the file is one way to revoke all keys.
+/// Reads the token keys from a file. An empty file counts as an empty key set, so that an operator can revoke all keys
+/// by truncating the file.
 fn read(path: &Path) -> Result<KeySet, FileError> {
     let json = files::read(path)?;
     if json.trim_ascii().is_empty() {

@@ -70,7 +70,7 @@ pub struct AbortedTransaction {
     pub first_offset: Offset,
 }
 
-/// The end of a leader's term in the log.
+/// A leader epoch, and the offset at which its records end in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     pub epoch: i32,

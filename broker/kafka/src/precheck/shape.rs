@@ -18,8 +18,9 @@ pub struct Shape {
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
     name: &'static str,
-    /// The first and the last version that contain the field.
+    /// The first API version that contains the field.
     first: i16,
+    /// The last API version that contains the field.
     last: i16,
     kind: Kind,
     null: Null,

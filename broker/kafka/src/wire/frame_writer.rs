@@ -72,7 +72,7 @@ impl FrameWriter {
         self.optional_text(Some(text));
     }
 
-    /// Writes the topic name, or the topic id from version `ids_from`.
+    /// Writes the topic's name or, in version `ids_from` and later, its id.
     pub(crate) fn topic(&mut self, version: i16, ids_from: i16, name: &str, id: Uuid) {
         if version >= ids_from { self.uuid(id) } else { self.text(name) }
     }
@@ -125,8 +125,8 @@ impl FrameWriter {
         &mut self.bytes
     }
 
-    /// Fills in the size and returns the frame. The size includes `apart_bytes`, which the caller sends from other
-    /// buffers.
+    /// Fills in the frame's size prefix and returns the frame. The size includes `apart_bytes`, the bytes of this frame
+    /// that the caller sends from other buffers.
     pub(crate) fn finish(mut self, apart_bytes: usize) -> Bytes {
         let size = self.bytes.len() - SIZE_BYTES + apart_bytes;
         let size = i32::try_from(size).expect("a response's size fits in 31 bits");

@@ -95,21 +95,22 @@ impl Random {
     }
 }
 
-/// Returns each supported version of every API that has a shape.
+/// Returns each supported version of every API whose request layout is described for the precheck.
 pub fn shaped() -> impl Iterator<Item = (Api, i16, &'static Shape)> {
     Api::all().filter_map(|api| raftline_kafka::messages::shape(api).map(|shape| (api, shape))).flat_map(
         |(api, shape)| (api.first_version()..=api.last_version()).map(move |version| (api, version, shape)),
     )
 }
 
-/// A generator of random bodies for a shape, in canonical encoding: shortest varints, true as 1, and sorted tags.
+/// A generator of random request bodies for a given layout. It uses the canonical encoding: shortest varints, true as
+/// 1, and sorted tags.
 pub struct Sampler<'a> {
     pub rng: &'a mut Random,
     pub version: i16,
     pub encoding: Encoding,
     pub output: BytesMut,
-    /// Selects a field to write as null although it is not nullable, by its position among such variable-size fields.
-    /// Becomes `None` once that field is written.
+    /// The position of a field to write as null although it is not nullable. Only non-nullable fields of variable size
+    /// are counted. Becomes `None` once that field is written.
     pub null_at: Option<usize>,
 }
 

@@ -1,5 +1,5 @@
-//! The uniform and range server-side assignors of KIP-848. They are deterministic: equal members, topics and previous
-//! targets always produce the same target assignment.
+//! The uniform and range server-side assignors of KIP-848. They are deterministic: the same members, topics and
+//! previous assignment always produce the same target assignment.
 
 use super::consumer::Topics;
 use super::expression_cache::Matches;
@@ -114,8 +114,9 @@ impl<'a> AssignmentBuilder<'a> {
         target
     }
 
-    /// Keeps previous owners, gives unowned partitions to the least loaded subscriber, and then moves partitions while
-    /// that improves the balance. A member loses its last partitions first, as with Kafka's assignor.
+    /// Computes a uniform assignment. Partitions stay with their previous owners, and unowned partitions go to the
+    /// least loaded subscriber. Partitions then move while that improves the balance. As in Kafka, a member gives up
+    /// its last partitions first.
     fn uniform(mut self, earlier: &BTreeMap<String, Assignment>) -> BTreeMap<String, Assignment> {
         let topics = core::mem::take(&mut self.topics);
         let mut owners = self.previous_owners(&topics, earlier);
@@ -268,7 +269,7 @@ mod tests {
         assert_eq!(again, three, "a balanced assignment is unchanged");
     }
 
-    /// The test suites of Kafka's clients depend on this behaviour.
+    /// The test suites of Kafka's clients expect a member to keep its first partitions.
     #[test]
     fn uniform_lets_a_member_keep_its_first_partitions() {
         let topics = topics(&[("t", 6)]);
@@ -284,7 +285,7 @@ mod tests {
         assert_eq!(seen, expected);
     }
 
-    /// Uses random subscriptions, random partition counts, and a previous target that may be invalid.
+    /// Uses random subscriptions, random partition counts, and a previous target assignment that may be invalid.
     #[test]
     fn every_partition_is_assigned_to_exactly_one_subscriber() {
         for seed in 0..500 {
@@ -346,7 +347,8 @@ mod tests {
         assert_eq!(given, all.collect(), "seed {seed}");
     }
 
-    /// Checks that no member could give a partition to a subscriber that has at least two fewer.
+    /// Checks that the assignment is balanced: no member owns a partition that could move to a subscriber with at least
+    /// two fewer partitions.
     fn check_even(
         seed: u64,
         members: &BTreeMap<String, ConsumerMemberValue>,

@@ -67,7 +67,8 @@ enum ClassicState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct JoinPhase {
     deadline: Monotonic,
-    /// Set if the group was empty, so that it waits for more members (`group.initial.rebalance.delay.ms`).
+    /// Set if the group was empty when this rebalance began. The rebalance then waits for more members to join
+    /// (`group.initial.rebalance.delay.ms`).
     initial: Option<InitialDelay>,
 }
 
@@ -75,11 +76,11 @@ struct JoinPhase {
 struct InitialDelay {
     /// The total time by which the initial rebalance delay may still be extended while members keep joining.
     remaining: Duration,
-    /// Whether a member joined since the deadline was set.
+    /// Whether a member has joined since the initial rebalance delay was last started or extended.
     member_added: bool,
 }
 
-/// The progress of the group leader's assignment.
+/// Whether the assignment from the group's leader is still awaited, or is being written to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AssignmentProgress {
     Awaited,
@@ -97,12 +98,13 @@ struct Member {
     rebalance_timeout: Duration,
     protocols: Vec<GroupProtocol>,
     assignment: Vec<u8>,
-    /// The time at which the member's session expires. `None` while its JoinGroup or SyncGroup waits for a response,
-    /// unless that is a new member's first JoinGroup.
+    /// The time at which the member's session expires. `None` while the member waits for a JoinGroup or SyncGroup
+    /// response, because the session does not run then. A new member's first JoinGroup is the exception, and has a
+    /// deadline.
     session: Option<Monotonic>,
     joining: Option<RequestId>,
     syncing: Option<RequestId>,
-    /// True until the member's first generation, before which it cannot send heartbeats.
+    /// True until the member has become part of a generation. It cannot send heartbeats before that.
     is_new: bool,
     /// True if the member is in the current generation and has not sent SyncGroup yet.
     owes_sync: bool,
@@ -165,12 +167,13 @@ impl ClassicGroup {
         group
     }
 
-    /// Returns whether the group can be dropped from memory: it has no members, pending ids or record.
+    /// Returns whether the group can be dropped from memory: it has no members, no issued but unused member ids, and no
+    /// record in the log.
     pub fn is_forgettable(&self) -> bool {
         self.state == ClassicState::Empty && self.pending.is_empty() && !self.recorded
     }
 
-    /// Returns whether the group has neither members nor pending member ids.
+    /// Returns whether the group has no members, and no member ids that were issued but not used yet.
     pub fn is_empty(&self) -> bool {
         self.state == ClassicState::Empty && self.pending.is_empty()
     }

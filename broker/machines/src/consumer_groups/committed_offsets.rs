@@ -61,7 +61,7 @@ impl CommittedOffsets {
         self.topics.keys()
     }
 
-    /// Returns the offsets that sort after `place`, grouped by topic.
+    /// Returns the offsets whose topic and partition sort after `place`, grouped by topic.
     pub fn after<'a>(
         &'a self,
         place: Option<(&'a str, i32)>,

@@ -86,8 +86,9 @@ impl ConsumerGroup {
         Self { id: id.to_owned(), state: state.clone(), sessions, tracker: following }
     }
 
-    /// Reverts the group to its `committed` state after a rejected append. The remaining members keep their sessions.
-    /// Overdue work, such as removing an expired member, is not retried before the time `again`.
+    /// Reverts the group to its `committed` state after the log rejected an append. The remaining members keep their
+    /// sessions. Work whose deadline has passed, such as removing an expired member, is not retried before the time
+    /// `again`.
     #[must_use]
     pub fn reverted_to(self, mut committed: Self, again: Monotonic) -> Self {
         for (id, session) in &mut committed.sessions {
@@ -149,7 +150,8 @@ impl ConsumerGroup {
         tombstones
     }
 
-    /// Adds a record to `plan`, and applies it to `state` ahead of its commit.
+    /// Adds a record to `plan`, the list of records to append. Also applies the record to `state` now, before it is
+    /// committed.
     fn plan(&mut self, record: GroupRecord, plan: &mut Vec<GroupRecord>) {
         self.state.apply(&record);
         plan.push(record);

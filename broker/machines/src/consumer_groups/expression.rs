@@ -106,11 +106,11 @@ fn without_quotes(text: &str) -> String {
     plain + rest
 }
 
-/// The intermediate NFA may use the automaton's size limit divided by this number.
+/// The divisor that gives the size limit of the intermediate NFA from the size limit of the final DFA.
 const STATES_SHARE: usize = 8;
 
-/// Converting the NFA to a DFA may use the automaton's size limit divided by this number, which bounds its time to
-/// about 40 ms.
+/// The divisor that gives the memory limit for converting the NFA to a DFA from the DFA's size limit. That limit also
+/// bounds the conversion time to about 40 ms.
 const BUILDING_SHARE: usize = 4;
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ struct CachedExpression {
     expression: Expression,
     /// The matching topics. `None` if they have not been cached since the topics last changed.
     matched: Option<Arc<TopicNames>>,
-    /// For each cached permission filter, oldest first: the matching topics that the filter allows.
+    /// The matching topics that a client's permissions allow, cached for several sets of permissions, oldest first.
     filtered: Vec<(TopicFilter, Arc<TopicNames>)>,
 }
 
@@ -160,7 +160,8 @@ impl Catalog<'_> {
     }
 }
 
-/// Returns every topic that any member matches. Members often share one set, which is visited once.
+/// Returns every topic that any member's regular expression matches. Members often share one set of matches, which is
+/// iterated only once.
 pub(super) fn matched_topics(matches: &Matches) -> impl Iterator<Item = &String> {
     let distinct: BTreeMap<_, _> = matches.values().map(|names| (Arc::as_ptr(names), names)).collect();
     distinct.into_values().flat_map(|names| names.iter())

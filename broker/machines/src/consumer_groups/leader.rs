@@ -1,4 +1,5 @@
-//! The state that only the leader has, namely live groups and their timers, and the dispatch of requests to groups.
+//! The group coordinator's state that exists only on the partition's leader: the groups in memory and their timers.
+//! Also dispatches requests to those groups.
 
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, Topics, TopicsChange};
@@ -18,7 +19,7 @@ use alloc::vec::Vec;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
-/// The leader's in-memory state, in addition to the committed store.
+/// The state that the group coordinator keeps in memory while it leads, in addition to the committed state.
 #[derive(Debug)]
 pub(super) struct LeaderState {
     pub groups: LiveGroups,
@@ -53,10 +54,10 @@ pub(super) enum ProtocolState {
     Consumer(ConsumerGroup),
 }
 
-/// The borrowed state with which the leader handles one call.
+/// The references to the group coordinator's state that its leader needs to handle one request or timer tick.
 pub(super) struct LeaderContext<'a> {
     pub store: &'a Store,
-    /// The cluster's topics. `None` until the runtime has reported them.
+    /// The cluster's topics. `None` until the state machine's runtime has first reported them.
     pub topics: Option<&'a Topics>,
     pub groups: &'a mut LiveGroups,
     pub expressions: &'a mut ExpressionCache,
@@ -84,7 +85,8 @@ impl LiveGroups {
         self.rearm(&id);
     }
 
-    /// Adds or replaces a group without setting its timer. The next `rearm` removes the group if no member has joined.
+    /// Adds or replaces a group without setting its timer. If no member joins the group, the next call of `rearm`
+    /// removes it.
     pub fn insert_new(&mut self, id: String, body: ProtocolState) {
         self.remove(&id);
         self.groups.insert(id, LiveGroup { timer_at: None, body });
@@ -393,8 +395,9 @@ impl LeaderContext<'_> {
         self.finish_update(&id);
     }
 
-    /// Finishes a change to a group. A KIP-848 group with only classic members left is converted to a classic group and
-    /// rebalances. Then the group's timer is set, and the long polls of members with a pending change are answered.
+    /// Finishes a change to a consumer group. A KIP-848 group with only classic members left is converted to a classic
+    /// group and rebalances. Then the group's timer is set. Members whose assignment can now change get a response to
+    /// their long-polling heartbeats.
     fn finish_update(&mut self, id: &str) {
         let classic = match self.groups.get(id) {
             Some(ProtocolState::Consumer(group))

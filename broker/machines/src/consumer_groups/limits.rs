@@ -19,7 +19,7 @@ pub struct GroupsConfig {
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`: how long an empty group's offsets are kept.
     pub offsets_retention: Duration,
-    /// `offsets.retention.check.interval.ms`.
+    /// `offsets.retention.check.interval.ms`: how often expired offsets are deleted.
     pub offsets_check_interval: Duration,
     /// `offsets.commit.timeout.ms`: how long a response may wait for its records to commit. Error:
     /// `COORDINATOR_NOT_AVAILABLE`.
@@ -86,7 +86,8 @@ impl MigrationPolicy {
 
 impl GroupsConfig {
     /// Returns the settings for the runtime that writes the coordinator's log. The append timeout is shorter than the
-    /// commit timeout, so that a stuck append is rolled back before waiting requests time out with an unknown outcome.
+    /// commit timeout. A stuck append is therefore rolled back first, and its requests do not time out with an unknown
+    /// outcome.
     #[must_use]
     pub fn runtime_config(&self) -> RuntimeConfig {
         RuntimeConfig { append_timeout: self.commit_timeout * 4 / 5, snapshot_after: self.snapshot_after }
@@ -113,8 +114,8 @@ impl Default for GroupsConfig {
     }
 }
 
-/// The most groups in one coordinator partition. Error: `GROUP_MAX_SIZE_REACHED` for a joining member, and
-/// `INVALID_COMMIT_OFFSET_SIZE` for a commit without membership.
+/// The most consumer groups in one partition of `__consumer_offsets`. Error: `GROUP_MAX_SIZE_REACHED` for a joining
+/// member, and `INVALID_COMMIT_OFFSET_SIZE` for an offset commit from a client that is not a member.
 pub const GROUPS_MAX: usize = 20_000;
 
 /// The most members of one group, regardless of the configuration.
@@ -136,8 +137,9 @@ pub const PROTOCOLS_MAX: usize = 32;
 /// The largest total size of one member's protocol names and metadata. Error: `INVALID_REQUEST`.
 pub const MEMBER_BYTES_MAX: usize = 1 << 20;
 
-/// The limit on a classic group's total member metadata, and separately on its total assignments, so that its record
-/// fits in an entry. Error: `GROUP_MAX_SIZE_REACHED` for JoinGroup, and `UNKNOWN_SERVER_ERROR` for SyncGroup.
+/// The size limit for a classic group's total member metadata, and separately for its total assignments. It keeps the
+/// group's record small enough for one log entry. Error: `GROUP_MAX_SIZE_REACHED` for JoinGroup, and
+/// `UNKNOWN_SERVER_ERROR` for SyncGroup.
 pub const GROUP_BYTES_MAX: usize = 4 << 20;
 
 /// The most partitions in one OffsetCommit, OffsetFetch or OffsetDelete. Error: `INVALID_REQUEST`.
@@ -167,17 +169,18 @@ pub const EXPRESSION_BYTES_MAX: usize = 2_048;
 /// The deepest nesting in a regular expression. Error: `INVALID_REGULAR_EXPRESSION`.
 pub const EXPRESSION_NESTING_MAX: u32 = 100;
 
-/// The largest automaton of one regular expression. Error: `INVALID_REGULAR_EXPRESSION`.
+/// The maximum size of one compiled regular expression. Error: `INVALID_REGULAR_EXPRESSION`.
 pub const EXPRESSION_AUTOMATON_BYTES_MAX: usize = 1 << 20;
 
 /// The most distinct regular expressions across all groups. Error: `GROUP_MAX_SIZE_REACHED`.
 pub const EXPRESSIONS_MAX: usize = 1_000;
 
-/// The memory for the automata of all groups. Error: `GROUP_MAX_SIZE_REACHED`. Any remainder caches the matching topic
-/// names.
+/// The memory limit for the compiled regular expressions of all groups. Error: `GROUP_MAX_SIZE_REACHED`. Memory that
+/// they leave unused caches the matching topic names.
 pub const EXPRESSIONS_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of permission filters for which one regular expression's matching topics are cached.
+/// The maximum number of different sets of client permissions for which one regular expression's matching topics are
+/// cached.
 pub const CACHED_FILTERS_MAX: usize = 8;
 
 /// The most partitions of one topic that a KIP-848 member owns. Error: `INVALID_REQUEST`.
@@ -189,7 +192,8 @@ pub const COMMIT_WAITERS_MAX: usize = 65_536;
 /// The most tombstones that one expiry pass writes. The rest is left for the next pass.
 pub const EXPIRED_RECORDS_MAX: usize = 1_000;
 
-/// The delay after a rejected append before its group retries overdue work, such as a session expiry or topic change.
+/// How long a consumer group waits after a rejected append before it retries work such as removing an expired member or
+/// reacting to a topic change.
 pub const ROLLBACK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The longest time that a new member's JoinGroup may wait, like Kafka's `NewMemberJoinTimeoutMs`. After that, the

@@ -122,7 +122,7 @@ impl LeaderContext<'_> {
         self.answer_partitions(request, &delete.group, nothing, outcomes);
     }
 
-    /// Returns tombstones for all committed and pending offsets of the group.
+    /// Returns tombstones for all offsets of the group, including those whose records are not yet committed in the log.
     pub(super) fn offset_tombstones(&self, group: &str) -> Vec<GroupRecord> {
         let keys = self.turn.log.planned_offsets(self.store, group);
         keys.into_iter().map(|key| offset_record(group, key, None)).collect()

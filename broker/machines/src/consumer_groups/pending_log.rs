@@ -23,11 +23,13 @@ pub(super) struct CallContext<'a> {
     pub outputs: &'a mut Vec<GroupOutput>,
 }
 
-/// The records that are appended but not yet committed, and their waiters.
+/// The records that the leader has appended but that are not yet committed, and the responses that wait for their
+/// commit.
 #[derive(Debug, Default)]
 pub(super) struct PendingLog {
     appended: u64,
-    /// The number of records of this leadership that were applied or discarded. Invariant: at most `appended`.
+    /// The number of records appended since this replica became the leader that have been applied or discarded.
+    /// Invariant: at most `appended`.
     applied: u64,
     /// The actions that wait for a commit. Invariant: sorted by log position, and therefore also by deadline.
     withheld: VecDeque<CommitWaiter>,
@@ -64,7 +66,7 @@ pub(super) enum CommitAction {
     Synced { group: String, generation: i32 },
 }
 
-/// The pending records of one offset key.
+/// A summary of the uncommitted records for one group's offset on one partition.
 #[derive(Clone, Copy, Debug)]
 struct PendingOffset {
     count: u32,
@@ -92,7 +94,8 @@ impl CallContext<'_> {
         self.outputs.push(GroupOutput::Append { records });
     }
 
-    /// Appends records that need not commit atomically, split into batches that are small enough for any log.
+    /// Appends records that need not commit atomically. They are split into batches so small that the log never rejects
+    /// one for its size.
     pub fn append_each(&mut self, records: Vec<GroupRecord>) {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
@@ -131,7 +134,7 @@ impl PendingLog {
         self.withheld.len()
     }
 
-    /// Returns the time at which the oldest waiter times out.
+    /// Returns the time at which the oldest action that waits for a commit times out.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.withheld.front().map(|withheld| withheld.deadline)
     }
@@ -153,7 +156,7 @@ impl PendingLog {
         true
     }
 
-    /// Discards all uncommitted records and their waiters.
+    /// Discards all uncommitted records, and returns a summary of them with the actions that waited for their commit.
     pub fn refuse(&mut self) -> DiscardedRecords {
         self.applied = self.appended;
         DiscardedRecords {
@@ -163,7 +166,7 @@ impl PendingLog {
         }
     }
 
-    /// Removes the oldest waiter, if its records are committed.
+    /// Removes and returns the oldest waiting action, if the records that it waits for are committed.
     pub fn take_ready(&mut self) -> Option<CommitAction> {
         if self.withheld.front()?.position > self.applied {
             return None;
@@ -171,7 +174,7 @@ impl PendingLog {
         self.withheld.pop_front().map(|withheld| withheld.after)
     }
 
-    /// Removes the oldest waiter, if its deadline has passed.
+    /// Removes and returns the oldest action that waits for a commit, if its deadline has passed.
     pub fn take_overdue(&mut self, now: Monotonic) -> Option<CommitAction> {
         if self.withheld.front()?.deadline > now {
             return None;
@@ -179,7 +182,7 @@ impl PendingLog {
         self.withheld.pop_front().map(|withheld| withheld.after)
     }
 
-    /// Removes and returns all waiters.
+    /// Removes and returns all actions that wait for a commit.
     pub fn take_all(&mut self) -> VecDeque<CommitAction> {
         core::mem::take(&mut self.withheld).into_iter().map(|withheld| withheld.after).collect()
     }
@@ -222,7 +225,7 @@ impl PendingLog {
         store.offsets.contains_key(group)
     }
 
-    /// Returns an upper bound on the number of offsets that a group will have.
+    /// Returns an upper bound on the number of offsets that a group will have once all pending records are committed.
     pub fn planned_offsets_max(&self, store: &Store, group: &str) -> usize {
         let committed = store.offsets.get(group).map_or(0, CommittedOffsets::len);
         committed + self.offsets.get(group).map_or(0, BTreeMap::len)
@@ -267,8 +270,8 @@ impl PendingLog {
     }
 }
 
-/// Estimates a record's encoded size, for splitting records into batches. A classic group's value is not counted,
-/// because such records are never among those that are split.
+/// Estimates a record's encoded size, for splitting a list of records into batches. The value of a classic group's
+/// record is not counted, because such lists never contain one.
 fn record_bytes(record: &GroupRecord) -> usize {
     let value = match record {
         GroupRecord::Offset { topic, value, .. } => {

@@ -11,7 +11,7 @@ use raftline_proto::time::Timestamp;
 /// Sets of partition numbers, by topic name. Invariant: no set is empty.
 pub type Assignment = BTreeMap<String, BTreeSet<i32>>;
 
-/// Assignment epochs, by topic and partition. Invariant: no inner map is empty.
+/// The epoch in which a member received each partition, by topic and partition. Invariant: no inner map is empty.
 pub type PartitionEpochs = BTreeMap<String, BTreeMap<i32, i32>>;
 
 /// A decoded record of `__consumer_offsets`. A value of `None` is a tombstone.
@@ -27,7 +27,7 @@ pub enum GroupRecord {
     },
     /// A classic group's generation with its assignment.
     Classic { group: String, value: Option<ClassicValue> },
-    /// The epoch and topic digest of a KIP-848 group.
+    /// The epoch of a KIP-848 group, and a hash of the topics that it subscribes to.
     Consumer { group: String, value: Option<ConsumerValue> },
     /// The epoch of a KIP-848 group's target assignment.
     ConsumerTargetEpoch { group: String, value: Option<i32> },
@@ -172,10 +172,11 @@ impl CurrentValue {
         (is_in(&self.assigned) || is_in(&self.revoking)).then(|| earlier.unwrap_or(self.member_epoch))
     }
 
-    /// Carries over from `before` the assignment epochs of the partitions that the member still has.
+    /// Copies from `before`, the member's previous state, the epoch in which it received each partition that it still
+    /// has.
     ///
-    /// Epochs 0 (joining) and -2 (temporarily left) are not valid assignment epochs. A partition that is known only
-    /// from such an epoch counts as newly assigned.
+    /// The special member epochs 0 (joining) and -2 (temporarily left) are not copied. A partition that has only such
+    /// an epoch counts as newly assigned.
     #[must_use]
     pub(super) fn with_epochs_from(self, before: &Self) -> Self {
         let mut earlier_epochs = PartitionEpochs::new();

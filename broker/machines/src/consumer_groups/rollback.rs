@@ -1,5 +1,5 @@
-//! Rolls back the leader's planned state after a rejected append, for example on a full disk, so that groups keep
-//! working.
+//! Rolls back the group coordinator's uncommitted state after the log rejects an append, for example on a full disk, so
+//! that consumer groups keep working.
 
 use super::Groups;
 use super::leader::{LeaderContext, ProtocolState};

@@ -29,7 +29,7 @@ pub enum Cursor {
     /// A record of a KIP-848 group.
     Consumer {
         group: String,
-        /// The record's type, numbered in the order in which the store lists records.
+        /// The record's type, as a number that follows the order in which a snapshot lists a group's records.
         kind: u8,
         /// The member that the record belongs to, or empty for a group-level record.
         member_id: String,
@@ -124,7 +124,7 @@ impl Groups {
         None
     }
 
-    /// Loads a snapshot part, overwriting existing entries. Returns the number of records that it represents.
+    /// Loads a snapshot part, overwriting existing entries. Returns the number of log records that the part stands for.
     pub(super) fn load_snapshot_part(&mut self, part: &[u8]) -> Result<u64, String> {
         let mut reader = Reader::new(part);
         let mut records = 0;

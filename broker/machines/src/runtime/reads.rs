@@ -15,13 +15,12 @@ use core::{fmt, mem};
 use raftline_proto::time::Now;
 use raftline_shard::types::{FetchError, RequestId};
 
-/// The reads that wait for a majority to confirm this leader. Invariant: a confirmation is in flight exactly if
-/// `covered` is not empty.
+/// The reads that wait for a majority to confirm that this replica still leads. Invariant: such a check is in flight
+/// exactly if `covered` is not empty.
 pub(super) struct Reads<R> {
-    /// The reads that the leadership confirmation in flight will release, because they arrived before it was requested.
+    /// The reads that arrived before the current leadership check was sent. They are served when that check succeeds.
     covered: Vec<(RequestId, R)>,
-    /// The reads that arrived after the leadership confirmation in flight was requested, and must wait for the next
-    /// one.
+    /// The reads that arrived after the current leadership check was sent. They must wait for the next check.
     later: Vec<(RequestId, R)>,
 }
 

@@ -7,15 +7,16 @@ use alloc::vec::Vec;
 /// The schedule and progress of snapshot writing.
 #[derive(Debug)]
 pub(super) struct Snapshots<P> {
-    /// The fewest records between two snapshots.
+    /// The minimum number of records to append between two snapshots.
     after: u64,
     /// The number of records appended since the last snapshot started.
     since: u64,
-    /// The number of records that the last snapshot represents.
+    /// The size of the last snapshot, as the number of records that it stands for.
     size: u64,
     /// The snapshot that is being written, if any.
     in_progress: Option<SnapshotInProgress<P>>,
-    /// True after a snapshot part was written. Queued records then take priority.
+    /// True if the last append was a snapshot part. Queued records then go before the next part, so that a snapshot
+    /// does not block them.
     wrote_part_last: bool,
 }
 
@@ -25,7 +26,7 @@ struct SnapshotInProgress<P> {
     parts: u32,
     /// The position at which the next part resumes.
     cursor: Option<P>,
-    /// The number of records that the snapshot's parts so far represent.
+    /// The size of the parts written so far, as the number of records that they stand for.
     size: u64,
     /// The number of records appended since this snapshot started.
     since: u64,
@@ -43,7 +44,8 @@ impl<P> Snapshots<P> {
         Self { after, since: 0, size: 0, in_progress: None, wrote_part_last: false }
     }
 
-    /// Records that the last snapshot represents `size` records, and that `since` records follow it.
+    /// Sets the counters that schedule the next snapshot: the last snapshot stands for `size` records, and `since`
+    /// records follow it in the log.
     pub fn set_baseline(&mut self, size: u64, since: u64) {
         (self.size, self.since) = (size, since);
     }
@@ -83,8 +85,8 @@ impl<P> Snapshots<P> {
         }
     }
 
-    /// Abandons the snapshot after the log rejected one of its parts. The next attempt waits for as many new records as
-    /// a regular snapshot does.
+    /// Abandons the snapshot after the log rejected one of its parts. The next attempt starts after the usual number of
+    /// new records between snapshots.
     pub fn refused(&mut self) {
         (self.since, self.in_progress) = (0, None);
     }

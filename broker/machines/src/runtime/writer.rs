@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::time::Monotonic;
 
-/// The append in flight and the batches that wait behind it.
+/// The state machine's writes to the log: the one append in flight, and the batches that are queued behind it.
 #[derive(Debug)]
 pub(super) struct Writer<R> {
     in_flight: Option<PendingAppend<R>>,
@@ -99,8 +99,8 @@ impl<R: PartialEq> Writer<R> {
         self.in_flight.take().map(|under_way| under_way.what)
     }
 
-    /// Returns whether a snapshot part may be appended next. All legacy records must be rewritten first, because a
-    /// leader that starts from a snapshot would not see the remaining ones.
+    /// Returns whether a snapshot part may be appended next. All records in the legacy format must be rewritten first,
+    /// because a leader that starts from the snapshot skips the older log and would never rewrite them.
     pub fn may_snapshot(&self) -> bool {
         self.in_flight.is_none() && !self.is_refused && self.rewritten.is_empty()
     }

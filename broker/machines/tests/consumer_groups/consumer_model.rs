@@ -27,7 +27,8 @@ struct Client {
     /// An assignment that was received but not applied yet.
     told: Option<Assignment>,
     beat: Option<RequestId>,
-    /// Whether the next heartbeat sends all fields, because the coordinator's view is uncertain.
+    /// Whether the next heartbeat sends all fields, because the client cannot be sure which of its earlier heartbeats
+    /// arrived.
     full: bool,
     /// Whether the next heartbeat reports the owned partitions, because an assignment was applied.
     reports: bool,
@@ -56,8 +57,9 @@ struct Model {
     /// The members' committed assignments, built from the first `looked_at` records of the log.
     currents: BTreeMap<String, CurrentValue>,
     looked_at: usize,
-    /// The numbers of accepted and rejected commits that had an older epoch.
+    /// The number of offset commits that had an older member epoch and were accepted.
     late_taken: usize,
+    /// The number of offset commits that had an older member epoch and were rejected.
     late_refused: usize,
 }
 

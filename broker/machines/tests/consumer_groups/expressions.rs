@@ -126,7 +126,7 @@ fn named_topics_are_assigned_before_those_of_a_new_expression() {
     assert_eq!(say(&mut world, beat("a", 2)), "2: orders{0, 1}");
 }
 
-/// The old leader stored the expression, but crashed before it took effect.
+/// The old leader stored the regular expression, but crashed before the expression took effect.
 #[test]
 fn pending_expression_takes_effect_after_failover() {
     let mut world = World::without_delay();
@@ -323,7 +323,7 @@ fn memory_for_expressions_is_limited() {
     assert!(describe(&mut world).members.len() > members - 2, "admitted members survive a failover");
 }
 
-/// Adds a filter that allows only `topics`.
+/// Adds permissions to the heartbeat that let its member see only `topics`.
 fn seeing(version: u64, topics: &'static [&str], beat: ConsumerHeartbeat) -> ConsumerHeartbeat {
     let allows = Arc::new(move |topic: &str| topics.contains(&topic));
     let topic_filter = Some(TopicFilter { principal: "User:ann".into(), address: None, version, allows });

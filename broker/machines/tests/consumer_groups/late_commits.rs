@@ -62,7 +62,7 @@ fn partition_being_revoked_keeps_its_assignment_epoch() {
     assert_eq!(committing(&mut world, "a", 2, &[3]), 113);
 }
 
-/// Older versions did not store assignment epochs.
+/// Records from older Raftline versions do not say in which epoch the member received each partition.
 #[test]
 fn record_without_assignment_epochs_uses_the_member_epoch() {
     let mut world = world(4);

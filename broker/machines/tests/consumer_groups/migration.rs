@@ -412,7 +412,7 @@ fn static_member_keeps_its_partitions_across_protocols() {
 }
 
 /// When the last KIP-848 member leaves, the group epoch is bumped, and the classic members do not know the new epoch
-/// yet. `ILLEGAL_GENERATION` would make them drop their partitions immediately and join as new members.
+/// yet. They must not get `ILLEGAL_GENERATION`, which would make them drop their partitions and join as new members.
 #[test]
 fn classic_members_keep_their_partitions_during_a_downgrade() {
     let mut world = world(8);

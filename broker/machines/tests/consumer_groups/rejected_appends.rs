@@ -127,7 +127,7 @@ fn consumer_group_reverts_to_its_committed_state() {
     assert_eq!(say(&mut world, beat("b", 2)), "2 [2, 3]");
 }
 
-/// While appends fail, the coordinator must retry the removal without spinning.
+/// While appends fail, the coordinator must keep retrying to remove the expired member, with a pause between attempts.
 #[test]
 fn expired_member_is_removed_once_appends_succeed() {
     let mut world = world(4);
@@ -169,7 +169,7 @@ fn rejected_upgrade_leaves_the_group_classic() {
     assert_eq!(describe(&mut world).members.len(), 2);
 }
 
-/// The last KIP-848 member leaves, but the conversion cannot be written.
+/// The last KIP-848 member leaves, but the log rejects the records that convert the group to the classic protocol.
 #[test]
 fn rejected_downgrade_leaves_the_group_unchanged() {
     let mut world = world(4);

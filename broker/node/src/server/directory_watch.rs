@@ -5,7 +5,8 @@ use crate::limits;
 use raftline_identity::{FILE_NAME, Identity, IdentityError};
 use std::sync::Arc;
 
-/// Rewrites the rollback marker whenever more Raft terms and votes have been stored, for as long as the process runs.
+/// Rewrites the rollback marker whenever Raft terms or votes have been stored, until the process ends. The marker is a
+/// file that lets the next start detect a data directory that was restored from an older copy.
 pub(super) async fn keep_updated(identity: Arc<Identity>) {
     let mut looks = tokio::time::interval(limits::ROLLBACK_MARKER_INTERVAL);
     let mut noted = None;
@@ -28,8 +29,8 @@ pub(super) async fn keep_updated(identity: Arc<Identity>) {
     }
 }
 
-/// Returns when the identity file has disappeared. The directory was then emptied or moved, and further writes would be
-/// lost when the process exits.
+/// Returns when the identity file has disappeared, which means that the data directory was emptied or moved. Further
+/// writes would be lost when the process exits.
 pub(super) async fn wait_for_identity_loss(identity: &Identity) -> IdentityError {
     let mut looks = tokio::time::interval(limits::LISTING_INTERVAL);
     loop {

@@ -54,7 +54,7 @@ pub enum ServeError {
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error("{reason}: start with --adopt-copy-token {token}")]
     Copy { reason: String, token: String },
-    /// Peers run the first release, from which there is no rolling upgrade.
+    /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
     #[error(
         "Not started, and the data directory is unchanged: the first release of Raftline is running on {peers}, and this version cannot talk \
          to it. To upgrade, stop all brokers, then start all of them with this version. To keep the old version, start this broker with it again"

@@ -58,9 +58,9 @@ pub(super) async fn learn_members(
     }
 }
 
-/// Checks whether the cluster in `--peer` already exists and an operator has replaced this node's lost disk in it. A
-/// peer that does not answer promptly is treated as not started; if it is in fact running, it rejects this broker
-/// later.
+/// Checks whether the cluster in `--peer` already exists, and whether an operator has told it to accept a new disk for
+/// this broker in place of a lost one. A peer that does not answer promptly is treated as not started. If that peer is
+/// in fact running, it rejects this broker later.
 async fn find_former_cluster(
     config: &Config,
     identity: &Identity,
@@ -87,8 +87,8 @@ async fn find_former_cluster(
     Ok(None)
 }
 
-/// The dependencies with which a broker registers its address by contacting other brokers itself, instead of waiting
-/// for them to connect.
+/// The state that a broker needs to register its address by contacting other brokers itself, instead of waiting for
+/// them to connect.
 #[derive(Clone, Copy)]
 pub(super) struct Registrant<'a> {
     pub(super) config: &'a Config,
@@ -117,8 +117,8 @@ impl Registrant<'_> {
         }
     }
 
-    /// Registers this broker's address if the metadata has a different one. Until then no peer dials this broker, so it
-    /// cannot learn of any leader.
+    /// Registers this broker's address if the cluster's metadata has a different one. Until then, other brokers dial
+    /// the old address, so this broker cannot learn of any leader.
     ///
     /// # Errors
     /// Fails if the cluster rejects this broker.
@@ -193,8 +193,8 @@ async fn until_registered(node: NodeId, view: &NodeView, is_so: impl Fn(&BrokerR
     while !view.image().brokers.get(&node).is_some_and(&is_so) && changes.changed().await.is_ok() {}
 }
 
-/// Installs the metadata of another broker, so that clients get a full view before this broker's own replica has caught
-/// up.
+/// Fetches the metadata from another broker and serves it to clients, so that they see the whole cluster before this
+/// broker's own metadata replica has caught up.
 async fn read_metadata(broker: RemoteBroker, view: &NodeView) -> Result<(), Status> {
     let (applied, parts) = broker.read_metadata().await?;
     let told = snapshots::restored(&view.image(), &parts).map_err(Status::unknown)?;
@@ -249,7 +249,7 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
     }
 }
 
-/// Fails if the cluster has this node id registered with a different disk.
+/// Fails if this node id is already registered in the cluster with a different data directory.
 fn check_node_id_is_free(identity: &Identity, brokers: &[BrokerRecord]) -> Result<(), ServeError> {
     let (node, disk) = (identity.node(), identity.incarnation());
     match brokers.iter().find(|broker| broker.node == node && broker.incarnation != disk) {

@@ -31,8 +31,8 @@ impl Listeners {
     }
 }
 
-/// Rejects listeners without authentication beyond loopback, unless `--insecure-listen` is set. Logs a one-line
-/// summary.
+/// Rejects listeners that need no authentication and are bound to an address other than loopback, unless
+/// `--insecure-listen` is set. Logs a one-line summary.
 pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let security = &config.security;
     let kafka = config.kafka.iter().map(|listener| ("kafka", &listener.bind, listener.security));
@@ -70,7 +70,8 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     Ok(())
 }
 
-/// Describes the risk of the listeners, given by key and address, that need no login beyond loopback.
+/// Builds the warning about listeners that need no login and are reachable from other hosts. `exposed` holds each one's
+/// configuration key and address.
 fn exposure_warning(exposed: &[(&str, &str)], security: &SecurityConfig) -> String {
     let addresses: Vec<&str> = exposed.iter().map(|(_, address)| *address).collect();
     let mut warning = format!(
@@ -141,8 +142,8 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
     Ok(listeners)
 }
 
-/// Returns the files that hold a Kafka listener's address for scripts. The first listener always has `kafka.addr`. If
-/// there are several, each also has a file with its name.
+/// Returns the files to which a Kafka listener's address is written, for scripts to read. The first listener uses
+/// `kafka.addr`. If there are several listeners, each also gets a file that is named after it.
 fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     if config.kafka.first().is_some_and(|first| first.name == name) {
@@ -189,7 +190,7 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
     }
 }
 
-/// The file in the data directory that holds the gRPC listener's address while it is open.
+/// The file in the data directory that holds the gRPC listener's address while the broker is listening.
 pub const ADDRESS_FILE: &str = "grpc.addr";
 
 /// The file with the first Kafka listener's address. If there are several, each also has a file `kafka-NAME.addr`.

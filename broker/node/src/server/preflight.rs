@@ -11,8 +11,8 @@ use raftline_peer::forwarding::runs_first_release;
 use std::path::Path;
 use tokio::task::JoinSet;
 
-/// Refuses to convert a directory of the first release while peers still run that release. This version cannot talk to them, and the first
-/// release cannot open the converted directory.
+/// Refuses to convert a data directory from Raftline's first release while other brokers still run that release. This
+/// version cannot talk to those brokers, and the first release could not open the directory after the conversion.
 pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> {
     let Some(known) = identity::first_release_peers(&config.data_dir) else { return Ok(()) };
     if let Some(&node) = known.iter().find(|node| !config.peers.contains_key(node)) {
@@ -64,9 +64,9 @@ pub(super) fn with_copy_token(error: ServeError, data_dir: &Path) -> ServeError 
     }
 }
 
-/// Delays the first start of a single-broker cluster, so that the members of an existing cluster, if there is one, have
-/// time to connect and reveal it. No topic can be created before the broker registers, so an accidental second cluster
-/// stops before it acknowledges a record.
+/// Delays the first start of a single-broker cluster. If this broker really belongs to an existing cluster, that
+/// cluster's brokers connect during the delay and reveal the mistake. No topic can be created before the delay ends, so
+/// the accidental second cluster stops before it acknowledges a record.
 pub(super) async fn wait_for_former_members(config: &Config, identity: &Identity) {
     if identity.formatted() && !config.dev && config.join.is_empty() && config.peers.len() <= 1 {
         tokio::time::sleep(limits::PEER_BACKOFF_MAX.mul_f32(1.25)).await;

@@ -1,11 +1,11 @@
-//! Lets a broker vote again (readmits it) after it has lost its Raft terms and votes to a corrupt state file
-//! (docs/decisions/0024).
+//! Lets a broker vote again ("readmits" it) after its stored Raft terms and votes were lost because the file that holds
+//! them is corrupt (docs/decisions/0024).
 //!
 //! Every broker that received a vote or an acknowledgement from the damaged broker has stored that term durably. The
-//! damaged broker therefore asks the others for their terms, and each of its replicas restarts above the highest. A
-//! replica counts toward majorities and votes again once it has caught up with a leader that has committed an entry
-//! without it. If too few of a replica's peers answer, the replica stays closed until they do, without delaying other
-//! replicas.
+//! damaged broker therefore asks the other brokers for their terms, and each of its replicas restarts at a higher term.
+//! A replica votes and counts toward majorities again once it has caught up with a leader that has committed an entry
+//! without its help. If too few of a replica's peers answer, that replica stays offline until they do. Other replicas
+//! do not wait for it.
 
 use super::ServeError;
 use super::join::Registrant;
@@ -32,11 +32,13 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// For each shard that has lost its votes, the groups or terms that it must still learn from other brokers.
+/// For each shard whose stored Raft terms and votes were lost: the Raft groups or terms that it must still learn from
+/// other brokers.
 pub(super) type Pending = BTreeMap<u32, Unknown>;
 
-/// Replaces corrupt state files (Raft terms and votes). The first shard's file holds the metadata group's vote, so
-/// replacing it needs a majority of the other brokers. Without one, nothing is changed and the engine refuses to start.
+/// Replaces the corrupt files of Raft terms and votes (state files). The first shard's file holds this broker's vote in
+/// the metadata group, so it can be replaced only after a majority of the other brokers has answered. Otherwise nothing
+/// is changed, and the broker refuses to start.
 pub(super) async fn replace_states(
     config: &Config,
     identity: &Identity,
@@ -76,15 +78,15 @@ pub(super) async fn replace_states(
     Ok(())
 }
 
-/// Reads from the state files which shards have lost their votes and still wait for other brokers' terms. Errors are
-/// left for the engine to report.
+/// Returns the shards whose stored Raft terms and votes were lost, and that still need the other brokers' terms to
+/// replace them. Errors in reading the state files are ignored here, because the engine reports them when it starts.
 pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
     let unknown = |shard| Some((shard, Unknown::on_disk(disk, &config.data_dir, shard).ok()??));
     (0..config.shards).filter_map(unknown).collect()
 }
 
-/// Opens each replica that has lost its votes as soon as enough brokers have reported their terms, while the broker
-/// serves its other replicas. Returns when no replica is waiting.
+/// Starts each replica whose stored Raft term and vote were lost, as soon as enough other brokers have reported their
+/// terms. The broker serves its other replicas meanwhile. Returns when no replica is waiting.
 pub(super) async fn readmit_the_rest(
     mut pending: Pending,
     arrival: Registrant<'_>,
@@ -125,8 +127,8 @@ pub(super) async fn readmit_the_rest(
     }
 }
 
-/// Publishes a summary of the log of each replica that waits for other brokers' terms. Reading the logs is slow, so it
-/// first waits a moment for a shard that may soon learn which groups it has.
+/// Publishes a summary of the log of each replica that cannot start until other brokers report their Raft terms.
+/// Reading the logs is slow, so this first waits briefly in case a shard is about to learn which Raft groups it hosts.
 async fn show_waiting_logs(
     pending: &Pending,
     shards: u32,
@@ -157,7 +159,7 @@ async fn show_waiting_logs(
     }
 }
 
-/// Returns the groups that have a log in the data directory.
+/// Returns the Raft groups that have a log in the data directory.
 fn groups_on(disk: &RealDisk, data_dir: &Path) -> Vec<GroupId> {
     let names = disk.list(&logs_dir(data_dir)).unwrap_or_default();
     names.iter().filter_map(|name| name.parse().ok()).map(GroupId).collect()
@@ -181,9 +183,10 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
     }
 }
 
-/// Returns the path of a shard's state file (terms and votes) or floors file (each log's fsynced position), if that
-/// file is corrupt or missing. Returns `None` for a directory without logs, which may be the wrong directory. Also
-/// returns `None` if the floors file is a copy, because the logs may be equally old; the engine rejects that case.
+/// Returns the path of a shard's `state` file (Raft terms and votes) or `floors` file (each log's fsynced position), if
+/// that file is corrupt or missing. Returns `None` if the directory has no logs, because it may be the wrong directory.
+/// Also returns `None` if the `floors` file was restored from a copy: the logs may be just as old, and the engine
+/// refuses to start on them.
 fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
     let data_dir = &config.data_dir;
     let dir = data_dir.join(format!("shard-{shard}"));
@@ -204,8 +207,8 @@ fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
     (!groups_on(disk, data_dir).is_empty()).then(|| dir.join(name))
 }
 
-/// Waits until a majority confirms the metadata, and then collects all brokers' terms. If `own` has this broker's
-/// address, it is asked too.
+/// Waits for metadata that a majority of the metadata group confirms as current, and then collects all brokers' Raft
+/// terms. If `own` holds this broker's address, this broker is asked too.
 async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (MetadataImage, Survey) {
     let others = peers.states().into_iter().map(|(node, (address, _))| (node, address));
     let mut brokers: BTreeMap<NodeId, String> =
@@ -229,8 +232,8 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
     }
 }
 
-/// Returns the metadata of the broker at `address`, if it belongs to this cluster, and whether a majority confirms that
-/// broker as the controller.
+/// Fetches the metadata from the broker at `address`. The returned flag says whether a majority confirms that broker as
+/// the controller. Returns `None` if the broker does not belong to this cluster.
 async fn metadata(identity: &Identity, peers: &Peers, address: &str) -> Option<(MetadataImage, bool)> {
     let broker = peers.connect(address).await.ok()?;
     let is_confirmed = broker.clone().send_command(ControllerCommand::ConfirmMetadata).await.ok()?.is_ok();
@@ -239,7 +242,7 @@ async fn metadata(identity: &Identity, peers: &Peers, address: &str) -> Option<(
     (image.cluster.as_ref().map(|(id, _)| *id) == identity.cluster_id()).then_some((image, is_confirmed))
 }
 
-/// Collects the terms of the brokers that answer in time. Returns `None` if the controller is not among them.
+/// Collects the Raft terms of the brokers that answer in time. Returns `None` if the controller is not among them.
 async fn survey(
     peers: &Peers,
     brokers: &BTreeMap<NodeId, String>,
@@ -265,7 +268,8 @@ async fn read_terms(address: String, peers: Peers, applied: Index) -> Option<Rep
 
 /// How long to wait for the answer of one broker, which may be hung.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// How long startup waits for a majority. The other brokers may also be starting, or holding an election.
+/// How long a broker whose stored Raft votes were lost waits at startup for a majority of brokers to answer. The other
+/// brokers may also be starting, or holding an election.
 const MAJORITY_WAIT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// The pause between attempts to collect the other brokers' terms. Each attempt reads the metadata and queries every

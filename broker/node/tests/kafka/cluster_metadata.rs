@@ -1,5 +1,5 @@
-//! Metadata is accurate from every broker: one without a replica, one whose replica is closed, one that has just
-//! started, and those on either side of a network partition.
+//! Tests that every broker returns accurate Metadata: a broker without a replica, a broker whose replica is offline, a
+//! broker that has just started, and the brokers on either side of a network partition.
 
 use crate::client::{Connection, kafka_address, name, only_produced, produce, text};
 use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured};
@@ -279,7 +279,8 @@ async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
     cluster.stop().await;
 }
 
-/// There is no leader and none can be elected. Each client must learn that at once, not after a wait of its own.
+/// The isolated broker knows no leader and cannot elect one. It must tell each client so immediately, instead of making
+/// every client wait for a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_broker_answers_metadata_without_waiting_for_leaders() {
     let directory = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ fn zeros(codec: Codec, count: usize, size: usize) -> Bytes {
     builder.build()
 }
 
-/// Combines the header of `batch` with another body, under a correct length and checksum.
+/// Builds a batch from the header of `batch` and a different body, with a correct length and checksum.
 fn with_body(batch: &[u8], body: &[u8]) -> Bytes {
     let mut bytes = [&batch[..HEADER_BYTES], body].concat();
     let length = i32::try_from(bytes.len() - 12).unwrap();

@@ -142,7 +142,7 @@ async fn truncated_request_closes_the_connection() {
     lone.stop().await;
 }
 
-/// librdkafka 2.16 sends such trailing bytes when it asks for all topics.
+/// librdkafka 2.16 sends extra bytes after a Metadata request for all topics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trailing_bytes_in_a_frame_are_ignored() {
     let lone = SingleBroker::with_topic("t", 1).await;

@@ -21,7 +21,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::time::timeout;
 
-/// The only member of one group. `round` determines the API versions that it uses.
+/// The only member of a consumer group. Its `round` field selects the API versions that it uses.
 struct Member {
     connection: Connection,
     round: i16,

@@ -1,5 +1,5 @@
-//! Fencing. A broker that is down disappears from clients' metadata after the session timeout, and reappears as soon as
-//! it is back. A fetch that outlasts its leader epoch is fenced too.
+//! Tests fencing. A broker that is down disappears from clients' metadata after the session timeout, and reappears as
+//! soon as it is back. Also, a waiting fetch fails when the partition's leader epoch changes.
 
 use crate::client::{Connection, fetch, kafka_address, only_fetched, text};
 use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured, create};
@@ -271,8 +271,8 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     three.stop().await;
 }
 
-/// Covers one broker of three, which cannot learn which metadata is committed. The same happens to a single broker
-/// whose disk is slow or full.
+/// Tests one broker out of three that cannot learn which metadata is committed. A single-broker cluster with a slow or
+/// full disk has the same problem.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_with_stale_metadata_does_not_report_topics_as_unknown() {
     const NOT_LEADER_OR_FOLLOWER: i16 = 6;

@@ -1,5 +1,5 @@
-//! Every request of every API passes the admission hook, `Gate`. A gate that denies all requests blocks everything, and
-//! each client gets an error in its own protocol.
+//! Tests that every request of every API passes `Gate`, the hook with which an embedding program can deny requests. A
+//! hook that denies all requests blocks everything, and each client gets an error in its own protocol.
 
 use crate::client::{Connection, fetch, kafka_address, name, produce};
 use crate::common::{ANY, ProduceStream, RunningBroker, batch, configured, create, values};
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::codegen::{Service, http};
 
-/// A gate that denies every request and records it.
+/// A request hook that denies every request and records it.
 #[derive(Default)]
 struct DenyAll {
     asked: Mutex<BTreeSet<(String, &'static str)>>,
@@ -162,7 +162,8 @@ pub fn methods(proto: &str) -> Vec<String> {
     methods
 }
 
-/// A gate that denies produces after the first few, and counts the requests that it measures.
+/// A request hook that denies all produce requests after the first few, and counts the requests whose duration is
+/// reported to it.
 #[derive(Default)]
 struct Revoking {
     produced: Mutex<usize>,
@@ -224,7 +225,7 @@ async fn each_message_of_a_stream_passes_the_gate() {
     assert_eq!(measured["Subscribe"], 1 + ALLOWED);
 }
 
-/// A gate that throttles every request by 3 ms.
+/// A request hook that throttles every request by 3 ms.
 struct Slow;
 
 impl Gate for Slow {
@@ -250,7 +251,7 @@ async fn responses_report_the_gates_throttle_time() {
     running.stop().await.unwrap();
 }
 
-/// A gate that allows everything except changes.
+/// A request hook that denies changes to the cluster and allows all other requests.
 struct ReadOnly;
 
 impl Gate for ReadOnly {

@@ -187,7 +187,8 @@ fn assert_refused(
     assert_eq!(said, if version >= 12 { led } else { (BrokerId(-1), -1) }, "version {version}");
 }
 
-/// The leader confirms an out-of-range error with a majority, so the other partition's records are ready first.
+/// The leader reports an out-of-range offset only after a majority has confirmed its leadership. The other partition's
+/// records are therefore ready first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn out_of_range_error_is_returned_together_with_available_records() {
     let directory = tempfile::tempdir().unwrap();

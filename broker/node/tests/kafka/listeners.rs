@@ -122,8 +122,8 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
     }
 }
 
-/// Moves the leadership to the broker without an outside listener and then to one with it, and checks the responses on
-/// both listeners.
+/// Moves the leadership to the broker that lacks the `outside` listener, and then to a broker that has it. Checks the
+/// responses on both listeners each time.
 async fn check_leader_visibility(three: &TwoListenerCluster) {
     for to in [3_usize, 1] {
         lead(three, to).await;

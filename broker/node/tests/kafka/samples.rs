@@ -1,5 +1,5 @@
-//! A sample request for every API and version, about topic `t` and group `g`. Requests that would delete a topic or
-//! group name `gone` instead.
+//! A sample request for every API and version, about topic `t` and group `g`. Requests that delete a topic or group use
+//! the name `gone`, so that `t` and `g` remain.
 
 use crate::client::{Connection, decode, fetch, fetch_by_id, frame, name, produce, produce_by_id, text};
 use crate::common::batch;

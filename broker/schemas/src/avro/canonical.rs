@@ -20,7 +20,8 @@ pub(super) fn canonicalize(schema: &mut Value, defined: &mut HashSet<String>) {
     }
 }
 
-/// Returns the shorter schema that replaces a JSON object, if the object's other attributes add nothing to its `type`.
+/// Canonicalises the attributes of a JSON object. If they add nothing to the object's `type`, returns the shorter
+/// schema that replaces the object.
 fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) -> Option<Value> {
     let kind = attributes.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
     let own_attributes: &[&str] = match kind.as_str() {

@@ -15,7 +15,8 @@ pub(super) struct AvroReader {
     types: Vec<Option<Type>>,
     /// The type ids, by full name.
     named: HashMap<String, TypeId>,
-    /// Field defaults with a label and type for each. They are checked last, because their types may be defined later.
+    /// The default values of fields, each with a label for errors and the field's type. They are checked last, because
+    /// their types may be defined later.
     defaults: Vec<(String, TypeId, Value)>,
 }
 
@@ -31,7 +32,8 @@ impl AvroReader {
         }
     }
 
-    /// Reads one schema. A lenient read checks neither names nor defaults, like Java's parser with validation turned off.
+    /// Parses one schema. Lenient validation checks neither names nor defaults, like Avro's Java parser with validation
+    /// turned off.
     pub(super) fn read(&mut self, schema: &Value, validation: Validation) -> Result<TypeId, SchemaError> {
         self.validation = validation;
         self.schema(schema, "")
@@ -178,7 +180,8 @@ impl AvroReader {
         }
     }
 
-    /// Compares two types. Named and primitive types have one id each, so only arrays, maps and unions need recursion.
+    /// Returns whether two types are equal. Each named or primitive type has a single id, so only arrays, maps and
+    /// unions need a recursive comparison.
     fn is_same_type(&self, one: TypeId, other: TypeId) -> bool {
         match (&self.types[one.0], &self.types[other.0]) {
             (Some(Type::Array(one)), Some(Type::Array(other)))
@@ -258,8 +261,8 @@ impl AvroReader {
     }
 }
 
-/// The work limit for checking all defaults of a schema, since nested unions multiply the cases. Defaults beyond the
-/// limit are accepted unchecked.
+/// The maximum number of steps for checking all default values of a schema. A limit is needed because nested unions
+/// multiply the cases to try. Defaults beyond the limit are accepted unchecked.
 const DEFAULT_STEPS_MAX: u32 = 100_000;
 
 /// Returns whether a default is a valid value of the type (Avro specification, "Complex Types"). Since version 1.12, a

@@ -21,8 +21,8 @@ pub(super) struct JsonDifference<'g> {
     graphs: [&'g JsonGraph; 2],
 }
 
-/// Whether a node belongs to the writer's or the reader's schema. This must be tracked, because `not` reverses the
-/// direction of the comparison.
+/// Whether a node belongs to the writer's or the reader's schema. A node's position in a compared pair does not show
+/// this, because `not` swaps the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
     Writer = 0,
@@ -132,7 +132,7 @@ fn alternatives((before, old): (NodeRef, &Shape), (now, new): (NodeRef, &Shape))
     }
 }
 
-/// The keyword of a numeric bound, and the codes for adding and for tightening it.
+/// The keyword of a numeric bound, and the incompatibility codes for adding and for tightening that bound.
 pub(super) struct BoundCodes {
     pub(super) keyword: &'static str,
     pub(super) added: &'static str,

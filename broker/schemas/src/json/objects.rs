@@ -203,8 +203,8 @@ fn rest(
     additional("additionalProperties", (was, old.additional), (is, new.additional), codes, comparison)
 }
 
-/// Compares `additionalProperties` or `additionalItems`. `removed` is the code for forbidding them, and `narrowed` for
-/// constraining them.
+/// Compares `additionalProperties` or `additionalItems` of two schemas. Reports the code `removed` if the new schema
+/// forbids additional values, and `narrowed` if it constrains them further.
 pub(super) fn additional(
     keyword: &str,
     (was, old): (NodeRef, Additional),
@@ -224,7 +224,8 @@ pub(super) fn additional(
     })
 }
 
-/// Compares `unevaluatedProperties` or `unevaluatedItems` (from draft 2019-09), with codes as in `additional`.
+/// Compares `unevaluatedProperties` or `unevaluatedItems` (from draft 2019-09) of two schemas. Reports one code if the
+/// new schema forbids such values, and another if it constrains them further.
 pub(super) fn unevaluated(
     difference: &JsonDifference<'_>,
     keyword: &str,

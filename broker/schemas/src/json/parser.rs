@@ -33,7 +33,8 @@ struct Scope<'s, 'r> {
 }
 
 impl Scope<'_, '_> {
-    /// Returns whether the draft is 2019-09 or later, which renames keywords and allows siblings of `$ref`.
+    /// Returns whether the JSON Schema draft is 2019-09 or later. Those drafts rename some keywords and allow other
+    /// keywords next to `$ref`.
     fn is_modern(self) -> bool {
         matches!(self.draft, Draft::Draft201909 | Draft::Draft202012)
     }
@@ -222,7 +223,7 @@ impl<'r> JsonReader<'r> {
         schemas.map(|(name, schema)| Ok((name.clone(), self.child(schema, scope)?))).collect()
     }
 
-    /// Queues the subschema of a keyword that exists only from draft 2019-09.
+    /// Queues the subschema of a keyword for parsing, if the keyword exists in this draft (2019-09 or later).
     fn modern_child(
         &mut self,
         members: &'r Members,

@@ -47,7 +47,8 @@ struct Repairer {
     definition: Option<String>,
     /// The path segments of every `$ref`, which show the definitions that are in use.
     targets: BTreeSet<String>,
-    /// For each keyword of the wrong type, the definition that contains it, if any.
+    /// One item for each keyword whose value has the wrong JSON type: the name of the definition that contains the
+    /// keyword, if any.
     faults: Vec<Option<String>>,
 }
 

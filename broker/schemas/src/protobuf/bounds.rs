@@ -1,5 +1,5 @@
-//! Limits that are checked before the compiler resolves names and interprets options. The compiler recurses for each
-//! level of an option, and allocates each full name.
+//! Limits that are checked before the Protobuf compiler resolves names and interprets options. They bound its stack and
+//! memory use: it recurses for each nesting level of an option, and allocates each full name.
 
 use super::tokens::Tokens;
 use crate::SchemaError;
@@ -12,7 +12,7 @@ use prost_reflect::prost_types::{
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SentAs {
     Text,
-    /// A compiler produced the descriptor, and has already interpreted all options.
+    /// The client sent a compiled descriptor, in which all options are already interpreted.
     Descriptor,
 }
 

@@ -17,8 +17,8 @@ const TYPE_NAMES: [&str; 4] = ["type_name", "extendee", "input_type", "output_ty
 pub(super) struct Description {
     /// The encoded `FileDescriptorProto`, without undefined options.
     pub(super) encoded: Vec<u8>,
-    /// The descriptor from which the `.proto` text is printed. Options that `FileDescriptorProto` has no field for are
-    /// stored as uninterpreted options, with their text in `identifier_value`.
+    /// The descriptor from which the `.proto` text is printed. If `FileDescriptorProto` has no field for an option,
+    /// that option is stored as an uninterpreted option, with its text in `identifier_value`.
     pub(super) printable: FileDescriptorProto,
 }
 

@@ -87,7 +87,7 @@ impl<'s> Rewriter<'_, 's> {
         }
     }
 
-    /// Finds the `;` or `{` that ends a statement, and rewrites the statement's options on the way.
+    /// Returns the index of the `;` or `{` token that ends a statement, and rewrites the options in that statement.
     fn statement_end(&mut self, start: usize) -> usize {
         let is_option = self.token(start) == "option";
         let (mut at, mut is_in_brackets) = (start, false);
@@ -104,7 +104,8 @@ impl<'s> Rewriter<'_, 's> {
         at
     }
 
-    /// Rewrites the value after the equals sign at `equals`. Returns the index of its last token, or of its first if it is a literal.
+    /// Rewrites the option value that follows the equals sign at token index `equals`. Returns the index of the value's
+    /// last token, or of its first token if the value is a literal.
     fn option_value(&mut self, equals: usize) -> usize {
         let is_default = matches!(self.tokens[..equals], [.., "[" | ",", "default"]);
         if is_default && self.is_proto3 {

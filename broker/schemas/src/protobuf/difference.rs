@@ -135,7 +135,7 @@ impl ProtobufDifference<'_> {
     }
 }
 
-/// Reports fields that could be set together, but now exclude each other in a `oneof`.
+/// Reports fields that the old schema allowed to be set together, but that the new schema puts in the same `oneof`.
 fn exclusions(
     old: &Message,
     new: &Message,
@@ -162,7 +162,8 @@ fn exclusions(
     found
 }
 
-/// Returns the `oneof`s that were removed with all their fields, which is allowed as a deliberate change.
+/// Returns the `oneof`s that were removed together with all their fields. Such a removal counts as deliberate, and so
+/// as compatible.
 fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
     let one_ofs = |message: &'m Message| message.fields.values().filter_map(|field| field.one_of.as_deref());
     let left = new.fields.values().filter_map(|field| field.one_of.as_deref());

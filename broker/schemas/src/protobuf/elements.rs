@@ -1,4 +1,5 @@
-//! Descriptors as dynamic messages. Unlike the generated types, they keep custom options and the fields of editions.
+//! Helpers for Protobuf descriptors that are held as dynamic messages. Unlike the generated descriptor types, dynamic
+//! messages keep custom options and the fields that Protobuf editions add.
 
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, Value};
 

@@ -14,7 +14,8 @@ pub struct ProtobufGraph {
     messages: Vec<Message>,
 }
 
-/// The fields and nested types of a message. The first entry of a graph represents the file, and has no fields.
+/// The fields and nested types of a Protobuf message. The graph's first `Message` stands for the file itself, and has
+/// no fields.
 #[derive(Clone, Debug, Default)]
 pub struct Message {
     /// The full name without the package.

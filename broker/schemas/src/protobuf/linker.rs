@@ -8,7 +8,7 @@ use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorError, DescriptorPool, FileDescriptor};
 use std::collections::HashSet;
 
-/// Returns a name for the file being parsed that none of its references uses.
+/// Returns a file name for the schema that is being parsed, chosen to differ from the names of all its references.
 pub(super) fn own_name(references: &[Reference<'_>]) -> String {
     let mut name = "schema.proto".to_owned();
     while references.iter().any(|reference| reference.name == name) {
@@ -112,7 +112,8 @@ impl<'r> Linker<'r> {
         }
     }
 
-    /// Makes indirect imports and built-in files visible, as Confluent's registry does.
+    /// Lets a file use types from its indirect imports and from built-in files without importing them, as Confluent's
+    /// registry does.
     fn add_implicit_imports(&mut self, file: &mut FileDescriptorProto) {
         if !std::mem::replace(&mut self.has_built_in_files, true) {
             self.importing.push(file.name().to_owned());

@@ -3,8 +3,8 @@
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
 
-/// Summarises a file. `top` lists its top-level messages in order. `messages` and `enums` map full names to fields and
-/// values by number.
+/// Summarises a Protobuf file as a JSON object. Its key `top` lists the top-level messages in order. `messages` maps
+/// each full name to the message's fields by number, and `enums` does the same for enum values.
 #[must_use]
 pub fn outline(file: &FileDescriptor) -> Value {
     let (pool, name) = (file.parent_pool(), |message: MessageDescriptor| message.full_name().to_owned());

@@ -98,7 +98,8 @@ pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     if text.is_empty() { None } else { STANDARD.decode(text).ok() }
 }
 
-/// Removes `option_dependency`, which is newer than the built-in `descriptor.proto` and so is an unknown field.
+/// Removes the field `option_dependency` from a file descriptor, and returns its file names. The built-in
+/// `descriptor.proto` predates that field, so it appears as an unknown field.
 fn take_option_imports(file: &mut DynamicMessage) -> Vec<String> {
     let imports = file.take_unknown_fields().filter(|field| field.number() == OPTION_DEPENDENCY);
     let name = |field: UnknownField| {

@@ -16,10 +16,10 @@ use std::collections::HashSet;
 /// The options that change how records are encoded or which names resolve.
 const STRUCTURAL_OPTIONS: [&str; 4] = ["packed", "map_entry", "allow_alias", "message_set_wire_format"];
 
-/// `FeatureSet.FieldPresence.LEGACY_REQUIRED`.
+/// The number of Protobuf's enum value `FeatureSet.FieldPresence.LEGACY_REQUIRED`.
 const LEGACY_REQUIRED: i32 = 3;
 
-/// `FeatureSet.MessageEncoding.DELIMITED`.
+/// The number of Protobuf's enum value `FeatureSet.MessageEncoding.DELIMITED`.
 const DELIMITED: i32 = 2;
 
 pub(super) fn reduce(
@@ -102,7 +102,8 @@ impl Relaxer {
     }
 }
 
-/// Keeps `map_entry` only on a message with a single key and a single value, and keeps maps length-prefixed.
+/// Removes the `map_entry` option from any message that lacks exactly one key and one value field. Also keeps map
+/// fields in the length-prefixed encoding.
 fn maps(message: &mut DescriptorProto) {
     let is_entry =
         |message: &DescriptorProto| message.options.as_ref().is_some_and(|options| options.map_entry());

@@ -22,8 +22,8 @@ struct LoginFailures {
 }
 
 impl LoginQueues {
-    /// Runs the credential check `judging` once earlier logins from the same address have finished. An error comes with
-    /// the time by which to delay the response.
+    /// Runs the credential check `judging` once earlier logins from the same address have finished. On failure, also
+    /// returns how long the response must be delayed.
     pub(super) async fn run_serialized<T, E>(
         &self,
         address: Option<IpAddr>,

@@ -20,7 +20,7 @@ type CounterKey = (Arc<str>, &'static str, Option<IpAddr>);
 
 #[derive(Default)]
 pub(crate) struct ConnectionCounts {
-    /// Open connections by limit. A counter that reaches zero is removed.
+    /// The number of open connections that count against each limit. A counter that reaches zero is removed.
     open: Mutex<HashMap<CounterKey, u32>>,
     pub(crate) refused: Count,
 }
@@ -29,8 +29,8 @@ pub(crate) struct ConnectionCounts {
 pub struct ConnectionPermit {
     counts: Arc<ConnectionCounts>,
     counted: Vec<CounterKey>,
-    /// The listener's counter and its maximum, while this connection is not counted there because it has not
-    /// authenticated yet.
+    /// The key and the maximum of the listener's connection counter. Set until this connection authenticates, because
+    /// it is counted only then.
     deferred: Option<(CounterKey, u32)>,
 }
 
@@ -78,7 +78,8 @@ impl Admission {
         None
     }
 
-    /// Returns the permit and the time to wait, or the name of the limit that was exceeded.
+    /// Counts a new connection against the limits. Returns its permit and how long it must wait for the rate limits, or
+    /// else the name of the limit that it exceeds.
     fn count_connection(
         &self,
         client: &RequestContext,
@@ -159,7 +160,8 @@ impl ConnectionPermit {
         Ok(())
     }
 
-    /// Returns whether the limit allows a connection now, and leaves the counting to [`Self::count_deferred`].
+    /// Returns whether the limit would allow one more connection now. The connection is not counted until
+    /// [`Self::count_deferred`] is called.
     fn defer(&mut self, counted: CounterKey, max: u32) -> bool {
         let has_room = self.counts.open.lock().get(&counted).is_none_or(|count| *count < max);
         self.deferred = Some((counted, max));

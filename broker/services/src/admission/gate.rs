@@ -1,6 +1,7 @@
-//! An optional hook through which a program that embeds a broker can observe, delay or deny requests.
+//! An optional hook, the gate, through which a program that embeds a broker can observe, delay or deny requests.
 //!
-//! A gate comes on top of the broker's own ACLs, quotas, audit log and metrics, and cannot relax them. `raftlined` installs none.
+//! The broker's own ACLs, quotas, audit log and metrics still apply, and a gate cannot relax them. `raftlined` installs
+//! no gate.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ pub trait Gate: Send + Sync {
     fn measure(&self, _request: &RequestContext, _took: Duration) {}
 }
 
-/// A gate that allows every request.
+/// A request hook that allows every request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpenGate;
 

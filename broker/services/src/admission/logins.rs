@@ -55,11 +55,13 @@ pub enum SaslExchange {
 }
 
 pub(crate) struct Logins {
-    /// A random key of this process, which signs login tickets and hashes the cached passwords.
+    /// A random key of this process. It signs the tokens that are issued after a login, and hashes the cached
+    /// passwords.
     key: hmac::Key,
     queues: LoginQueues,
     hash_permits: Arc<Semaphore>,
-    /// Keyed hashes of verified passwords, each combined with the credential that it matched.
+    /// A cache of passwords that were already verified. Each item is a keyed hash of a password and the credential that
+    /// it matched.
     verified: Mutex<HashSet<Vec<u8>>>,
     pub(crate) accepted: Count,
     pub(crate) failed: Count,
@@ -78,14 +80,15 @@ impl Default for Logins {
 }
 
 impl Logins {
-    /// Signs the concatenated parts. To keep that unambiguous, the first part names the purpose, and only the last may
-    /// have a length that the client chooses.
+    /// Signs the concatenation of `parts`. Different inputs must not give the same bytes, so the first part must name
+    /// the signature's purpose, and only the last part may have a length that the client chooses.
     fn sign(&self, parts: &[&[u8]]) -> Vec<u8> {
         hmac::sign(&self.key, &parts.concat()).as_ref().to_vec()
     }
 }
 
-/// A guard that counts and audits a login when dropped, because a client may disconnect before the result is sent.
+/// A guard that counts and audits a login attempt when it is dropped. The attempt is thus recorded even if the client
+/// disconnects before the result is sent.
 struct LoginAttempt<'a> {
     admission: &'a Admission,
     request: &'a RequestContext,
@@ -148,8 +151,8 @@ impl Admission {
         Ok((String::new(), Some(self.log_in(request, evidence).await?)))
     }
 
-    /// Checks a password, a token, or a ticket from an earlier login. A wrong password or token is reported only after
-    /// a delay.
+    /// Checks a password, an OAuth token, or a ticket (a token that this broker issued after an earlier login). A wrong
+    /// password or OAuth token is reported only after a delay.
     pub async fn log_in(
         &self,
         request: &RequestContext,
@@ -196,8 +199,8 @@ impl Admission {
         self.audit.record_refusal(request, ("login", ""), Outcome::Unauthenticated, why);
     }
 
-    /// Waits until this broker's metadata, which holds the users, has caught up. Kafka clients do not retry a failed
-    /// login, so no login may fail just because the broker has only just started.
+    /// Waits until this broker's metadata, which holds the users, has caught up after a start. Otherwise a valid login
+    /// could fail, and Kafka clients do not retry a failed login.
     async fn wait_for_users(&self) -> Result<(), LoginError> {
         self.view.current().await;
         if self.view.with_image(|image| image.cluster.is_some()) {
@@ -284,8 +287,9 @@ impl Admission {
         })
     }
 
-    /// Encodes a login ticket: a signature, the issue time, the mechanism and the user. The signature also covers the
-    /// credential, so a password change invalidates the ticket.
+    /// Encodes a ticket, the token that replaces the password after a login. It holds a signature, the issue time, the
+    /// SCRAM mechanism and the user. The signature also covers the stored credential, so a password change invalidates
+    /// the ticket.
     fn ticket_of(
         &self,
         UserCredential { key: (user, mechanism), credential }: &UserCredential,

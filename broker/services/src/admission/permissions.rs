@@ -25,7 +25,8 @@ pub struct Denial(pub String);
 pub enum RequiredPermission {
     /// No login is needed. This is for the login itself and for health probes.
     Public,
-    /// The handler checks the resources that the request names or the response would show.
+    /// No permission is checked in advance. The handler checks each resource that the request names or that the
+    /// response would show.
     ByName,
     OnCluster(Operation),
     /// The client needs this operation on the schema subject in the path, or on the cluster if the path has no subject.
@@ -59,7 +60,7 @@ pub(super) struct DecisionCache(RwLock<CachedDecisions>);
 #[derive(Default)]
 struct CachedDecisions {
     acls: Arc<Acls>,
-    /// Results by the hash of the query, so that a lookup allocates nothing.
+    /// The cached authorisation results, keyed by a hash of the query so that a lookup allocates nothing.
     known: foldhash::HashMap<u64, KnownDecision>,
 }
 
@@ -162,8 +163,8 @@ impl Admission {
         self.require(request, Operation::Delete, Resource::topic(topic))
     }
 
-    /// Checks whether a metadata request may create a missing topic. The request was admitted only as a read, so the
-    /// embedding program's hook is asked again about the change.
+    /// Checks whether a Metadata request may create a missing topic. If an embedding program installed a request hook,
+    /// the hook has so far approved only a read, so it is asked again about the change.
     pub(crate) fn require_auto_create(&self, request: &RequestContext, topic: &str) -> Result<(), Denied> {
         self.ask_gate(&RequestContext { work: Work::Alter, ..request.clone() })?;
         self.require_create(request, topic).map_err(|_| Denied)
@@ -177,8 +178,8 @@ impl Admission {
         self.require(request, Operation::IdempotentWrite, Resource::CLUSTER)
     }
 
-    /// Requires a super user to change a super user's password. Otherwise an ACL would let its holder become a super
-    /// user.
+    /// Checks that only a super user changes a super user's password. Otherwise anyone with permission to change
+    /// passwords could log in as a super user.
     pub fn require_credential_change(&self, request: &RequestContext, user: &str) -> Result<(), Denial> {
         if self.security.config.acls == AclMode::Off
             || !self.is_super_user(&format!("User:{user}"))
@@ -203,7 +204,7 @@ impl Admission {
         allowed.map(|operation| 1 << operation.code()).sum()
     }
 
-    /// Returns the decision that enforced ACLs would give, whatever the ACL mode is.
+    /// Returns the decision that the ACLs would give if they were enforced, regardless of the `--acls` mode.
     pub fn evaluate_acls<'a>(
         &self,
         acls: &'a Acls,
@@ -218,7 +219,8 @@ impl Admission {
         is_super_user(&self.security.config, principal)
     }
 
-    /// Evaluates the ACLs through the cache. Without a resource, returns whether any topic allows the operation.
+    /// Returns whether the ACLs allow the operation, using cached results. If no resource is given, returns whether
+    /// they allow it on at least one topic.
     pub(super) fn has_permission(
         &self,
         request: &RequestContext,
@@ -306,8 +308,8 @@ fn is_super_user(config: &SecurityConfig, principal: &str) -> bool {
     config.super_users.iter().any(|known| known == principal)
 }
 
-/// Returns whether the operation could erase the audit topic by lowering its retention. That also needs `alter` on the
-/// cluster, so that a permission on all topics is not enough.
+/// Returns whether the operation could erase the audit topic's records by lowering its retention. Such an operation
+/// also needs `alter` on the cluster, so that a permission on all topics is not enough.
 fn can_erase_audit(operation: Operation, resource: Resource<'_>) -> bool {
     (operation, resource) == (Operation::AlterConfigs, Resource::topic(AUDIT.name))
 }

@@ -26,8 +26,8 @@ pub(crate) struct Quotas {
 /// The quota that applies to a client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Allowance {
-    /// The key of the token bucket, equal for all clients that share the quota. It is a hash because a client id can
-    /// have 32 KiB.
+    /// The key of the token bucket, which is equal for all clients that share the quota. It is a hash to save memory,
+    /// because a client id can be 32 KiB long.
     bucket: u64,
     /// The allowed rate per second, in bytes, connections or hundredths of a second of request time.
     rate: f64,
@@ -41,8 +41,8 @@ struct TokenBuckets {
 
 #[derive(Clone, Copy)]
 struct TokenBucket {
-    /// The usage beyond the allowed rate, or a negative value for unused allowance. It is stored as an amount and not
-    /// as a delay, so that raising the quota shortens the remaining throttle time.
+    /// The usage beyond the allowed rate, or a negative value for unused allowance. Storing an amount instead of a
+    /// delay means that raising the quota shortens the remaining throttle time.
     debt: f64,
     rate: f64,
     at: Monotonic,
@@ -86,8 +86,9 @@ impl Quotas {
         self.take(allowance, time.as_secs_f64() * 100.0, now);
     }
 
-    /// Returns the most specific quota among Kafka's eight levels. A quota for the named user takes precedence over one
-    /// for the default user, which takes precedence over one without a user. Client ids break ties in the same order.
+    /// Returns the most specific quota that applies to a client, in the order of Kafka's eight precedence levels. A
+    /// quota for the named user comes first, then one for the default user, then one without a user. Within each of
+    /// these, the client id is ranked in the same way.
     fn find(&self, access: &Access, kind: QuotaKind, user: &str, client_id: &str) -> Option<Allowance> {
         let levels = |name: &str| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None];
         let of_clients = levels(client_id);
@@ -156,8 +157,8 @@ impl Admission {
     }
 }
 
-/// Returns whether this is an anonymous request that precedes a login or probes health. These are exempt from quotas,
-/// or an attacker could use up any client id's quota or delay all logins.
+/// Returns whether this is an anonymous request that precedes a login or probes health. Such requests are exempt from
+/// quotas. Otherwise an attacker could send them to use up any client id's quota, or to delay all logins.
 fn is_before_login(request: &RequestContext) -> bool {
     &*request.principal == ANONYMOUS
         && matches!(request.api, "ApiVersions" | "Authenticate" | "Check" | "Watch" | "DescribeHealth")

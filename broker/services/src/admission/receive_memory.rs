@@ -1,5 +1,5 @@
-//! Reserves memory for a large request, from its first bytes until it is served. This happens before the request's
-//! permissions can be checked.
+//! Reserves memory for a large request, from the arrival of its first bytes until it is served. The memory is reserved
+//! before the request's permissions can be checked.
 
 use super::Admission;
 use crate::fair_budget::{FairBudget, Reservation};
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 /// The memory reserved for one request, returned on drop.
 pub struct ReceiveMemory {
     _reservation: Reservation,
-    /// When the whole request must have arrived, however steadily it trickles in. `None` if clients are trusted.
+    /// The time by which the whole request must have arrived, even if bytes keep arriving slowly. `None` if ACLs are
+    /// not enforced, because clients are then trusted.
     deadline: Option<Instant>,
 }
 

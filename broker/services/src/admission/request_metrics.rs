@@ -12,7 +12,7 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct RequestMetrics {
     pub(crate) apis: ApiTable,
-    /// Denied requests, in the order of [`API_LABELS`].
+    /// The number of denied requests for each API, in the order of [`API_LABELS`].
     pub(crate) denied: [Count; API_LABELS.len()],
     /// One request in this many is traced; 0 disables tracing.
     trace_every: u32,
@@ -63,7 +63,7 @@ fn api_index(request: &RequestContext) -> usize {
     }
 }
 
-/// The minimum time between sampled requests, because each one writes a log line.
+/// The minimum time between two traced requests, because each trace writes a log line.
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The values of the `door` metric label, which names the API that received a request.

@@ -10,8 +10,9 @@ use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::SchemaReference;
 use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
 
-/// Returns the ACL resource that governs a schema subject. For `T-key` and `T-value`, in any schema context, that is
-/// topic `T`. For any other subject it is the topic of the same name, and for a whole context it is the cluster.
+/// Returns the ACL resource whose permissions apply to a schema subject. The subjects `T-key` and `T-value` use topic
+/// `T`, in any schema context (namespace). Any other subject uses the topic with the same name. A whole context uses
+/// the cluster.
 pub fn subject_resource(subject: &str) -> Resource<'_> {
     let subject = subject.trim_start_matches(DEFAULT_CONTEXT);
     match &subject[context_of(subject).len()..] {
@@ -28,7 +29,7 @@ impl Admission {
     }
 
     /// Requires permission to describe at least one subject that has the schema. `ids` lists the schema's id in each
-    /// context.
+    /// schema context (namespace).
     pub fn require_schema<'a>(
         &self,
         request: &RequestContext,
@@ -54,8 +55,8 @@ impl Admission {
         self.require(request, Operation::Describe, resource).map_err(unnamed)
     }
 
-    /// Requires permission to describe each referenced subject. A reference exposes that schema in responses and blocks
-    /// its deletion.
+    /// Requires permission to describe each subject that a schema references. The check is needed because a reference
+    /// reveals the referenced schema in responses, and prevents its deletion.
     pub fn require_references(
         &self,
         request: &RequestContext,

@@ -1,5 +1,5 @@
-//! Describes controller commands and group requests as audit events. The match forces each new command to say whether
-//! it is audited.
+//! Describes controller commands and consumer group requests as audit events. The match on commands is exhaustive, so a
+//! new command does not compile until it is listed as audited or not.
 
 use super::{AuditedChange, Outcome};
 use raftline_engine::threads::controller::{Reason, Refused};
@@ -63,7 +63,8 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
     }
 }
 
-/// Describes the requests that delete offsets. Joins, leaves and commits are too frequent to audit.
+/// Returns the changes to audit for a consumer group request. Only requests that delete offsets are audited, because
+/// joins, leaves and commits are too frequent.
 pub fn of_group(request: &GroupRequest) -> Vec<AuditedChange> {
     match request {
         GroupRequest::DeleteGroup { group } => one("delete-group", format!("group:{group}"), json!({})),

@@ -21,7 +21,8 @@ impl RefusalLimit {
         Self { per_client_max: of_one_max, hasher: RandomState::new(), written: VecDeque::new(), left_out: 0 }
     }
 
-    /// Returns `None` to omit the event, or else the number of events omitted since the previous one.
+    /// Applies the rate limit to an audit event. Returns `None` if the event must be omitted, and otherwise the number
+    /// of events that were omitted since the last written one.
     pub(super) fn admit(&mut self, who: impl Hash, what: impl Hash, now: Monotonic) -> Option<u64> {
         let (who, what) = (self.hasher.hash_one(who), self.hasher.hash_one(what));
         let within = |time| self.written.partition_point(|(at, ..)| now.since(*at) < time);

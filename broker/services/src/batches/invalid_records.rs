@@ -6,11 +6,12 @@ use bytes::Bytes;
 use raftline_proto::batch::{BatchError, Record, RecordError};
 use raftline_schemas::framing;
 
-/// The most records that a response names, which keeps it smaller than most requests.
+/// The most invalid records that a response lists. The limit keeps the response smaller than most requests.
 const INVALID_RECORDS_MAX: usize = 1000;
 
 impl BatchValidator {
-    /// Returns the indexes of the records that share the problem `found`, or only the first if the others cannot be identified.
+    /// Returns the indexes of the batch's records that have the problem `found`. Returns only the first such record if
+    /// the others cannot be identified.
     pub async fn invalid_records(
         &self,
         budget: &mut ScanBudget<'_>,
@@ -34,7 +35,7 @@ impl BatchValidator {
 struct InvalidRecords {
     first: u32,
     reason: RecordError,
-    /// The Protobuf message index path of the first invalid record.
+    /// For a Protobuf schema, the indexes that identify the first invalid record's message type within the schema.
     message: Option<Vec<usize>>,
     indexes: Vec<u32>,
 }

@@ -1,7 +1,8 @@
 //! Decides on which thread a batch's records are validated, and how much one request may decompress.
 //!
-//! Small compressed batches are read on the socket thread, all others on a pool. The caller awaits each scan before it
-//! submits its next batch, so batches reach their partitions in the order in which they arrived.
+//! Small compressed batches are decompressed on the connection's own thread, and all other compressed batches on a
+//! thread pool. The caller awaits each validation before it submits its next batch, so batches reach their partitions
+//! in the order in which they arrived.
 
 use super::{BatchRefusal, BatchValidator};
 use crate::fair_budget::FairBudget;
@@ -18,7 +19,8 @@ use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Inspects the records of one batch in order. A scan may start over with a clone of the initial state.
+/// A check that inspects the records of one batch in order. It must be `Clone` because a scan may restart from a copy
+/// of its initial state.
 pub(super) trait RecordVisitor: Clone + Send + 'static {
     /// Inspects the record with index `at`. An error ends the scan.
     fn visit(&mut self, at: u32, record: &Record<'_>) -> Result<(), RecordError>;
@@ -42,10 +44,11 @@ impl<'a> ScanBudget<'a> {
         }
     }
 
-    /// Allows one more compressed batch, unless the request's earlier batches have used up its decompression budget.
+    /// Checks that the request may decompress one more batch, which it may unless its earlier batches have used up its
+    /// decompression budget.
     ///
-    /// An allowed batch is validated completely. The first batch of a request is therefore never refused, and retries
-    /// make progress.
+    /// A batch that is allowed is validated completely, even beyond the budget. The first batch of a request is
+    /// therefore never refused, so a client that retries always makes progress.
     pub(super) const fn admit(&mut self, batch: &[u8]) -> Result<(), BatchRefusal> {
         if self.used_bytes >= self.allowed_bytes {
             return Err(BatchRefusal::OverBudget);
@@ -119,8 +122,8 @@ type Job = Box<dyn FnOnce() + Send>;
 /// The threads that decompress batches. They start on first use.
 pub(super) struct ValidationPool {
     threads: Mutex<Option<ThreadPool<Job>>>,
-    /// One permit per thread. A principal can queue for at most that many permits at once, so one principal's backlog
-    /// does not starve the others.
+    /// One permit for each validation thread. A principal can wait for at most that many permits at once, so its
+    /// backlog does not starve other principals.
     slots: FairBudget,
 }
 

@@ -20,8 +20,9 @@ impl Cluster {
         Ok(image.ok_or(ControllerError::Busy)?.access.clone())
     }
 
-    /// Applies the changes, atomically in chunks of [`ACCESS_CHANGES_MAX`]. On return, all reachable brokers enforce
-    /// them.
+    /// Applies changes to users, ACLs and quotas. They are sent to the controller in batches of up to
+    /// [`ACCESS_CHANGES_MAX`]. Each batch is atomic, but earlier batches stay applied if a later one fails. On success,
+    /// all reachable brokers enforce the changes.
     pub async fn change_access(
         &self,
         request: &RequestContext,

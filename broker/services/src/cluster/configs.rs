@@ -56,7 +56,8 @@ impl Cluster {
         self.change_configs(owner, configs, validate_only).await
     }
 
-    /// Sets the named configs and resets all others, or only validates that change.
+    /// Sets the named configs and resets all others to their defaults. Can also validate that change without applying
+    /// it.
     ///
     /// # Errors
     /// Fails like [`alter_configs`](Self::alter_configs).

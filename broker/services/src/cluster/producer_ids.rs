@@ -1,5 +1,6 @@
-//! Each broker's stock of ids for idempotent producers. Clients get an id immediately, even while the controller is
-//! unreachable, for example when a partition's majority is cut off from the rest of the cluster.
+//! Each broker's stock of ids for idempotent producers. With this stock, clients get an id immediately even while the
+//! controller is unreachable. That matters when a partition's majority is cut off from the rest of the cluster but can
+//! still accept records.
 
 use parking_lot::Mutex;
 use raftline_engine::threads::controller::Refused;
@@ -12,7 +13,7 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds {
     blocks: Mutex<Blocks>,
-    /// Held while a block is being requested.
+    /// A lock that is held while a block of producer ids is being requested from the controller.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -96,8 +97,8 @@ mod tests {
         assert!(ids.is_low());
     }
 
-    /// Without a controller, each request for a block takes the full timeout. Queued callers must time out instead of
-    /// each sending its own request.
+    /// Without a controller, each request for a block of producer ids takes the full timeout. Callers that are queued
+    /// behind it must time out too, instead of each sending another request.
     #[tokio::test]
     async fn without_a_controller_only_a_few_callers_request_a_block() {
         const PATIENCE: Duration = Duration::from_millis(50);

@@ -22,9 +22,9 @@ impl Commits {
         }
     }
 
-    /// Splits `groups` into the `count` groups with the most commits, sorted by name, and the rest. Drops the counters
-    /// of groups that are not in `groups`. A group called `sum_name`, the label of the rest's sum, always goes with the
-    /// rest.
+    /// Splits `groups` into the `count` consumer groups with the most commits, sorted by name, and the rest. The
+    /// metrics report the rest as one sum under the label `sum_name`, so a group with that name is always put in the
+    /// rest. Also drops the counters of groups that are not in `groups`.
     pub(crate) fn busiest(
         &self,
         groups: Vec<GroupListing>,

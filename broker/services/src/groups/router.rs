@@ -251,9 +251,9 @@ impl AllGroups {
     }
 }
 
-/// Returns whether the request is certain to fail while `__consumer_offsets` does not exist. Offset fetches are
-/// excluded: the answer "no offset is committed" must be certain, and this broker may not have learned of the topic
-/// yet.
+/// Returns whether the request may be rejected at once if this broker does not know the topic `__consumer_offsets`.
+/// That is false for offset fetches: the topic may exist without this broker knowing yet, and a wrong "no committed
+/// offset" answer would mislead the consumer.
 const fn needs_a_group(request: &GroupRequest) -> bool {
     matches!(
         request,

@@ -45,16 +45,16 @@ struct Log {
     batches: Vec<Bytes>,
     end: i64,
     refusal: Option<ProduceError>,
-    /// Makes appends wait, as when a majority of the replicas has no disk space.
+    /// If true, appends wait, as when a majority of the replicas has no disk space.
     is_stuck: bool,
     waiting: Vec<(RequestId, Bytes)>,
     /// How often the log was read from offset 0.
     reads: usize,
-    /// Reports the last entry as uncommitted.
+    /// If true, the log reports its last entry as uncommitted.
     is_uncommitted: bool,
-    /// How often the replica was described.
+    /// The number of requests for the replica's state.
     descriptions: usize,
-    /// Makes the shard process nothing, as when its disk hangs.
+    /// If true, the shard processes nothing, as when its disk hangs.
     is_hung: bool,
 }
 
@@ -374,8 +374,8 @@ async fn legacy_records_are_read_and_rewritten_once() {
     coordinator.end().await;
 }
 
-/// After an upgrade on a full disk, offsets can be read, and nothing else is written before the records in the legacy
-/// format are rewritten.
+/// After an upgrade on a full disk, committed offsets can still be read. Once writes succeed, the records in the legacy
+/// format are rewritten before anything else is appended.
 #[tokio::test]
 async fn legacy_records_are_served_on_a_full_disk_and_rewritten_first() {
     let shard = FakeShard::start();
@@ -440,8 +440,8 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
     assert_eq!((log.records().len(), log.reads), (2, 1), "two commits, and the log was read once");
 }
 
-/// While the other replicas' disks are full, groups stay as they are and commits get a retriable error. Once the append
-/// completes, the log shows its outcome.
+/// While the other replicas' disks are full, consumer groups keep their members and offset commits get a retriable
+/// error. Once the stuck append completes, the coordinator learns its outcome from the log.
 #[tokio::test]
 async fn a_stuck_append_fails_commits_but_keeps_the_coordinator_running() {
     let mut shard = FakeShard::start();

@@ -23,8 +23,8 @@ impl<Question, Answer> Default for RecentAnswers<Question, Answer> {
 }
 
 impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
-    /// Returns the answer to an equal query that is still running or younger than [`SHARED_AGE_MAX`], and otherwise
-    /// runs `ask`.
+    /// Returns a shared answer if the same query is still running, or finished less than [`SHARED_AGE_MAX`] ago.
+    /// Otherwise runs `ask`.
     pub async fn get(
         &self,
         now: Monotonic,

@@ -22,7 +22,8 @@ pub struct Excerpt {
 }
 
 impl Inspection {
-    /// Reads the first partition in `places`, and further ones while the answer is small.
+    /// Reads records from the first partition in `places`, and from further partitions while the answer is below its
+    /// size limit.
     pub(super) async fn own_excerpts(
         &self,
         places: &[(u64, BrowseFrom)],

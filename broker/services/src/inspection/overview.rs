@@ -43,8 +43,8 @@ impl Inspection {
         Arc::unwrap_or_clone(self.survey.last.get(self.clock.monotonic(), (), survey).await)
     }
 
-    /// Counts leaderless and under-replicated partitions. Yields to other tasks at intervals; `seen` counts the
-    /// partitions visited so far, so that the intervals span several calls.
+    /// Counts leaderless and under-replicated partitions, and yields to other tasks after every few hundred partitions.
+    /// `seen` carries the number of visited partitions from one call to the next, so that many short calls also yield.
     pub async fn count_partitions(&self, topics: &[&Arc<TopicImage>], seen: &mut usize) -> PartitionCounts {
         let (outlook, mut counts) = (self.liveness.snapshot(), PartitionCounts::default());
         for topic in topics {

@@ -22,7 +22,7 @@ pub(crate) struct QueuedRequest<M: Machine> {
     pub(crate) answer: oneshot::Sender<M::Answer>,
 }
 
-/// The driver of one partition's machine for one term.
+/// The task that runs one partition's state machine for one Raft term.
 pub(crate) struct MachineDriver<M: Machine> {
     group: GroupId,
     links: EngineHandles,
@@ -72,7 +72,8 @@ impl<M: Machine> MachineDriver<M> {
         }
     }
 
-    /// Runs the machine until it is stopped or fails. Waiting callers are then redirected to the partition's leader.
+    /// Runs the state machine until it is stopped or fails. Waiting requests then get an error that makes their clients
+    /// look for the partition's leader again.
     pub(crate) async fn run(mut self, ended: CancellationToken) {
         let halted = tokio::select! {
             halted = self.lead() => halted,
@@ -139,7 +140,8 @@ impl<M: Machine> MachineDriver<M> {
         machine_log::answered(&mut self.runtime, self.links.clock.now(), reply, &mut self.actions)
     }
 
-    /// Performs the runtime's actions in order, including those that they cause.
+    /// Performs the actions that the state machine's runtime has requested, in order, including any further actions
+    /// that result from them.
     fn perform_actions(&mut self) -> Result<(), Halt> {
         while !self.actions.is_empty() {
             for action in std::mem::take(&mut self.actions) {

@@ -12,10 +12,12 @@ use raftline_raft::types::Role;
 use raftline_shard::types::ShardAlarm;
 use std::collections::BTreeMap;
 
-/// The label of the series that sums the topics or groups without their own series. It is not a valid topic name.
+/// The label of the metric series that sums all topics or consumer groups without their own series. No topic can have
+/// this name.
 pub(super) const OTHERS: &str = "(others)";
 
-/// The number of partitions, those with the most lag, whose followers get their own metric series.
+/// The number of partitions whose followers get their own metric series. The partitions with the most replication lag
+/// are chosen.
 const LAGGING_MAX: usize = 10;
 
 #[derive(Debug, Default)]

@@ -36,8 +36,8 @@ impl Metrics {
     }
 }
 
-/// Appends exemplars to the bucket lines. The library supports exemplars only on its own histograms, which take a lock
-/// for each value.
+/// Appends exemplars (trace ids) to the lines of histogram buckets. The metrics library could do this only for its own
+/// histogram type, which takes a lock for each recorded value.
 fn with_exemplars(text: &str, exemplars: Vec<Option<(u128, Duration)>>) -> Result<String, fmt::Error> {
     let (mut whole, mut exemplars) = (String::with_capacity(text.len()), exemplars.into_iter());
     for line in text.lines() {

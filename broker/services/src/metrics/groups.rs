@@ -29,7 +29,8 @@ impl Metrics {
         }
     }
 
-    /// Returns the lag of each group that has committed offsets, if the end of each of its partitions is known.
+    /// Returns the lag of each consumer group that has committed offsets, if the end offsets of all its partitions are
+    /// known.
     async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<(&'g str, u64)> {
         let image = self.view.image();
         let (mut committed, mut asked) = (Vec::new(), HashSet::new());

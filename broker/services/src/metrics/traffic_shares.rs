@@ -4,8 +4,9 @@ use crate::partitions::traffic::Volume;
 use raftline_proto::ids::TopicId;
 use std::collections::BTreeMap;
 
-/// The traffic that earlier scrapes have reported. A counter must never decrease when a topic joins or leaves the set
-/// of busiest topics, so each scrape adds only the new traffic to the topic's series or to the aggregate.
+/// The traffic totals that earlier scrapes have reported. Each scrape adds only a topic's new traffic, either to the
+/// topic's own series or to the sum for all other topics. No counter therefore decreases when a topic joins or leaves
+/// the set of busiest topics.
 #[derive(Debug, Default)]
 pub(super) struct TrafficShares {
     seen: BTreeMap<TopicId, Volume>,

@@ -30,7 +30,8 @@ pub struct PartitionFetch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadRoute {
     Here(ServedBy),
-    /// Redirect to this follower in the consumer's rack. The leader checks the offset but returns no records.
+    /// The consumer is redirected to this follower in its rack. The leader still checks the offset, but returns no
+    /// records.
     Follower(NodeId),
 }
 
@@ -73,8 +74,8 @@ impl PartitionFetch {
         self.found = Some(more);
     }
 
-    /// Returns whether waiting cannot add more: the size limit is reached, or a read stopped early because the next
-    /// batch is too large or memory is short.
+    /// Returns whether waiting cannot add more records to this partition's result. That is so if the size limit is
+    /// reached, or if a read stopped early because the next batch is too large or memory is short.
     fn is_full(&self) -> bool {
         let is_more = |found: &FetchedBatches| self.found_up_to() < Some(found.high_watermark);
         self.bytes() >= self.bytes_max || self.found.iter().flatten().any(is_more)
@@ -152,7 +153,8 @@ fn is_enough(reads: &[&mut PartitionFetch], enough: FetchLimits) -> bool {
 /// The remaining size of the response, which partitions use up in request order.
 struct AnswerBytes {
     left: u64,
-    /// True until a batch is taken. The first batch is returned whatever its size, or its consumer would be stuck.
+    /// True until the first batch is added to the response. That batch is returned even if it exceeds the size limit,
+    /// or the consumer could never get past it.
     first: bool,
 }
 
@@ -189,8 +191,8 @@ impl<'a> OutstandingFetches<'a> {
         Self { partitions, budget, replies, inbox, pending: BTreeMap::new() }
     }
 
-    /// Submits one partition's fetch. With `more_until`, it waits for new records until then. Returns false if the
-    /// shard's inbox is full.
+    /// Submits one partition's fetch to its shard. If `more_until` is set, the fetch waits for new records until that
+    /// time. Returns false if the shard's event queue is full.
     fn ask(&mut self, nth: usize, read: &PartitionFetch, more_until: Option<Monotonic>) -> bool {
         let tag = nth as u64;
         let (bytes_min, deadline) = match more_until {
@@ -239,7 +241,7 @@ impl<'a> OutstandingFetches<'a> {
 }
 
 impl Drop for OutstandingFetches<'_> {
-    /// Ends the pending fetches, because the client has disconnected.
+    /// Ends the waits of the pending fetches. They are still pending at this point if the client has disconnected.
     fn drop(&mut self) {
         for (group, request) in self.pending.values() {
             self.partitions.end_wait(*group, *request);

@@ -1,5 +1,5 @@
-//! Resolves a subject that a client names without a context. Like Confluent's registry, it tries the default context
-//! first, then the others in name order.
+//! Resolves a subject that a client names without a schema context (namespace). Like Confluent's registry, this tries
+//! the default context first, and then the other contexts in name order.
 
 use super::{Deleted, RegisteredSchema, SchemaRefusal, SchemaRegistry, WhichVersion, find, normal_name};
 use raftline_proto::ids::SchemaId;
@@ -9,14 +9,15 @@ use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::context_of;
 use std::sync::Arc;
 
-/// Returns the subject's name in each other context, if it was given without a context.
+/// Returns the subject's qualified name in each schema context (namespace) other than the default one. Returns nothing
+/// if the name already includes a context.
 pub(super) fn in_other_contexts<'s>(schemas: &'s Schemas, subject: &'s str) -> impl Iterator<Item = String> {
     let is_named = !subject.is_empty() && context_of(subject).is_empty();
     let contexts = schemas.contexts().filter(move |context| is_named && !context.is_empty());
     contexts.map(move |context| format!("{context}{subject}"))
 }
 
-/// Looks up a version of a subject, falling back to other contexts.
+/// Looks up a version of a subject. If the default schema context (namespace) lacks it, tries the other contexts.
 ///
 /// # Errors
 /// Returns the error for the subject as named, if no context has the version.
@@ -32,8 +33,9 @@ pub fn find_anywhere(
     })
 }
 
-/// Returns the schema context (namespace) in which to look up `id`, for a client that names `subject`. The flag is
-/// false if the subject has no context prefix and no context has a subject of that name with this id.
+/// Returns the schema context (namespace) in which to look up `id`, for a client that names `subject`, and whether a
+/// matching context was found. None is found if the subject has no context prefix, and no context has a subject of that
+/// name that uses this id.
 pub fn context_of_id<'s>(schemas: &'s Schemas, subject: Option<&'s str>, id: SchemaId) -> (&'s str, bool) {
     let subject = normal_name(subject.unwrap_or_default());
     let within = context_of(subject);

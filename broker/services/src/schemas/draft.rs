@@ -53,7 +53,7 @@ impl Details {
         self.metadata.as_ref()?.get("properties")?.get(name)?.as_str()
     }
 
-    /// Fills the missing parts from `before`.
+    /// Fills in the metadata or the rule set from `before`, if it is missing here.
     fn or(self, before: Self) -> Self {
         Self { metadata: self.metadata.or(before.metadata), rule_set: self.rule_set.or(before.rule_set) }
     }

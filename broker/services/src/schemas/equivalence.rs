@@ -1,8 +1,8 @@
-//! Finds the stored schema that is equivalent to a client's, even if the texts differ.
+//! Finds the stored schema that is equivalent to a client's schema, even if their texts differ.
 //!
-//! Schemas are first matched by digest. The digest depends on how a schema is written, and its algorithm must not
-//! change, because brokers of every release derive ids and GUIDs from it. So when no digest matches, the canonical
-//! forms are compared. They are computed on demand and never stored.
+//! Schemas are first matched by digest. Equivalent schemas can have different digests, and the digest algorithm cannot
+//! be improved, because brokers of every release derive ids and GUIDs from it. So when no digest matches, the schemas'
+//! canonical forms are compared. Those are computed on demand and never stored.
 
 use super::{RegisteredSchema, as_references, referenced};
 use parking_lot::Mutex;
@@ -15,10 +15,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The number of entries at which [`CanonicalForms`] is cleared: about 8 MiB.
+/// The number of entries at which the [`CanonicalForms`] cache is cleared. That many take about 8 MiB.
 const CACHED_FORMS_MAX: usize = 100_000;
 
-/// How many of a context's newest schemas are searched for an equivalent schema, whose id a new registration can reuse.
+/// How many of the newest schemas in a schema context (namespace) are searched for an equivalent one, whose id a new
+/// registration can reuse.
 const SEARCHED_SCHEMAS_MAX: usize = 10_000;
 
 /// The maximum number of schemas that one search for an equivalent schema parses and compares.
@@ -26,7 +27,8 @@ const COMPARED_SCHEMAS_MAX: usize = 256;
 
 type Hash = [u8; 32];
 
-/// A cache of hashed canonical forms, keyed by the hash of a schema's digest and those of its references.
+/// A cache of the hash of each schema's canonical form. The key is a hash over the digests of the schema and its
+/// references.
 #[derive(Debug, Default)]
 pub(super) struct CanonicalForms(Mutex<HashMap<Hash, Option<Hash>>>);
 
@@ -55,13 +57,13 @@ impl CanonicalForms {
 pub(super) struct Matcher<'a> {
     pub(super) schemas: &'a Schemas,
     pub(super) forms: &'a CanonicalForms,
-    /// Cancelled when the client no longer waits for the answer.
+    /// A token that is cancelled when the client no longer waits for the answer.
     pub(super) cancelled: &'a CancellationToken,
 }
 
 impl Matcher<'_> {
-    /// Returns the newest of `versions` with the digest of `wanted`, or else an equivalent one. `sent` is the client's
-    /// own text.
+    /// Returns the newest of `versions` whose schema has the same digest as `wanted`, or else a version with an
+    /// equivalent schema. `sent` is the text as the client sent it.
     pub(super) fn version(
         self,
         subject: &str,
@@ -91,8 +93,8 @@ impl Matcher<'_> {
             })
     }
 
-    /// Returns a schema of any subject in the context that means the same as `wanted`, so that the two can share an id.
-    /// The search is bounded; a schema that it misses gets a new id.
+    /// Searches all subjects of a schema context (namespace) for a schema that is equivalent to `wanted`, so that both
+    /// can share an id. The search is bounded. If it misses a match, `wanted` gets a new id.
     pub(super) fn shared(self, context: &str, wanted: &Schema) -> Option<Arc<Schema>> {
         let language = Language::named(&wanted.language).filter(|language| *language != Language::Json)?;
         if self.schemas.id_of(context, &wanted.digest).is_some() {

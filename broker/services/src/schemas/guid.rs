@@ -1,4 +1,5 @@
-//! A schema's GUID, which is the same in every context and registry. Some clients write it into record headers.
+//! A schema's GUID, which is the same in every schema context (namespace) and every Raftline registry. Some clients
+//! write it into record headers.
 
 use raftline_proto::metadata::Schema;
 use std::fmt;

@@ -5,10 +5,11 @@ use super::SchemaRefusal;
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
 
-/// The name under which the settings for all contexts are stored.
+/// The name under which the settings that apply to all schema contexts (namespaces) are stored.
 pub(super) const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 
-/// Returns the stored form of a name. The default context itself (`:.:`) becomes the empty string.
+/// Returns the form in which a subject name is stored. `:.:`, which names the default schema context (namespace),
+/// becomes the empty string.
 pub fn normal_name(name: &str) -> &str {
     match name {
         "__GLOBAL" => ALL_CONTEXTS,
@@ -16,10 +17,11 @@ pub fn normal_name(name: &str) -> &str {
     }
 }
 
-/// Validates a subject name and returns its stored form.
+/// Validates a subject name and returns the form in which it is stored.
 ///
 /// # Errors
-/// Fails if the name denotes a context, is reserved, too long or blank, or contains control characters.
+/// Fails if the name denotes a whole schema context (namespace), is reserved, too long or blank, or contains control
+/// characters.
 pub fn subject_name(name: &str) -> Result<&str, SchemaRefusal> {
     let kept = normal_name(name);
     let is_context = context_of(kept) == kept;
@@ -31,8 +33,8 @@ pub fn subject_name(name: &str) -> Result<&str, SchemaRefusal> {
     Ok(kept)
 }
 
-/// Returns whether a subject matches a prefix. The prefix can name a context, the default context (`:.:`), or all
-/// contexts (`:*:`).
+/// Returns whether a subject matches a prefix. The prefix can select one schema context (namespace), the default
+/// context (`:.:`), or all contexts (`:*:`).
 pub fn has_prefix(subject: &str, prefix: &str) -> bool {
     let within = context_of(subject);
     if let Some(prefix) = prefix.strip_prefix(":*:") {

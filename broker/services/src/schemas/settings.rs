@@ -1,4 +1,5 @@
-//! The compatibility level, mode and other settings of a subject, a context or the whole registry.
+//! The compatibility level, mode and other settings of a subject, a schema context (a namespace of subjects) or the
+//! whole registry.
 
 use super::names::ALL_CONTEXTS;
 use super::{SchemaRefusal, SchemaRegistry, subject_of};
@@ -112,23 +113,25 @@ const VALIDATE_NEW_SCHEMAS: &str = "validateNewSchemas";
 const MODE: &str = "mode";
 const CONFIG_KEYS: [&str; 4] = [COMPATIBILITY, COMPATIBILITY_GROUP, NORMALIZE, VALIDATE_NEW_SCHEMAS];
 
-/// Returns a setting that is set on the scope (a subject, a context or the whole registry) itself, without inheritance.
+/// Returns a setting that is set directly on `scope`, ignoring inherited values. The scope is a subject, a schema
+/// context (namespace) or the whole registry.
 fn own<'s>(schemas: &'s Schemas, scope: &str, key: &str) -> Option<&'s str> {
     schemas.subject(scope)?.configs.get(key).map(String::as_str)
 }
 
-/// Returns the scopes whose settings apply to a subject, most specific first: the subject, its context, and all
-/// contexts.
+/// Returns the names under which settings that apply to a subject are stored, most specific first: the subject, its
+/// schema context (namespace), and all contexts.
 pub(super) fn scopes(subject: &str) -> [&str; 3] {
     [subject, context_of(subject), ALL_CONTEXTS]
 }
 
-/// Returns whether the scope is registry-wide, and so reports default settings even if nothing is set.
+/// Returns whether `scope` names the whole registry. Such a scope reports the default settings if none are set.
 pub fn is_for_all(scope: &str) -> bool {
     scope.is_empty() || scope == ALL_CONTEXTS
 }
 
-/// Returns the setting from the most specific scope that has it.
+/// Returns the value of a setting that applies to a subject: its own, or else that of its schema context (namespace),
+/// or else the global one.
 fn in_scope<'s>(schemas: &'s Schemas, subject: &str, key: &str) -> Option<&'s str> {
     scopes(subject).into_iter().find_map(|scope| own(schemas, scope, key))
 }
@@ -140,8 +143,8 @@ pub fn compatibility(schemas: &Schemas, subject: &str) -> Compatibility {
         .unwrap_or(Compatibility::Backward)
 }
 
-/// Returns the compatibility level that is set on the scope (a subject, a context or the whole registry) itself,
-/// without inheritance.
+/// Returns the compatibility level that is set directly on `scope`, ignoring inherited values. The scope is a subject,
+/// a schema context (namespace) or the whole registry.
 pub fn own_compatibility(schemas: &Schemas, scope: &str) -> Option<Compatibility> {
     own(schemas, scope, COMPATIBILITY).and_then(Compatibility::named)
 }
@@ -162,7 +165,8 @@ pub fn validates_new_schemas(schemas: &Schemas, subject: &str) -> Option<bool> {
     in_scope(schemas, subject, VALIDATE_NEW_SCHEMAS).map(|set| set == "true")
 }
 
-/// Returns true if the scope itself has a setting that `/config` reports.
+/// Returns true if a setting that `/config` reports is set directly on `scope`: a subject, a schema context (namespace)
+/// or the whole registry.
 pub fn has_own_config(schemas: &Schemas, scope: &str) -> bool {
     CONFIG_KEYS.iter().any(|key| own(schemas, scope, key).is_some())
 }
@@ -198,17 +202,20 @@ pub(super) fn check_writable(schemas: &Schemas, subject: &str) -> Result<(), Sch
     }
 }
 
-/// Returns the mode that is set on the scope (a subject, a context or the whole registry) itself, without inheritance.
+/// Returns the mode that is set directly on `scope`, ignoring inherited values. The scope is a subject, a schema
+/// context (namespace) or the whole registry.
 pub fn own_mode(schemas: &Schemas, scope: &str) -> Option<Mode> {
     own(schemas, scope, MODE).and_then(Mode::named)
 }
 
-/// A change to the settings of a subject, a context or the whole registry. A `None` field is left unchanged.
+/// A change to the settings of a subject, a schema context (namespace) or the whole registry. A `None` field is left
+/// unchanged.
 #[derive(Clone, Debug, Default)]
 pub struct NewSettings {
     /// The compatibility level that new versions must satisfy.
     pub compatibility: Option<Compatibility>,
-    /// See [`compatibility_group`]. An empty string removes the setting.
+    /// The metadata property that divides a subject's versions into groups for compatibility checks; see
+    /// [`compatibility_group`]. An empty string removes the setting.
     pub compatibility_group: Option<String>,
     /// Whether new versions are stored in normalised form.
     pub is_normalizing: Option<bool>,
@@ -217,7 +224,8 @@ pub struct NewSettings {
 }
 
 impl SchemaRegistry {
-    /// Changes the settings that apply to new versions in a subject, a context or the whole registry.
+    /// Changes the settings that apply to new versions in a subject, a schema context (namespace) or the whole
+    /// registry.
     pub async fn configure(
         &self,
         scope: &str,
@@ -245,8 +253,8 @@ impl SchemaRegistry {
         self.set(scope, set, deadline).await
     }
 
-    /// Sets the mode of a subject, a context or the whole registry. Unless forced, `IMPORT` is allowed only if that
-    /// scope has no undeleted versions.
+    /// Sets the mode of a subject, a schema context (namespace) or the whole registry. Unless the change is forced,
+    /// `IMPORT` is allowed only if all versions there are deleted.
     pub async fn set_mode(
         &self,
         scope: &str,
@@ -272,8 +280,8 @@ impl SchemaRegistry {
         self.set(scope, set, deadline).await
     }
 
-    /// Removes the settings of a subject, a context or the whole registry, so that the inherited or default settings
-    /// apply again.
+    /// Removes the settings of a subject, a schema context (namespace) or the whole registry, so that the inherited or
+    /// default settings apply again.
     pub async fn reset(
         &self,
         scope: &str,

@@ -176,7 +176,7 @@ fn has_repeats(nodes: &[NodeId]) -> bool {
     nodes.iter().enumerate().any(|(nth, node)| nodes[..nth].contains(node))
 }
 
-/// Validates new partitions, and advances the next Raft group id to allocate past the ids that they use.
+/// Validates new partitions. Also advances the counter for Raft group ids past the ids that those partitions use.
 fn take_groups(image: &mut MetadataImage, partitions: &[PartitionRecord]) -> Result<(), &'static str> {
     let mut next = image.next_group;
     for partition in partitions {

@@ -56,7 +56,8 @@ const fn throttle(name: &'static str) -> ConfigKey {
     }
 }
 
-/// Returns whether the broker is excluded from new replicas. Replicas that it lost are still rebuilt there.
+/// Returns whether an operator has cordoned the broker, which excludes it from new replicas. Replicas that the broker
+/// lost are still rebuilt on it.
 #[must_use]
 pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
     let directories = image.broker_configs.get(&node).and_then(|configs| configs.get(CORDONED_LOG_DIRS.name));
@@ -70,7 +71,8 @@ pub fn leader_priority(image: &MetadataImage, node: NodeId) -> u32 {
     set.and_then(|priority| priority.trim().parse().ok()).unwrap_or(100)
 }
 
-/// Returns the partition's preferred leader: the first non-witness replica among those with the highest priority.
+/// Returns the partition's preferred leader: the first replica in its list among those whose brokers have the highest
+/// leader priority. Witnesses, which store no records, are skipped.
 #[must_use]
 pub fn preferred_leader(image: &MetadataImage, partition: &PartitionRecord) -> Option<NodeId> {
     partition

@@ -50,7 +50,8 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
     Ok((records, ControllerReply::Done))
 }
 
-/// Admits a broker with an empty disk. If it was a member before, the reply gives the metadata position to start from.
+/// Decides whether a broker with an empty disk may join. If the broker was a member before, the reply gives the
+/// metadata position before which it must ignore the metadata.
 pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
     check_left_metadata_group(situation, node)?;
     let Situation { image, quorum, .. } = situation;
@@ -58,8 +59,8 @@ pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
     Ok((Vec::new(), ControllerReply::Admitted(joined)))
 }
 
-/// Fails as busy while a removed broker may still be a member of the metadata group. If it rejoined now, entries that
-/// its old disk acknowledged would count as stored on its new, empty disk.
+/// Returns a busy error while a removed broker may still be in the metadata group's Raft membership. If the broker
+/// rejoined now, entries that it acknowledged with its old disk would count as stored on its new, empty disk.
 fn check_left_metadata_group(
     Situation { image, quorum, .. }: Situation<'_>,
     node: NodeId,
@@ -71,7 +72,8 @@ fn check_left_metadata_group(
 }
 
 /// Plans a broker's removal. If its disk is lost, the partitions continue without its replicas. Otherwise the broker
-/// must have no replicas, and the command fails as busy until it is no longer a metadata voter ([`retire_voter`]).
+/// must have no replicas left. In that case the command returns a busy error until the broker is no longer a voter of
+/// the metadata group ([`retire_voter`]).
 pub(super) fn remove(
     situation: Situation<'_>,
     (node, incarnation): (NodeId, Incarnation),
@@ -151,9 +153,9 @@ pub(super) fn remove(
     Ok((change.into_iter().chain([removed]).collect(), ControllerReply::Done))
 }
 
-/// Returns the records that must precede the removal of a metadata voter. They choose a replacement voter, and cordon
-/// the broker so that it is not chosen again. They come first because a removed broker is disconnected at once, while
-/// the membership change may need its vote to commit.
+/// Returns the records to commit before a voter of the metadata group is removed from the cluster. They choose a
+/// replacement voter, and cordon the leaving broker so that it is not chosen again. They must commit first, because a
+/// removed broker is disconnected at once, and the change of voters may need its acknowledgement.
 pub(super) fn retire_voter(situation: Situation<'_>, disk: (NodeId, Incarnation)) -> Vec<MetadataRecord> {
     if remove(situation, disk, Removal::Drained) != Err(ControllerError::Busy) {
         return Vec::new();
@@ -180,8 +182,8 @@ pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
     Ok((voters(situation, VoterChange::Resize(wanted)).into_iter().collect(), ControllerReply::Done))
 }
 
-/// Returns a record with new metadata voters if there are too few, or if a broker chosen as a voter went down while it
-/// was still a learner.
+/// Returns a record that chooses new voters for the metadata group, if any are needed. They are needed if there are too
+/// few, or if a broker that was chosen as a voter went down while it was still a learner.
 pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
     let Situation { image, quorum, .. } = situation;
     let now = image.metadata_voters.as_ref().map_or(quorum.founders.len(), |now| now.voters.len());
@@ -197,8 +199,8 @@ pub(super) fn target_voters(situation: Situation<'_>) -> &[NodeId] {
     situation.image.metadata_voters.as_ref().map_or(situation.quorum.founders, |now| &now.voters)
 }
 
-/// Returns a voter set in which another broker replaces `node`, if one is available and the last membership change is
-/// complete.
+/// Returns a record in which another broker replaces `node` as a voter of the metadata group. Returns `None` if no
+/// broker is available, or the last membership change is incomplete.
 pub(super) fn replace_voter(situation: Situation<'_>, node: NodeId) -> Option<MetadataRecord> {
     let now = situation.quorum.settled.filter(|members| members.voters == target_voters(situation))?;
     let are_as_many = |record: &MetadataRecord| matches!(record, MetadataRecord::CoordinatorVoters { voters, .. } if voters.len() >= now.voters.len());
@@ -211,8 +213,8 @@ fn is_down_before_promotion(Situation { alive, quorum, .. }: Situation<'_>, node
     !alive.contains(&node) && quorum.settled.is_some_and(|members| !members.is_voter(node))
 }
 
-/// Returns the largest odd number of voters within both `wanted` and `brokers`. An even number is slower and tolerates
-/// no more failures.
+/// Returns the largest odd number of voters that exceeds neither `wanted` nor `brokers`. One more voter would slow
+/// commits down without tolerating more failures.
 fn voters_possible(quorum: Quorum<'_>, wanted: u32, brokers: usize) -> usize {
     let most = match usize::try_from(wanted) {
         Ok(0) | Err(_) => quorum.founders.len().max(METADATA_VOTERS),
@@ -221,7 +223,7 @@ fn voters_possible(quorum: Quorum<'_>, wanted: u32, brokers: usize) -> usize {
     most.min(brokers).div_ceil(2).saturating_mul(2).saturating_sub(1)
 }
 
-/// The reason for recomputing the voters.
+/// The reason for choosing the metadata group's voters again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum VoterChange {
     None,

@@ -111,7 +111,8 @@ impl Controller {
         Ok((records, reply))
     }
 
-    /// Makes this replica the metadata group's only voter, if the group has lost its majority.
+    /// Performs an unsafe recovery of the metadata group: if the group has lost its majority, makes this replica its
+    /// only voter.
     fn recover_metadata<P>(
         &self,
         lost: &[(NodeId, Incarnation)],
@@ -169,8 +170,8 @@ impl Controller {
         }
     }
 
-    /// Periodically unblocks the rebuilds of replicas that wait for a down broker, once that broker was down at two
-    /// consecutive checks.
+    /// Periodically unblocks the rebuilds of replicas that are waiting for a broker that is down. The broker must have
+    /// been down at two consecutive checks.
     pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = self.planned.as_ref().filter(|image| image.feature_level >= ADDING_REPLICAS_LEVEL)
         else {
@@ -199,7 +200,8 @@ impl Controller {
         };
     }
 
-    /// Balances preferred leaders in small batches, starting a while after the metadata changes.
+    /// Spreads preferred leaders evenly over the brokers, a few partitions at a time. The balancing starts a while
+    /// after the metadata changes.
     pub fn balance_leaders<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let (Some(image), Some(after)) = (&self.planned, context.config().timings.preferred_after) else {
             return;
@@ -253,8 +255,8 @@ impl Controller {
     }
 
     /// Proposes `records` as one entry. Fails while an unsafe recovery has started but is not yet recorded in the
-    /// metadata: if the old majority returned, it could mistake an entry written in that interval for one from its own
-    /// log.
+    /// metadata. If the brokers of the lost majority returned, they could mistake an entry written in that interval for
+    /// an entry of their own log.
     fn propose_records<P>(
         &mut self,
         records: Vec<MetadataRecord>,
@@ -299,8 +301,8 @@ fn situation<'a, P>(image: &'a MetadataImage, context: &'a Context<'_, '_, P>) -
     }
 }
 
-/// Returns the last uncommitted metadata entry. A command that changes nothing waits for this entry, so that its reply
-/// never confirms a change that may still be lost.
+/// Returns the last uncommitted metadata entry. A command that changes nothing waits for this entry to commit, because
+/// the command's outcome may depend on an earlier change that could still be lost.
 fn last_metadata(tail: &Tail) -> Option<EntryId> {
     let metadata = |entry: &&TailEntry| matches!(entry.body, TailBody::Metadata(_));
     tail.pending().rev().find(metadata).map(|entry| entry.id)

@@ -1,10 +1,10 @@
 //! Topic configs: their Kafka names, valid values and defaults, and the settings that the broker derives from them.
 //!
-//! A value is accepted only if the topic behaves as the value says. Where Raftline supports a single behaviour, it
-//! accepts that value and rejects others with the reason. A value that promises less than Raftline provides (how often
-//! to fsync, how many replicas to wait for) is accepted. Every default is valid, so a client can read all configs and
-//! write them back. Configs for Kafka's own file layout are stored and reported but have no effect, as their
-//! documentation says.
+//! A value is accepted only if the topic really behaves as the value says. If Raftline supports only one behaviour for
+//! a config, it accepts that value and rejects others with the reason. A value that asks for a weaker guarantee than
+//! Raftline gives is accepted too, such as fewer fsyncs or fewer replicas to wait for. Every default is valid, so a
+//! client can read all configs and write them back. Configs for Kafka's own file layout are stored and reported but
+//! have no effect, as their documentation says.
 //!
 //! This file has [`ConfigKey`], the validation and [`Settings`]; [`table`] lists all keys. A test compares that list
 //! with `docs/topic-configs.md`.
@@ -69,8 +69,8 @@ pub enum ConfigKind {
 pub enum ConfigDefault {
     /// A fixed value.
     Value(&'static str),
-    /// The number of replicas that have a record when `acks=all` is acknowledged: a majority, or one if
-    /// `raftline.durability` does not wait for followers.
+    /// The default is the number of replicas that have a record when `acks=all` is acknowledged. That is a majority, or
+    /// one if `raftline.durability` does not wait for followers.
     ReplicasAwaited,
 }
 
@@ -339,8 +339,8 @@ impl Cleanup {
 }
 
 impl Settings {
-    /// Parses a topic's configs. A missing or invalid value, which a newer version may have written, falls back to its
-    /// default.
+    /// Parses a topic's configs. A config that is missing or has an invalid value gets its default. A value can be
+    /// invalid here if a newer Raftline version wrote it.
     #[must_use]
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let value = |key: &ConfigKey| key.integer(configs).unwrap_or_default();

@@ -28,7 +28,7 @@ pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
     }
 }
 
-/// Raises the level to `asked`. Zero means the highest level that all brokers support.
+/// Plans raising the cluster's feature level to `asked`. Zero means the highest level that all brokers support.
 pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     let Situation { image, alive, conditions, .. } = situation;
     let is_heard = |node: &NodeId| alive.contains(node) && conditions.contains_key(node);
@@ -84,7 +84,7 @@ pub fn upgrade_hint(needed: u32, now: u32) -> String {
     )
 }
 
-/// Returns the highest level that a broker supports. Versions that report no level support level 1.
+/// Returns the highest feature level that a broker supports. Old versions that report no level support level 1.
 fn level_of(condition: &Condition) -> u32 {
     condition.feature_level_max.max(1)
 }
@@ -99,7 +99,8 @@ mod tests {
     use raftline_proto::ids::{ClusterId, Incarnation};
     use raftline_proto::metadata::BrokerRecord;
 
-    /// Raises a cluster at level `now` to `level`. `known` has each broker's highest level, or `None` if it is down.
+    /// Tries to raise a cluster's feature level from `now` to `level`. `known` holds each broker's highest supported
+    /// level, or `None` for a broker that is down.
     fn asked(now: u32, known: &[Option<u32>], level: u32) -> Result<(bool, u32), String> {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level: now };

@@ -1,6 +1,6 @@
 //! The internal topics, whose partitions store the state of the brokers' state machines, such as the group coordinator
-//! (docs/decisions/0006). Clients may only read them: a state machine would trust a client's record as its own, or fail
-//! to parse it. Their partition counts are fixed, because the count determines where each key is stored.
+//! (docs/decisions/0006). Clients may only read them, because a state machine would trust a client's record as its own,
+//! or fail to parse it. Their partition counts are fixed, because the count determines which partition stores each key.
 
 use super::configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::limits::GROUP_PARTITIONS;
@@ -19,7 +19,7 @@ pub struct InternalTopic {
     /// The number of partitions, which never changes.
     pub partitions: u32,
     cleanup_policy: &'static str,
-    /// Initial configs that operators may change, unlike the required ones.
+    /// The configs that the topic is created with, but that operators may change later.
     suggested: &'static [(&'static str, &'static str)],
     /// A description of the contents, for error messages.
     contents: &'static str,
@@ -97,8 +97,8 @@ pub fn is_internal(name: &str) -> bool {
     InternalTopic::named(name).is_some()
 }
 
-/// Checks that a topic may be created. An internal topic must be created with its required configs. This keeps clients
-/// from creating one by accident, because only brokers are expected to send those configs.
+/// Checks that a topic may be created. An internal topic must be created with its required configs. Only brokers are
+/// expected to send those, so a client cannot create an internal topic by accident.
 ///
 /// # Errors
 /// Fails if the topic is internal and lacks a required config.

@@ -1,8 +1,9 @@
 //! Balances preferred leaders across brokers, per topic and overall (docs/decisions/0018). The controller reorders a
 //! partition's replicas, and the current leader then transfers leadership (`shard/preferred_leaders.rs`).
 //!
-//! Balancing uses only the metadata, not the current leaders. Each change lowers the sum of the squared counts, so no
-//! change is reverted unless topics, brokers or operator settings change.
+//! Balancing uses only the metadata, not the current leaders. Each change lowers the sum of the squares of the brokers'
+//! preferred-leader counts. The balancing therefore cannot oscillate: no change is reverted unless topics, brokers or
+//! operator settings change.
 
 use super::broker_configs::{leader_priority, preferred_leader};
 use super::reassignment::with_target_replicas;
@@ -51,8 +52,8 @@ pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Ve
     records
 }
 
-/// Returns the record that pins or unpins these partitions, or `None` if nothing changes or the feature level is too
-/// low. The controller never changes a pinned partition's preferred leader.
+/// Returns the record that pins or unpins these partitions. The controller never changes the preferred leader of a
+/// pinned partition. Returns `None` if nothing changes or the feature level is too low.
 pub(super) fn pin(
     image: &MetadataImage,
     id: TopicId,
@@ -72,8 +73,8 @@ pub(super) fn pin(
         .then_some(MetadataRecord::LeadersPinned { id, partitions, is_pinned })
 }
 
-/// Returns the partitions whose preferred leader the controller may change: those that an operator has not pinned, that
-/// are not being reassigned, and that are not waiting for a replica to return.
+/// Returns the partitions whose preferred leader the controller may change. It skips a partition if an operator chose
+/// its preferred leader, if it is being reassigned, or if it is waiting for a replica to return.
 fn balanceable(topic: &TopicImage) -> impl Iterator<Item = (PartitionIndex, &PartitionRecord)> {
     (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(index, partition)| {
         !topic.pinned.contains(index) && !partition.is_moving() && partition.awaited().next().is_none()

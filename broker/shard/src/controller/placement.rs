@@ -38,9 +38,10 @@ impl Situation<'_> {
     }
 }
 
-/// Places `count` new partitions with `replication` replicas each. Less suitable brokers, such as those that are down,
-/// are used only if there are too few others or to cover another rack, because a placement outlasts an outage. The Raft
-/// group id determines where the round robin starts, so each topic continues where the last one ended.
+/// Chooses the brokers for `count` new partitions with `replication` replicas each. A placement lasts longer than an
+/// outage, so less suitable brokers, such as those that are down, are still used if there are too few others or to
+/// cover another rack. The Raft group id determines where the round robin starts, so each topic continues where the
+/// last one ended.
 ///
 /// The caller has checked that `replication` is at least 1 and at most the number of registered brokers.
 pub(crate) fn place(
@@ -124,7 +125,7 @@ fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>
     brokers.into_iter().map(|(_, node)| node).collect()
 }
 
-/// Returns all `brokers`, rotated by an amount that depends on `group`.
+/// Returns all `brokers` in cyclic order, starting at a position that depends on the Raft group's id.
 fn rotated(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
     let begin = match brokers.len() {
         0 => 0,
@@ -133,8 +134,8 @@ fn rotated(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> +
     brokers.iter().cycle().skip(begin).take(brokers.len()).copied()
 }
 
-/// Checks that no broker in `more` is cordoned or would exceed its replica limit. Capacity is reserved for the consumer
-/// offsets topic until that topic exists.
+/// Checks that the brokers in `more` can take their additional replicas: none may be cordoned (excluded by an operator)
+/// or exceed its replica limit. Capacity is reserved for `__consumer_offsets` until that topic exists.
 pub(super) fn check_capacity(
     situation: Situation<'_>,
     more: &[PartitionRecord],

@@ -1,5 +1,5 @@
-//! Turns a controller command into metadata records, or rejects it. Planning is pure. It runs on the leader, against an
-//! image that includes all proposed records.
+//! Turns a controller command into metadata records, or rejects it. This planning has no side effects. It runs on the
+//! controller, against metadata that includes all proposed but uncommitted records.
 
 use super::broker_configs::{self, is_cordoned};
 use super::configs::{check_config, check_config_combination, check_config_level, check_config_name};

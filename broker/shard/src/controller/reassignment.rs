@@ -85,16 +85,16 @@ pub(super) fn place(
     Ok((placement_records(topic, index, placed), ControllerReply::Done))
 }
 
-/// Returns whether a reassignment is paused until brokers return, while an old replica is kept in place of each missing
-/// one.
+/// Returns whether a reassignment is paused because brokers that it adds are missing. Until they return, the partition
+/// keeps one old replica in place of each missing one.
 fn is_paused(partition: &PartitionRecord) -> bool {
     let stand_ins = partition.stand_ins().count();
     !partition.is_moving() && stand_ins > 0 && stand_ins >= partition.awaited().count()
 }
 
-/// Returns the partition's witnesses (voters that store no records) after adding `new`. A broker never changes between
-/// witness and full replica of a partition: it might miss that metadata change, and then treat its log without records
-/// as a full copy.
+/// Returns the partition's witnesses (voters that store no records) after adding `new`. A broker's replica never
+/// changes between witness and full replica. The broker might miss that metadata change, and then treat a log without
+/// records as a full copy.
 fn witnesses(
     partition: &PartitionRecord,
     wanted: &[NodeId],
@@ -139,9 +139,9 @@ fn witnesses(
     }
 }
 
-/// Completes a reassignment after the partition's leader in `term` has reported that its Raft group has exactly these
-/// `voters`. A report about an earlier reassignment (an older assignment epoch) is ignored, because the replicas may
-/// have moved away and back since.
+/// Completes a reassignment, after the partition's leader in `term` has reported that its Raft group has exactly these
+/// `voters`. A report about an earlier reassignment is ignored even if its voters match, because the replicas may have
+/// moved away and back since.
 pub(super) fn settle(
     situation: Situation<'_>,
     (id, index): (TopicId, PartitionIndex),
@@ -290,7 +290,8 @@ mod tests {
         decide(image, |situation| place(situation, "t", FIRST, &nodes(wanted), None))
     }
 
-    /// Reports the membership change as complete, for the reassignment with assignment epoch `wish`.
+    /// Reports that the Raft membership change is complete, for the partition's reassignment with the number `wish`
+    /// (its assignment epoch).
     fn settles_by(image: &mut MetadataImage, wish: u64, voters: &[u32], term: u64) -> usize {
         let report =
             |situation: Situation<'_>| settle(situation, (TOPIC, FIRST), &nodes(voters), Term(term), wish);

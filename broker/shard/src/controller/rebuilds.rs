@@ -16,8 +16,8 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// Plans the next step of replacing a lost or corrupt replica. Does nothing if the broker's report is stale, or the
-/// Raft group needs the replica for its majority.
+/// Plans the next step of replacing a lost or corrupt replica. Does nothing if the broker's request refers to outdated
+/// metadata, or if the Raft group needs the replica for its majority.
 pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: RebuildStep) -> Plan {
     let RebuildStep { id, index, node, assignment_epoch: wish, fate } = report;
     let records = image.topics.get(id).and_then(|topic| {
@@ -41,9 +41,9 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
     Ok((records.unwrap_or_default(), ControllerReply::Done))
 }
 
-/// Returns whether a reassignment must be cancelled so that the corrupt replica on `node` can be rebuilt. This requires
-/// that the old replica set has a majority without `node`. In addition, either the new replica set needs `node` for its
-/// majority, or `node` cannot leave because a broker being added is down.
+/// Returns whether a reassignment must be cancelled so that the corrupt replica on `node` can be rebuilt. Cancelling
+/// helps only if the old replica set has a majority without `node`. It is necessary in two cases: the new replica set
+/// needs `node` for its majority, or `node` cannot be removed because a broker that is being added is down.
 fn does_move_block_rebuild(partition: &PartitionRecord, node: NodeId, alive: &BTreeSet<NodeId>) -> bool {
     let Some(changes) = partition.changes.as_deref() else { return false };
     let is_plain_move = changes.returning.is_empty() && changes.lost.is_empty();
@@ -52,9 +52,9 @@ fn does_move_block_rebuild(partition: &PartitionRecord, node: NodeId, alive: &BT
     is_plain_move && others_are_a_majority && (waits || needs_for_majority(partition, node))
 }
 
-/// Removes replicas that a reassignment is adding, if their brokers are `down` and this blocks the rebuild of another
-/// replica. A rebuild waits for the membership change to complete, which needs every added replica. The reassignment
-/// resumes when those brokers return and request a replica.
+/// Drops brokers that are `down` from the reassignments that are adding them, if they block the rebuild of another
+/// replica. They block it because a rebuild waits for the membership change, which cannot complete without every added
+/// replica. The reassignment resumes when those brokers return and request a replica.
 pub(super) fn remove_blocking_replicas(
     image: &MetadataImage,
     down: &BTreeSet<NodeId>,
@@ -97,8 +97,9 @@ fn with_replica_leaving(partition: &PartitionRecord, node: NodeId) -> Option<Par
     Some(next)
 }
 
-/// If a reassignment is adding the replica on `node`, returns a replica that was due to leave and should now stay until
-/// `node` is rebuilt. Otherwise the reassignment would end with one copy fewer than it began with.
+/// Chooses an old replica to keep while the replica on `node`, which a reassignment is adding, is rebuilt. Returns
+/// `None` if no reassignment is adding `node`. Without the kept replica, the reassignment would end with one copy fewer
+/// than it began with.
 fn stand_in(partition: &PartitionRecord, node: NodeId) -> Option<NodeId> {
     let changes = partition.changes.as_deref().filter(|_| partition.adding().any(|comes| comes == node))?;
     let is_sound = |other: &NodeId| {
@@ -146,8 +147,8 @@ pub(super) fn without_lost_replica(
     Some(PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) })
 }
 
-/// Returns the partition with a new replica on `node` in the old one's position, or `None` if the partition is not
-/// waiting for that broker.
+/// Returns the partition with a new, empty replica on `node`, at the position in the replica list that its old replica
+/// had. Returns `None` if the partition is not waiting for that broker.
 fn with_replica_restored(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
     if !partition.may_rebuild_on(node) {
         return None;
@@ -174,7 +175,7 @@ pub(super) fn changed(
     Some(Arc::new(TopicImage { partitions, ..topic.clone() }))
 }
 
-/// Returns whether the group would lose its majority without the replica on `node`.
+/// Returns whether the partition's Raft group would lose its majority without the replica on `node`.
 fn needs_for_majority(partition: &PartitionRecord, node: NodeId) -> bool {
     let changes = partition.changes.as_deref();
     let before = changes.map_or(&[][..], |changes| &changes.before);
@@ -189,7 +190,8 @@ fn needs_for_majority(partition: &PartitionRecord, node: NodeId) -> bool {
         })
 }
 
-/// Returns an error message if giving up the broker's disk would cost a partition its majority or its only copy.
+/// Returns an error message if removing the broker's replicas would leave a partition without a majority, or without
+/// any copy.
 pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) -> Option<String> {
     let coming = partition_names(image, |partition| {
         partition.adding().any(|comes| comes == node) && needs_for_majority(partition, node)
@@ -220,8 +222,8 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
 }
 
 /// Returns an error message if a replicated partition on this broker has no leader on another broker, according to
-/// `is_led`. A surviving majority alone is not enough: it may lack records that this broker acknowledged, if it
-/// includes a witness (which stores no records) or a replica that lost its log.
+/// `is_led`. Only such a leader proves that no record would be lost. A surviving majority alone may lack acknowledged
+/// records, if it includes a witness (which stores no records) or a replica that lost its log.
 #[must_use]
 pub fn why_irreplaceable(
     image: &MetadataImage,

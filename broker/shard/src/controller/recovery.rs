@@ -1,5 +1,5 @@
-//! Plans unsafe recovery, in which an operator orders a group to continue without its majority (docs/decisions/0026).
-//! Entries that only the other replicas hold are lost.
+//! Plans unsafe recovery, in which an operator orders a Raft group that has lost its majority to continue from one
+//! surviving replica (docs/decisions/0026). Entries that only the other replicas hold are lost.
 
 use super::feature_levels::upgrade_hint;
 use super::reassignment::{changes_of, find_partition, placement_records, with_target_replicas};
@@ -70,8 +70,8 @@ pub(super) fn recover_partition(
     Ok((placement_records(topic, index, next), ControllerReply::Done))
 }
 
-/// Returns the Raft term in which a group continues after an unsafe recovery in `term`. It is far above any term that
-/// the old majority can reach.
+/// Returns the Raft term in which a group continues after an unsafe recovery in `term`. The new term is far above any
+/// that the lost replicas could reach by elections if they returned.
 pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, ControllerError> {
     if image.feature_level < RECOVERY_LEVEL {
         return Err(refused(upgrade_hint(RECOVERY_LEVEL, image.feature_level)));
@@ -88,9 +88,10 @@ pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, Cont
 /// Checks that `lost` lists exactly the brokers that are down. If an unlisted broker returned later, it might hold
 /// metadata that the recovery discards.
 ///
-/// The operator chose the list from this replica's committed metadata, which may be empty after a power loss. Each
-/// listed disk must therefore appear either there or in `whole`, the metadata of the entire log. A command that lists
-/// another disk may be a delayed one from an earlier recovery.
+/// Each listed disk must appear in this replica's committed metadata, or in `whole`, which also includes the
+/// uncommitted entries. Both are needed because the operator chose the list from the committed metadata, which may be
+/// empty after a power loss. A command that lists any other disk is rejected, because it may be a delayed command from
+/// an earlier recovery.
 pub(super) fn check_lost(
     situation: Situation<'_>,
     whole: &MetadataImage,
@@ -120,10 +121,10 @@ pub(super) fn check_lost(
     Ok(())
 }
 
-/// Returns the Raft membership with which the surviving broker takes over the metadata group in an unsafe recovery. The
-/// membership encodes the operator's whole decision, so that a restart can finish the recovery: brokers that are not
-/// members must be removed, and `wish` is the recovery's number. The metadata image must include the survivor's entire
-/// log.
+/// Returns the Raft membership with which the surviving broker takes over the metadata group in an unsafe recovery. A
+/// restart must be able to finish the recovery from this membership alone. It therefore implies that every broker
+/// outside it must be removed, and its `wish` field holds the recovery's number. The metadata in `situation` must
+/// include the survivor's entire log.
 pub(super) fn recovered_membership(situation: Situation<'_>, own: NodeId, before: &Membership) -> Membership {
     let Situation { image, alive, .. } = situation;
     let learners =
@@ -151,9 +152,9 @@ pub(super) fn completion_records(image: &MetadataImage, members: &Membership) ->
     removed.chain(rest).collect()
 }
 
-/// Answers a command to recover the metadata group when this replica already leads it. The command succeeds if the
-/// `lost` disks are no longer registered, because the recovery is then complete. Otherwise it is rejected as
-/// unnecessary.
+/// Answers a command to recover the metadata group when this replica already leads that group. If the `lost` disks are
+/// no longer registered, an earlier attempt has completed the recovery, and the command succeeds. Otherwise it is
+/// rejected as unnecessary.
 pub(super) fn confirm_metadata_recovery(image: &MetadataImage, lost: &[(NodeId, Incarnation)]) -> Plan {
     match image.brokers.values().any(|broker| lost.contains(&(broker.node, broker.incarnation))) {
         true => Err(has_majority()),
@@ -161,8 +162,8 @@ pub(super) fn confirm_metadata_recovery(image: &MetadataImage, lost: &[(NodeId, 
     }
 }
 
-/// Returns a producer id above any that lost metadata may have allocated. If an id were reused, the new producer's
-/// batches would be treated as duplicates.
+/// Returns a producer id above any that may have been allocated in metadata entries which an unsafe recovery lost. If
+/// an id were reused, the new producer's batches would be treated as duplicates.
 #[must_use]
 pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
     ProducerId(image.next_producer.0 + 1_000_000 * PRODUCER_IDS_BLOCK)

@@ -138,8 +138,8 @@ fn register(
     Ok((records, ControllerReply::SchemaRegistered(id)))
 }
 
-/// Rejects settings that would take the registry past a limit. The global settings and the mode of an existing subject can
-/// always change, so that an operator can make a full registry writable and delete from it.
+/// Rejects settings that would take the schema registry past a limit. The global settings and an existing subject's
+/// mode are exempt. An operator can therefore always make a full registry writable, in order to delete schemas from it.
 fn check_settings(
     schemas: &Schemas,
     subject: &str,
@@ -196,7 +196,7 @@ fn known(
     versions.iter().map(|version| id(version).ok_or(ControllerError::SchemasChanged)).collect()
 }
 
-/// The schemas whose references prevent a version's deletion.
+/// Which referring schemas prevent the deletion of a subject version that they reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Referrers {
     /// Schemas that have a version which is not soft-deleted.

@@ -24,7 +24,7 @@ pub struct Situation<'a> {
     pub quorum: Quorum<'a>,
 }
 
-/// The metadata group's membership, as the controller knows it.
+/// The metadata group's Raft membership and term, as the controller knows them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Quorum<'a> {
     /// The controller's current term.

@@ -24,11 +24,12 @@ use raftline_proto::snapshot::SnapshotPart;
 pub(super) struct Snapshots {
     /// The first entry of the latest complete snapshot.
     last: Option<Index>,
-    /// The first entry of the snapshot before the latest. The log is kept from this entry on.
+    /// The first entry of the second most recent snapshot. The log is kept from this entry on.
     kept: Option<Index>,
     /// The snapshot that is being read: the id of its first entry, and its parts so far.
     reading: Option<(EntryId, Vec<SnapshotPart>)>,
-    /// The estimated cost of replaying the metadata changes since the latest complete snapshot; see [`weight`].
+    /// The estimated cost of replaying the metadata changes since the latest complete snapshot, in units of about one
+    /// ordinary change; see [`weight`].
     changes: usize,
 }
 
@@ -55,8 +56,8 @@ impl Snapshots {
     }
 }
 
-/// Applies the next log entry to the metadata `image`, and calls `ignored` for each invalid record. If the image has
-/// missed earlier entries, changes are skipped until a snapshot restores it.
+/// Applies the next log entry to the metadata `image`, and calls `ignored` for each invalid record. If `image` lacks
+/// earlier entries, changes are skipped until the log reaches a snapshot, which replaces `image`.
 pub(super) fn apply_entry(
     image: &mut MetadataImage,
     snapshots: &mut Snapshots,
@@ -172,7 +173,7 @@ fn weight(record: &MetadataRecord) -> usize {
 /// Replaying this many bytes of a schema costs about as much as one ordinary change.
 const SCHEMA_BYTES_PER_WEIGHT: usize = 4096;
 
-/// Estimates the cost of restoring a snapshot of `image`, in the same unit as `weight`.
+/// Estimates the cost of restoring a snapshot of `image`, in units of about one ordinary metadata change.
 fn image_weight(image: &MetadataImage) -> usize {
     let schema_bytes = usize::try_from(image.schemas.bytes()).unwrap_or(usize::MAX);
     let schemas = 2 * image.schemas.len() + schema_bytes / SCHEMA_BYTES_PER_WEIGHT;
@@ -224,8 +225,8 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     parts
 }
 
-/// Returns the records that create a topic, followed by those that restore its reassignments and its pinned preferred
-/// leaders.
+/// Returns the records that recreate a topic from a snapshot: the topic itself, its reassignments, and the preferred
+/// leaders that an operator chose.
 fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '_ {
     let made = |partition: &PartitionRecord| PartitionRecord {
         group: partition.group,
@@ -311,7 +312,8 @@ fn record_bytes(record: &MetadataRecord) -> usize {
     32 + name.len() + replicas + configs
 }
 
-/// Builds the image that a snapshot describes, as a successor of `before`. Unchanged topics are shared with `before`.
+/// Builds the cluster metadata that a snapshot describes, to replace `before`. Unchanged topics share their memory with
+/// `before`.
 ///
 /// # Errors
 /// Fails if the snapshot is from a newer version or is malformed.

@@ -12,8 +12,8 @@ use raftline_proto::ids::{EntryId, GroupId, Membership, NodeId, Offset, Term};
 use raftline_proto::time::Now;
 use raftline_raft::types::{AckWanted, ProposeError, Round};
 
-/// A handle for inspecting a group, proposing entries and emitting effects. Raft's resulting outputs are processed
-/// after the caller returns.
+/// A handle through which a partition or the controller inspects its Raft group, proposes entries and emits effects.
+/// Raft's resulting outputs are processed after the handle's user returns.
 pub(crate) struct Context<'a, 't, P> {
     group: &'a mut Group,
     turn: &'a mut Turn<'t, P>,
@@ -44,12 +44,14 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.turn.peers
     }
 
-    /// Returns the broker state that determines whether writes are accepted.
+    /// Returns the broker-wide conditions, such as shutdown and free disk space, that determine whether writes are
+    /// accepted.
     pub fn admission(&self) -> WriteAdmission {
         self.turn.admission
     }
 
-    /// Returns the Raft group, for code that is also called when no event is being handled.
+    /// Returns the Raft group, for passing to functions that take a plain `Group` because they also run outside event
+    /// handling.
     pub fn group(&self) -> &Group {
         self.group
     }
@@ -67,7 +69,7 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.group.leading.is_some()
     }
 
-    /// Returns this replica's term, or zero while it is not open.
+    /// Returns this replica's term, or zero if the replica is still starting or is offline.
     pub fn term(&self) -> Term {
         self.status().map_or(Term::ZERO, |status| status.term())
     }
@@ -77,13 +79,13 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.status().and_then(|status| status.leader())
     }
 
-    /// Returns the Raft status, or `None` unless the group is open.
+    /// Returns the Raft status, or `None` if the replica is still starting or is offline.
     pub fn status(&self) -> Option<RaftStatus<'_>> {
         self.group.status()
     }
 
     /// Returns the Raft status, the end of the log and the effect list, which are needed to answer a read. Fails if
-    /// this replica is not open, or is a witness and so stores no records.
+    /// this replica is not running, or is a witness and so stores no records.
     pub fn read_access(&mut self) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
         match &self.group.stage {
             Stage::Open(raft) if self.group.is_witness(self.group.node) => {
@@ -131,7 +133,8 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.group.has_lease(self.turn)
     }
 
-    /// Starts an unsafe recovery: see [`raftline_raft::Raft::recover`].
+    /// Forces this replica to take over a Raft group that has lost its majority (unsafe recovery): see
+    /// [`raftline_raft::Raft::recover`].
     pub fn recover(&mut self, term: Term, membership: Membership) {
         if let Stage::Open(raft) = &mut self.group.stage {
             raft.recover(self.turn.now.monotonic, term, membership, self.turn.outputs);

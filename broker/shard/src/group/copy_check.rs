@@ -16,7 +16,8 @@ use raftline_proto::metadata::PartitionRecord;
 #[derive(Debug)]
 pub(super) struct PendingCopyCheck {
     remaining: Vec<NodeId>,
-    /// The term in which this replica, as the leader, last requested the check.
+    /// The term in which this replica, as the leader, last asked for the remaining replicas to be checked for
+    /// corruption.
     requested_in: Option<Term>,
 }
 

@@ -25,7 +25,8 @@ pub(crate) enum KindNotice {
     None,
     /// These entries were truncated from the log. The newest is listed first.
     Dropped(Vec<TailEntry>),
-    /// The leader orders the log to be discarded and restarted, with this membership in force.
+    /// The leader orders this replica to discard its log and start a new one at the given position, with the given
+    /// membership.
     Reset(LogStart, Option<Box<Membership>>),
     /// The entries through this index are committed.
     Committed(Index),
@@ -35,12 +36,13 @@ pub(crate) enum KindNotice {
     Confirmed(Round),
     /// This replica gained or lost leadership, or leads in a new term.
     Leadership { leader: Option<NodeId>, leads: Option<Term> },
-    /// An invariant was broken, and the group must be closed.
+    /// An invariant was broken, and the replica must be taken offline.
     Failed(ShardAlarm),
 }
 
 impl Group {
-    /// Feeds an input to Raft, which appends its outputs to `turn.outputs`. Returns false if the group is not open.
+    /// Feeds an input to Raft, which appends its outputs to `turn.outputs`. Returns false if the replica is not
+    /// running.
     pub fn step<P>(&mut self, input: Input<'_>, turn: &mut Turn<'_, P>) -> bool {
         let Stage::Open(raft) = &mut self.stage else { return false };
         raft.step(turn.now.monotonic, input, turn.outputs);
@@ -54,9 +56,9 @@ impl Group {
         }
     }
 
-    /// On the leader, takes the next step of a membership change. Once the desired membership is reached, returns the
-    /// voters, term and assignment epoch to report to the controller. It does so once per term, and only if the
-    /// controller awaits the report.
+    /// Takes the next step of a membership change, if this replica leads. Once the desired membership is reached,
+    /// returns the voters, the term and the assignment epoch (reassignment counter) to report to the controller. They
+    /// are returned once per term, and only if the controller is waiting for them.
     pub fn pursue_membership<P>(&mut self, turn: &mut Turn<'_, P>) -> Option<(Vec<NodeId>, Term, u64)> {
         let (Some(wanted), Stage::Open(raft), Some(term)) = (&self.wanted, &mut self.stage, self.leading)
         else {
@@ -116,7 +118,7 @@ impl Group {
         Ok(id)
     }
 
-    /// Takes the error of a failed proposal, for which the group must be closed.
+    /// Takes the error of a failed proposal. The caller must then take the replica offline.
     pub fn take_failure(&mut self) -> Option<ShardAlarm> {
         self.failure.take().map(|alarm| *alarm)
     }
@@ -138,7 +140,7 @@ impl Group {
         Ok(())
     }
 
-    /// Feeds a peer's message and its entries to Raft. Returns false if the group is not open.
+    /// Feeds a peer's message and its entries to Raft. Returns false if the replica is not running.
     pub fn message<P>(
         &mut self,
         from: NodeId,
@@ -260,11 +262,12 @@ impl Group {
         KindNotice::None
     }
 
-    /// Returns true if this follower must stop replicating records, because its disk is nearly full. The last half of
-    /// the disk reserve is kept for metadata and votes.
+    /// Returns true if this follower must stop replicating records, because its disk is nearly full. The broker
+    /// reserves some free disk space, and keeps the last half of that reserve for metadata and Raft votes.
     ///
-    /// The follower still replicates from a leader whose disk is full too. That leader accepts no new records, and its
-    /// last ones must commit before a retention command or a new leader's first entry can commit.
+    /// The follower keeps replicating if the leader's disk is full too. Such a leader accepts no new records. Its
+    /// remaining records must commit, or neither a retention command nor a new leader's first entry could commit after
+    /// them.
     fn must_spare_disk<P>(&self, turn: &Turn<'_, P>) -> bool {
         matches!(turn.admission.disk, DiskSpace::Low { free_bytes, reserve_bytes } if free_bytes < reserve_bytes / 2)
             && self
@@ -281,7 +284,8 @@ impl Group {
         }
     }
 
-    /// Discards the log and restarts it at `start`. Returns the entries that were not applied yet, newest first.
+    /// Discards the log and starts a new one at `start`. Returns the discarded entries that were not applied yet,
+    /// newest first.
     pub fn reset<P>(
         &mut self,
         start: LogStart,

@@ -7,13 +7,14 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index};
 use raftline_proto::time::Monotonic;
 
-/// Requests of one type that wait for entries of one group.
+/// A set of requests of one type that wait for log entries of one Raft group.
 ///
-/// Most groups are idle, so an empty set takes only one word of memory.
+/// An empty set takes only one word of memory, which matters because most groups are idle.
 #[derive(Debug)]
 pub(crate) struct Parking<T>(Option<Box<ParkedRequests<T>>>);
 
-/// Invariant: `deadlines` has exactly one item for each item of `waiting`, and neither is empty.
+/// The contents of a non-empty set of waiting requests. Invariant: `deadlines` has exactly one item for each item of
+/// `waiting`, and neither is empty.
 #[derive(Debug)]
 struct ParkedRequests<T> {
     waiting: BTreeMap<(Index, RequestId), Parked<T>>,
@@ -36,7 +37,8 @@ impl<T> Default for Parking<T> {
 }
 
 impl<T> Parking<T> {
-    /// Stores `request` until the caller takes it, when `entry` is reached or `deadline` passes.
+    /// Stores `request` as waiting for `entry`. The caller takes it out again when the log reaches that entry, or when
+    /// `deadline` passes.
     pub fn park(&mut self, request: RequestId, entry: EntryId, deadline: Monotonic, what: T) {
         let all = self.0.get_or_insert_with(|| {
             Box::new(ParkedRequests { waiting: BTreeMap::new(), deadlines: BTreeSet::new() })

@@ -80,8 +80,8 @@ impl Group {
         self.barriers.push(Barrier { reader, awaits: Awaited::Leader, deadline });
     }
 
-    /// Starts a leadership check for the reads that are new, or whose earlier check belongs to a past term. Must run
-    /// before Raft sends its queued messages.
+    /// Asks a majority to confirm this leader, for the reads that are new or whose earlier check belongs to a past
+    /// term. Must run before Raft sends its queued messages.
     pub fn confirm_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &mut self.stage else { return };
         let term = raft.term();
@@ -129,7 +129,7 @@ impl Group {
         });
     }
 
-    /// Fails all waiting reads, because the replica is being closed or deleted.
+    /// Fails all waiting reads, because the replica is being taken offline or deleted.
     pub fn refuse_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         for barrier in self.barriers.drain(..) {
             if let Reader::Client(request) = barrier.reader {

@@ -1,6 +1,7 @@
-//! Fences replicas across unsafe recoveries (docs/decisions/0026). Each recovery starts a new *recovery epoch*, a
-//! separate range of Raft terms. Logs of different epochs may disagree on committed entries. So a replica of the later
-//! epoch rejects the earlier epoch's terms, and a replica of the earlier epoch ignores messages from the later one.
+//! Keeps replicas from before and after an unsafe recovery apart (docs/decisions/0026). Each recovery starts a new
+//! *recovery epoch*, a separate range of Raft terms. Logs of different epochs may disagree on committed entries. A
+//! replica of the later epoch therefore rejects the earlier epoch's terms, and a replica of the earlier epoch ignores
+//! messages from the later one.
 
 use super::{Group, Stage, Turn};
 use crate::limits::RECOVERY_TERMS;
@@ -8,8 +9,8 @@ use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::metadata::UnsafeRecovery;
 
 impl Group {
-    /// Acts on a pending unsafe recovery: the replica chosen as the survivor takes over in a new term, and any other
-    /// replica steps down.
+    /// Carries out an unsafe recovery that the metadata orders. If this replica was chosen as the survivor, it takes
+    /// over the Raft group in a new term. Otherwise it steps down if it leads.
     pub fn follow_recovery<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(UnsafeRecovery { term, survivor: Some(survivor), .. }) = self.recovery else { return };
         let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, self.wanted.as_deref()) else { return };
@@ -31,8 +32,8 @@ impl Group {
         raft.term() < term
     }
 
-    /// Returns whether `term` began after an unsafe recovery that this replica missed. The metadata may not show that
-    /// recovery yet.
+    /// Returns whether `term` began after an unsafe recovery that this replica missed. This works even before the
+    /// metadata shows that recovery.
     pub fn is_from_later_epoch(&self, term: Term) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         // The metadata group is fenced differently: brokers that took no part in its recovery are removed.
@@ -40,9 +41,9 @@ impl Group {
     }
 
     /// Returns whether this replica took over the metadata group in an unsafe recovery that excluded `node`. The term
-    /// alone cannot show this: the old majority may return before its brokers are removed, and learn the new term from
-    /// a rejection. Always false on a joining replica, which sees the recovery's membership only temporarily while it
-    /// copies the log.
+    /// in that broker's messages cannot show this, because an excluded broker may return before it is removed and learn
+    /// the new term from a rejection. Always false while this replica is joining the group, because it then passes
+    /// through the recovery's membership only while it copies the log.
     pub fn was_recovered_without(&self, node: NodeId) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         let members = raft.membership();

@@ -1,12 +1,12 @@
-//! Repairs a corrupt replica (docs/decisions/0024). The replica is closed meanwhile, so it does not vote, lead or serve
-//! clients.
+//! Repairs a corrupt replica (docs/decisions/0024). The replica is offline meanwhile, so it does not vote, lead or
+//! serve clients.
 //!
-//! It requests the damaged range from the other replicas in turn, which needs no majority. If none can help, a
-//! partition's replica asks to be rebuilt (`Group::take_corruption_report`). A rebuild needs a majority, so the replica also keeps
-//! requesting the range, with backoff.
+//! The replica requests the damaged range of entries from each other replica in turn, which needs no majority. If none
+//! can help, a partition's replica asks the controller for a full rebuild (`Group::take_corruption_report`). A rebuild
+//! needs a majority, so the replica also keeps requesting the range, with backoff.
 //!
-//! A metadata replica discards its log instead, which is small, once a leader has shown that the group has a majority
-//! without it.
+//! A replica of the metadata group is not rebuilt that way. Its log is small, so it discards the log once a leader has
+//! shown that the other replicas form a majority.
 
 use super::{Group, Stage, Turn};
 use crate::limits::RECOVERY_LEVEL;
@@ -20,12 +20,12 @@ use raftline_proto::time::Monotonic;
 pub(super) struct RepairProgress {
     /// The damaged range that is requested from the other replicas.
     range: Option<EntryRange>,
-    /// The request id that this repair uses in its ReadIndex requests.
+    /// The id of the ReadIndex requests with which this repair checks that the other replicas form a majority.
     ticket: u64,
     /// The number of times that the range has been requested.
     asked: u32,
-    /// True if a leader answered the repair's ReadIndex request while a repair step was still running on disk. The
-    /// answer proves that the other replicas form a majority.
+    /// True if a leader confirmed that the other replicas form a majority, and the confirmation arrived while a repair
+    /// step was still running on disk.
     has_majority: bool,
     /// When to send the repair's next request. `None` while a repair step is running on disk, or if there is nothing to
     /// request.
@@ -113,7 +113,8 @@ impl Group {
         self.repair_progress().is_some_and(|healing| has_asked(healing) && healing.due.take().is_some())
     }
 
-    /// Sends the repair requests that are due, or announces that the replica has reopened.
+    /// Sends the repair requests that are due. After a completed repair, tells the other replicas that this replica is
+    /// back online.
     pub fn tick_repair<P>(&mut self, turn: &mut Turn<'_, P>) {
         let (now, wait) = (turn.now.monotonic, turn.config.timings.election_max);
         if let Stage::Open(raft) = &self.stage
@@ -159,7 +160,8 @@ fn send<P>(group: GroupId, nodes: &[NodeId], message: SideMessage, turn: &mut Tu
     turn.effects.extend(understand.map(|to| Effect::SendSide { group, to: *to, message }));
 }
 
-/// The number of requests for a damaged range before the whole replica is rebuilt: two to each of two other replicas.
+/// The number of requests for a damaged range of entries before the whole replica is rebuilt. With three replicas, each
+/// of the other two is asked twice.
 const RANGE_REQUESTS_MAX: u32 = 4;
 /// The longest pause between two repair requests, in election timeouts.
 const WAITS_MAX: u32 = 10;

@@ -1,12 +1,13 @@
-//! Ships sealed segments as files to a follower that holds none of the leader's log (Raft §7; docs/decisions/0028).
+//! Copies ("ships") sealed segments as whole files to a follower that holds none of the leader's log (Raft §7;
+//! docs/decisions/0028).
 //!
 //! 1. The leader pauses normal replication to the follower, and sends chunks of several segments at once. Each response
 //!    says where to continue.
-//! 2. When all chunks are stored, the follower replaces its log with the segments, and reopens as after a restart.
-//! 3. Normal replication sends the remaining entries, or all entries if the shipment fails.
+//! 2. When all chunks are stored, the follower replaces its log with the segments, and restarts its replica.
+//! 3. Normal replication sends the remaining entries, or all entries if the copying fails.
 //!
-//! Raft is unaware of shipping: committed entries replace a log that ends before them, and count once the follower
-//! acknowledges them.
+//! Raft is unaware of the copying. That is safe because only committed entries are copied, and they replace a log that
+//! ends before them. The leader counts them only once the follower acknowledges them.
 
 use super::{Group, Replayed, Stage, Turn};
 use crate::limits::{RECOVERY_LEVEL, SHIPPED_AT_ONCE, SHIPPING_FAILURES_MAX};
@@ -17,8 +18,8 @@ use core::time::Duration;
 use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment, Term};
 use raftline_proto::time::Monotonic;
 
-/// The progress of copying sealed segment files to one follower. It is dropped when the follower holds an entry or goes
-/// down, or the term changes.
+/// The progress of copying sealed segment files to one follower. It is dropped when the follower has acknowledged an
+/// entry, when the follower goes down, or when the term changes.
 #[derive(Debug)]
 pub(super) struct Shipment {
     to: NodeId,
@@ -29,11 +30,11 @@ pub(super) struct Shipment {
     segments: Vec<SegmentProgress>,
     /// The number of times that the follower rejected a chunk, or a segment changed while it was being copied.
     failures: u32,
-    /// The number of consecutive timeouts.
+    /// The number of consecutive times that the follower did not answer in time.
     timeouts: u32,
     /// When to resend the unanswered messages.
     resend_at: Option<Monotonic>,
-    /// When to ask the catch-up rate limiter again for permission to send.
+    /// The time at which to try sending again, after the rate limit on catching up delayed a chunk.
     paced_until: Option<Monotonic>,
 }
 
@@ -122,8 +123,8 @@ impl Shipment {
 
 /// The leader's side of copying segment files to a follower.
 impl Group {
-    /// Returns whether the follower is sent whole segment files instead of the entries from `from` on. Starts copying
-    /// them if the follower qualifies.
+    /// Returns whether the follower is sent whole segment files, instead of single entries starting at index `from`.
+    /// Starts copying the files if the follower qualifies.
     pub fn ships<P>(&mut self, to: NodeId, from: Index, turn: &Turn<'_, P>) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         let (term, previous) = (raft.term(), raft.start().previous.index);
@@ -181,7 +182,8 @@ impl Group {
         sent.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
-    /// Handles the executor's list of the sealed segments to copy to a follower, or its report that they have changed.
+    /// Handles the executor's list of the sealed segments to copy to a follower. `None` means that there are none to
+    /// copy, or that they changed while being copied.
     pub fn on_sealed(&mut self, to: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)>) {
         let Some(shipment) = self.shipment(to) else { return };
         shipment.resend_at = None;
@@ -206,7 +208,7 @@ impl Group {
         };
     }
 
-    /// Handles a follower's response to a chunk.
+    /// Handles a follower's response to a chunk of a segment file that is being copied to it.
     pub fn on_stored(&mut self, from: NodeId, chunk: SegmentChunk, bytes: u64) {
         let Some(shipment) = self.shipment(from).filter(|shipment| shipment.previous == chunk.previous)
         else {
@@ -237,7 +239,8 @@ impl Group {
 
 /// The follower's side of copying segment files from the leader.
 impl Group {
-    /// Stores a received chunk, or rejects it if the log is not empty or disk space is low.
+    /// Stores a chunk of a segment file from the leader. Rejects the chunk if this replica's log is not empty or disk
+    /// space is low.
     pub fn on_chunk<P>(&self, from: NodeId, chunk: SegmentChunk, bytes: Option<P>, turn: &mut Turn<'_, P>) {
         let (group, Stage::Open(raft)) = (self.id, &self.stage) else { return };
         let is_wanted = raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
@@ -254,7 +257,8 @@ impl Group {
         (raft.leader(), raft.term()) == (Some(from), term) && raft.last().index <= range.previous.index
     }
 
-    /// Replaces the log with the segment files copied from the leader. The replica is inactive until it reopens.
+    /// Replaces the log with the segment files copied from the leader. The replica takes no part in Raft until it has
+    /// loaded the new log.
     pub fn install<P>(&mut self, range: EntryRange, manifest: P, turn: &mut Turn<'_, P>) {
         self.refuse_reads(turn);
         self.stage = Stage::Opening(Replayed::default());

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{Index, Membership, NodeId, Term};
 use raftline_raft::Raft;
 
-/// The Raft state of an open group, as this replica knows it.
+/// The Raft state of a running replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RaftStatus<'a> {
     raft: &'a Raft,
@@ -26,8 +26,8 @@ impl<'a> RaftStatus<'a> {
         self.leading.is_some()
     }
 
-    /// Returns Raft's current leader, if known. It can briefly disagree with `leads`, until Raft's outputs are
-    /// processed.
+    /// Returns Raft's current leader, if known. This can briefly disagree with the `leads` field, which changes only
+    /// when Raft's outputs are processed.
     pub fn leader(&self) -> Option<NodeId> {
         self.raft.leader()
     }
@@ -111,7 +111,7 @@ impl<'a> RaftStatus<'a> {
         self.raft.membership().is_majority(holds)
     }
 
-    /// Returns the sorted voters, and whether all other members are up.
+    /// Returns the voters in sorted order, and whether all members other than this replica are up.
     pub fn voters(&self) -> (&[NodeId], bool) {
         (&self.raft.membership().voters, self.raft.peers().all(|peer| peer.alive))
     }

@@ -9,7 +9,7 @@ use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_raft::types::LogStart;
 
-/// The entries after the last applied one.
+/// The end of a Raft group's log: the entries after the last applied one.
 ///
 /// Invariant: `pending` holds exactly the log's entries above `applied`, in order and without gaps. Each starts at the
 /// offset where the previous one ends, and the last ends at `end_offset`.
@@ -57,7 +57,7 @@ pub(crate) enum TailError {
 }
 
 impl Tail {
-    /// Initialises an empty tail at `start`, when a log's replay begins.
+    /// Sets the position at which the log starts, with no entries yet. Called when the log's replay begins.
     pub fn begin(&mut self, start: LogStart) {
         *self = Self {
             start,
@@ -170,8 +170,8 @@ impl Tail {
         dropped
     }
 
-    /// Records that the log now begins at `start`. A `start` below the current one is ignored, because it is a late
-    /// result of a trim from before the log was discarded.
+    /// Records that old segments were removed and the log now begins at `start`. A `start` below the current one is
+    /// ignored: it is the late result of a removal that began before the log was discarded.
     pub fn trimmed(&mut self, start: LogStart) {
         if start.previous.index >= self.start.previous.index {
             self.start = start;

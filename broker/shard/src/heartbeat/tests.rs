@@ -220,7 +220,8 @@ fn a_hung_disk_makes_all_shards_stuck() {
     assert_eq!(stuck_after(short), NONE, "slow, but making progress");
 }
 
-/// Peers that no longer hear this broker will follow another leader, even though this broker still hears them.
+/// A peer that no longer receives this broker's heartbeats will follow another leader, even though this broker still
+/// receives the peer's heartbeats.
 #[test]
 fn a_peer_that_does_not_hear_this_node_is_down() {
     let deaf = |deaf| HeartbeatPayload { deaf, ..sign(&[]) };

@@ -95,14 +95,14 @@ impl Acls {
         self.by_pattern.values().flat_map(PatternAcls::iter)
     }
 
-    /// Returns whether any decision can depend on the client's address.
+    /// Returns whether any ACL names a specific host, so that a decision can depend on the client's address.
     #[must_use]
     pub const fn names_hosts(&self) -> bool {
         self.host_specific > 0
     }
 
-    /// Evaluates the ACLs for an operation. An applicable denial wins over any allowance, however specific. Only the
-    /// ACLs that cover the resource and name the client are examined.
+    /// Evaluates the ACLs for an operation. A matching DENY wins over any ALLOW, however specific the ALLOW is. Only
+    /// the ACLs that cover the resource and name the client are examined.
     #[must_use]
     pub fn evaluate(
         &self,
@@ -123,7 +123,8 @@ impl Acls {
         }
     }
 
-    /// Returns whether an ACL allows the operation on some resource of the type, and no denial overrides it (KIP-679).
+    /// Returns whether an ACL allows the operation on at least one resource of the type, and no DENY overrides it
+    /// (KIP-679).
     #[must_use]
     pub fn allow_some(
         &self,

@@ -14,7 +14,8 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 pub struct Schemas {
     subjects: RedBlackTreeMapSync<Arc<str>, Arc<SubjectImage>>,
     contexts: RedBlackTreeMapSync<Arc<str>, ContextImage>,
-    /// The schema references, as (referenced subject, referenced version, referrer's context, referrer's id).
+    /// An index of all schema references. Each item is the referenced subject and version, then the schema context
+    /// (namespace) and id of the referring schema.
     referrers: RedBlackTreeSetSync<(Arc<str>, u32, Arc<str>, SchemaId)>,
     schema_count: usize,
     /// Estimated memory of the schemas, versions and subjects.
@@ -43,7 +44,7 @@ pub(crate) fn subject_bytes(name: &str, configs: &BTreeMap<String, String>) -> u
     3 * ENTRY_BYTES + name.len() as u64 + configs.sum::<u64>()
 }
 
-/// A subject's versions and settings, or the settings of a whole context.
+/// A subject's versions and settings. This type also holds the settings of a whole schema context (namespace).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubjectImage {
     /// The versions by number, including soft-deleted ones.
@@ -71,14 +72,15 @@ struct ContextImage {
     next: SchemaId,
 }
 
-/// Returns the context prefix of a subject name (`:.context:`), or an empty string for the default context.
+/// Returns the prefix of a subject name that selects its schema context, or namespace (`:.context:`). Returns an empty
+/// string for the default context.
 #[must_use]
 pub fn context_of(subject: &str) -> &str {
     let end = subject.starts_with(CONTEXT_START).then(|| subject[1..].find(':')).flatten();
     end.map_or("", |end| &subject[..end + 2])
 }
 
-/// Resolves a subject name that a schema in `context` references to its full name.
+/// Returns the full name of a subject that is referenced by a schema in the schema context (namespace) `context`.
 #[must_use]
 pub fn qualified(context: &str, subject: &str) -> String {
     match subject.strip_prefix(DEFAULT_CONTEXT) {
@@ -88,10 +90,10 @@ pub fn qualified(context: &str, subject: &str) -> String {
     }
 }
 
-/// The start of a subject name that includes a context.
+/// The characters that begin a subject name with a schema context (namespace) prefix.
 const CONTEXT_START: &str = ":.";
 
-/// The prefix that explicitly selects the default context.
+/// The subject name prefix that explicitly selects the default schema context (namespace).
 pub const DEFAULT_CONTEXT: &str = ":.:";
 
 impl Schemas {
@@ -120,27 +122,27 @@ impl Schemas {
         self.subjects.size()
     }
 
-    /// Counts the contexts other than the default one.
+    /// Counts the schema contexts (namespaces) other than the default one.
     #[must_use]
     pub fn named_context_count(&self) -> usize {
         self.contexts.size() - usize::from(self.has_context(""))
     }
 
-    /// Returns true if a schema was ever registered in the context.
+    /// Returns true if a schema was ever registered in this schema context (namespace).
     #[must_use]
     pub fn has_context(&self, context: &str) -> bool {
         self.contexts.contains_key(context)
     }
 
-    /// Looks up a subject. A context's settings are stored under its prefix, and the global settings under the empty
-    /// name.
+    /// Looks up a subject. The settings of a schema context (namespace) are stored like a subject, under the context's
+    /// prefix. The global settings are stored under the empty name.
     #[must_use]
     pub fn subject(&self, name: &str) -> Option<&Arc<SubjectImage>> {
         self.subjects.get(name)
     }
 
-    /// Returns the subjects whose names start with `prefix`, sorted by name. Entries that hold a context's settings are
-    /// included.
+    /// Returns the subjects whose names start with `prefix`, sorted by name. Entries that hold the settings of a schema
+    /// context (namespace) are included.
     pub fn subjects<'a>(
         &'a self,
         prefix: &'a str,
@@ -149,18 +151,18 @@ impl Schemas {
         self.subjects.range::<str, _>(from).take_while(move |(name, _)| name.starts_with(prefix))
     }
 
-    /// Returns every context that ever existed, sorted by name.
+    /// Returns every schema context (namespace) that ever existed, sorted by name.
     pub fn contexts(&self) -> impl Iterator<Item = &Arc<str>> {
         self.contexts.keys()
     }
 
-    /// Looks up a schema by context and id.
+    /// Looks up a schema by its schema context (namespace) and id.
     #[must_use]
     pub fn schema(&self, context: &str, id: SchemaId) -> Option<&Arc<Schema>> {
         self.contexts.get(context)?.schemas.get(&id)
     }
 
-    /// Returns a context's schemas, sorted by id.
+    /// Returns the schemas of a schema context (namespace), sorted by id.
     pub fn schemas(&self, context: &str) -> impl DoubleEndedIterator<Item = (SchemaId, &Arc<Schema>)> {
         let context = self.contexts.get(context);
         context.into_iter().flat_map(|context| context.schemas.iter().map(|(id, schema)| (*id, schema)))
@@ -173,7 +175,7 @@ impl Schemas {
         (found == digest).then_some(*id)
     }
 
-    /// Returns the context and id of every schema whose digest begins with `start`.
+    /// Returns the schema context (namespace) and id of every schema whose digest begins with `start`.
     pub fn with_digest(&self, start: [u8; 16]) -> impl Iterator<Item = (&Arc<str>, SchemaId)> {
         let mut from = [0; 32];
         from[..start.len()].copy_from_slice(&start);
@@ -184,7 +186,7 @@ impl Schemas {
         })
     }
 
-    /// Returns the id that the context's next new schema will get.
+    /// Returns the id that the next new schema in this schema context (namespace) will get.
     #[must_use]
     pub fn next_id(&self, context: &str) -> SchemaId {
         self.contexts.get(context).map_or(SchemaId(1), |context| context.next)
@@ -198,7 +200,7 @@ impl Schemas {
         versions.take_while(move |(of, ..)| *of == id).map(|(_, subject, version)| (subject, *version))
     }
 
-    /// Returns the context and id of every schema that references a subject version.
+    /// Returns the schema context (namespace) and id of every schema that references a subject version.
     pub fn referrers(&self, subject: &str, version: u32) -> impl Iterator<Item = (&Arc<str>, SchemaId)> {
         let subject: Arc<str> = Arc::from(subject);
         let from = (Arc::clone(&subject), version, Arc::from(""), SchemaId(0));
@@ -284,7 +286,7 @@ impl Schemas {
         self.put(name, image);
     }
 
-    /// Marks the context's ids below `next` as allocated.
+    /// Marks the ids below `next` as allocated in a schema context (namespace).
     ///
     /// # Errors
     /// Fails if the next id would decrease, which would reuse ids.
@@ -312,7 +314,7 @@ impl Schemas {
         self.contexts.insert_mut(name, changed);
     }
 
-    /// Returns a copy of a context, or a new one, for the caller to modify and store.
+    /// Returns a copy of a schema context (namespace), or a new one, for the caller to modify and store.
     fn context(&self, name: &str) -> (Arc<str>, ContextImage) {
         let known = self.contexts.get_key_value(name);
         let known = known.map(|(name, context)| (Arc::clone(name), context.clone()));

@@ -1,5 +1,5 @@
-//! The cluster's topics, in persistent maps. The cost of a clone or a change hardly depends on the number of topics,
-//! and comparing two images costs as much as changed between them.
+//! The cluster's topics, in persistent (structurally shared) maps. The cost of a clone or a change hardly depends on
+//! the number of topics. The cost of comparing two versions is proportional to the number of changes between them.
 
 use super::TopicImage;
 use alloc::collections::BTreeSet;
@@ -169,8 +169,8 @@ impl fmt::Debug for Topics {
     }
 }
 
-/// The number of recent topic changes that are remembered for comparing two metadata images. A few are enough for
-/// callers that see nearly every image.
+/// The number of recent topic changes that are remembered, so that two versions of the metadata can be compared
+/// quickly. Callers see nearly every version, so the history can be short.
 const CHANGES_KEPT: u64 = 1024;
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! Protects *adding replicas*, which a reassignment adds to a compacted partition (docs/decisions/0007). A tombstone is
-//! removed once every member has it, but an adding replica was not a member at that time:
+//! Keeps deleted keys from surviving on *adding replicas*, the replicas that a reassignment adds to a compacted
+//! partition (docs/decisions/0007). A tombstone is removed once every member has it, but an adding replica was not a
+//! member at that time:
 //!
 //! 1. The replica holds a value, from an earlier membership or from a leader that had not compacted yet.
 //! 2. The value and its tombstone are removed from the leader's log.
 //! 3. The replica receives the rest of the log, and keeps the value forever.
 //!
-//! So no further tombstones expire during a reassignment, and the leader sends an adding replica nothing until the
-//! expired ones are gone from its own log. A replica that arrives with an old log, because its broker missed its
-//! removal, is replaced by an empty one.
+//! To prevent this, no further tombstones expire during a reassignment. The leader also sends an adding replica nothing
+//! until the tombstones that have already expired are gone from its own log. A replica that arrives with an old log,
+//! because its broker missed its removal, is replaced by an empty one.
 
 use super::Partition;
 use crate::group::context::Context;
@@ -19,17 +20,17 @@ use raftline_proto::command::Command;
 use raftline_proto::ids::{Index, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 
-/// A replica that the metadata lists as being added.
+/// A replica that a reassignment is adding to the partition, according to the metadata.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AddingReplica {
     node: NodeId,
-    /// Whether its broker has had a replica of this partition before.
+    /// Whether the new replica's broker has had a replica of this partition before.
     is_former: bool,
     /// The offset below which tombstones had been removed when this leader started sending the log to the new replica.
     /// `None` if this leader did not send the log's first entry.
     begun_with: Option<Offset>,
-    /// The assignment epoch (the partition's reassignment counter) to name if the replica must be reported for joining
-    /// with an old log. `None` once it has been reported.
+    /// The assignment epoch (the partition's reassignment counter) to include when telling the controller that the new
+    /// replica joined with an old log. `None` once the controller has been told.
     assignment_epoch: Option<u64>,
 }
 
@@ -51,8 +52,9 @@ impl Partition {
         self.compaction.check_soon();
     }
 
-    /// Returns whether the leader may now send the entries from index `from` on to the follower `to`. If that will
-    /// never be safe, asks the controller to rebuild the follower's replica.
+    /// Returns whether the leader may now send entries, starting at index `from`, to the follower `to`. It may not if
+    /// the follower could end up keeping a value whose tombstone was compacted away. If sending will never be safe,
+    /// asks the controller to rebuild the follower's replica.
     pub fn may_send<P>(&mut self, to: NodeId, from: Index, context: &mut Context<'_, '_, P>) -> bool {
         let Some(newcomer) = self.adding_replicas.iter_mut().find(|newcomer| newcomer.node == to) else {
             return true;

@@ -48,7 +48,8 @@ impl CatchUp {
 }
 
 impl Partition {
-    /// Returns whether this follower is out of sync, and the in-sync replicas form a majority without it.
+    /// Returns whether this follower's catch-up is rate-limited. It is if the follower is out of sync, and the in-sync
+    /// replicas form a majority without it.
     pub fn is_paced(&self, node: NodeId, status: &RaftStatus<'_>) -> bool {
         !self.in_sync.has(node) && status.is_majority(|voter| self.in_sync.has(voter))
     }

@@ -29,9 +29,9 @@ pub(crate) struct Compaction {
     work: JobState,
     /// The delay that was used after the latest failed compaction job. A success resets it to `None`.
     waited: Option<Duration>,
-    /// The log positions through which compactions were ordered, and when each order committed on this replica.
-    /// Tombstones below a position older than `delete.retention.ms` may be removed. A restart resets these times, which
-    /// only delays the removal.
+    /// The log position up to which each compaction command compacts, with the time at which the command committed on
+    /// this replica. Tombstones below a position may be removed once that time is `delete.retention.ms` ago. A restart
+    /// resets these times, which only delays the removal.
     points: Marks,
     /// Samples of when the leader saw each commit index, used for `min.compaction.lag.ms`.
     ages: Marks,
@@ -89,8 +89,8 @@ impl Compaction {
         self.ordered.unwrap_or_default().rule
     }
 
-    /// Returns whether this replica is known to have removed all tombstones that the last compaction command allows to
-    /// be removed.
+    /// Returns whether this replica is known to have removed every tombstone that the last compaction command marked as
+    /// expired.
     pub fn has_dropped_tombstones(&self) -> bool {
         self.done.map_or(Offset::ZERO, |done| done.tombstones_before) >= self.rule().tombstones_before
     }
@@ -99,8 +99,8 @@ impl Compaction {
         self.ordered.map(|ordered| ordered.rule).filter(|rule| self.done != Some(*rule))
     }
 
-    /// Returns when to retry a failed compaction job. Returns `None` if the job waits for an fsync: no timer is needed
-    /// then, because the fsync's completion is an event.
+    /// Returns when to retry a failed compaction job. Returns `None` if the job is waiting for an fsync, because the
+    /// completed fsync triggers the job without a timer.
     pub fn deadline(&self, durable: Index) -> Option<Monotonic> {
         match self.work {
             JobState::Waiting { again } => {
@@ -122,7 +122,7 @@ impl Compaction {
 }
 
 impl Partition {
-    /// Applies a committed partition command: a compaction, a trim or a snapshot.
+    /// Applies a committed partition command: a compaction, a deletion of old records, or a snapshot.
     pub fn apply_command<P>(
         &mut self,
         (id, base_offset): (EntryId, Offset),
@@ -314,13 +314,13 @@ fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// The minimum number of uncompacted bytes that starts a compaction, or the segment size if that is smaller. There is a
-/// minimum because each compaction adds a segment. `max.compaction.lag.ms` overrides it.
+/// The minimum number of uncompacted bytes that starts a compaction, or the segment size if that is smaller. Each
+/// compaction adds a segment, so the minimum prevents many tiny segments. `max.compaction.lag.ms` overrides it.
 const DIRTY_BYTES_MIN: u64 = 1 << 20;
 
 /// The longest backoff after a failed compaction job, in multiples of the retention check interval.
 const FAILED_WAITS_MAX: u32 = 16;
 
-/// How often the leader checks whether a lagging replica has caught up. Tombstones are not removed until every replica
-/// has them.
+/// How often the leader checks whether a lagging replica has caught up, while that replica delays the removal of
+/// tombstones. Tombstones are not removed until every replica has them.
 const LAGGING_REPLICA_WAIT: Duration = Duration::from_secs(600);

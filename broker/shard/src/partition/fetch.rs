@@ -21,7 +21,8 @@ use raftline_proto::time::Monotonic;
 #[derive(Debug, Default)]
 pub(crate) struct ParkedFetches {
     waiting: BTreeMap<RequestId, (FetchRequest, u64)>,
-    /// The requests, ordered by the value of [`Partition::committed_bytes`] that satisfies them.
+    /// The waiting fetches, ordered by the value that [`Partition::committed_bytes`] must reach before each has enough
+    /// bytes.
     by_bytes: BTreeSet<(u64, RequestId)>,
     by_deadline: BTreeSet<(Monotonic, RequestId)>,
 }
@@ -111,8 +112,8 @@ impl Partition {
         }
     }
 
-    /// Handles a read that found only `bytes`, fewer than the fetch's minimum. The fetch waits for the rest, unless
-    /// more was committed meanwhile.
+    /// Handles a log read that found only `bytes`, fewer than the fetch's minimum. If more records were committed
+    /// during the read, the fetch reads again. Otherwise it waits for the missing bytes.
     pub fn read_short<P>(&mut self, read: &LogRead, bytes: u64, context: &mut Context<'_, '_, P>) {
         let LogRead { fetch: want, up_to, .. } = *read;
         if needs_confirmed_leader(&want, context) {

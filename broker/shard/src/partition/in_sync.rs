@@ -19,7 +19,7 @@ use raftline_proto::time::Monotonic;
 /// The leader's record of its followers' progress. Empty on other replicas.
 #[derive(Debug, Default)]
 pub(crate) struct InSync {
-    /// The term that this state belongs to, and the time of that term's first check.
+    /// The term in which this in-sync state was recorded, and the time of the first in-sync check in that term.
     since: Option<(Term, Monotonic)>,
     followers: Vec<(NodeId, Follower)>,
     /// The in-sync set last reported in this term.
@@ -30,8 +30,8 @@ pub(crate) struct InSync {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
-    /// A sample of a time, taken since the follower's broker came up, and the leader's last index at that time. Once
-    /// the follower reaches that index, it counts as having been caught up at that time.
+    /// A time since the follower's broker came up, and the leader's last index at that time. Once the follower has that
+    /// index, it counts as having been fully caught up at that time.
     mark: Option<(Monotonic, Index)>,
     caught_up: Option<Monotonic>,
 }
@@ -43,7 +43,8 @@ pub(crate) struct InSyncCheck {
     pub changed: Option<Vec<NodeId>>,
     /// The number of entries that each lagging follower lacks, if that changed.
     pub behind: Option<Vec<(NodeId, u64)>>,
-    /// True if the in-sync replicas cannot change until the group has another event, so that no timer is needed.
+    /// True if the in-sync replicas cannot change until the Raft group handles another event, so that no timer is
+    /// needed.
     pub settled: bool,
 }
 
@@ -118,8 +119,8 @@ impl InSync {
 }
 
 impl Partition {
-    /// Returns whether the in-sync replicas need not be recomputed until their next scheduled check, because all voters
-    /// are in sync and up. Called after every batch of events of a busy group.
+    /// Returns whether recomputing the in-sync replicas can be skipped until their next scheduled check, because all
+    /// voters are in sync and up. A busy partition calls this after every batch of events.
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
         let Some(status) = group.status() else { return true };
         let Some(term) = group.leading else { return self.in_sync.since.is_none() };
@@ -156,8 +157,8 @@ mod tests {
         Monotonic::ZERO + Duration::from_millis(ms)
     }
 
-    /// Runs a check as node 1, the leader of `term`. `followers` has the match index and liveness of nodes 2 and 3.
-    /// Returns the reported set, and whether the result is settled.
+    /// Runs an in-sync check as node 1, the leader in `term`. `followers` holds the match index and liveness of nodes 2
+    /// and 3. Returns the reported in-sync set, and whether no further check is needed.
     fn check(
         state: &mut InSync,
         ms: u64,

@@ -1,4 +1,4 @@
-//! Tracks the snapshots of the state machine, such as the group coordinator, that a partition may have. The shard
+//! Tracks the snapshots that a state machine, such as the group coordinator, writes into its partition's log. The shard
 //! remembers where the parts of the last complete snapshot are, and does not parse them. Snapshots only save time:
 //! replaying the log before them gives the same state.
 
@@ -18,7 +18,7 @@ use raftline_proto::time::Timestamp;
 pub(crate) struct MachineSnapshots {
     /// The parts of the last complete snapshot.
     last: Vec<Index>,
-    /// The parts so far of an incomplete snapshot.
+    /// The entries that hold the parts committed so far of a snapshot that is not complete yet.
     reading: Vec<EntryId>,
 }
 
@@ -61,7 +61,8 @@ impl MachineSnapshots {
 }
 
 impl Partition {
-    /// Appends a snapshot part for the state machine's leader. The reply is the same as for a produce.
+    /// Appends one part of the snapshot of the partition's state machine, such as the group coordinator. The reply has
+    /// the same form as for a produce request.
     pub fn write_snapshot<P>(
         &mut self,
         write: SnapshotWrite,
@@ -100,7 +101,8 @@ impl Partition {
         }
     }
 
-    /// Reads a part of the last complete snapshot, for the state machine's new leader.
+    /// Reads one part of the last complete snapshot, so that the partition's state machine can load its state after
+    /// this replica became the leader.
     pub fn read_snapshot<P>(&self, request: RequestId, part: u32, context: &mut Context<'_, '_, P>) {
         let start = context.tail().start().previous.index;
         let parts = &self.machine_snapshots.last;

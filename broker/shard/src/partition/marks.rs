@@ -23,8 +23,8 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Adds a sample of the log's position. If it was taken less than `age / 8` after the second to last sample, it
-    /// replaces the last one. This keeps the list short, and never replaces a sample older than `age`.
+    /// Adds a sample of the log's position. To keep the list short, the sample replaces the last one if it was taken
+    /// less than `age / 8` after the second to last one. A sample older than `age` is therefore never replaced.
     pub fn note(&mut self, mark: Mark, age: Duration) {
         let count = self.marks.len();
         if self.marks.back().is_some_and(|last| last.index >= mark.index) {
@@ -55,8 +55,8 @@ impl Marks {
     }
 }
 
-/// The maximum number of sampled log positions. It is more than twice the number that one retention period (`age`) can
-/// contain.
+/// The maximum number of sampled log positions. It is more than twice the number of samples that are kept for one
+/// period of length `age`.
 const MARKS_MAX: usize = 20;
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Queries that need confirmed leadership: the log's start and end offsets, the end of a leader epoch, and whether an
-//! offset is out of range.
+//! Queries that a leader may answer only after a majority has confirmed that it still leads: the log's start and end
+//! offsets, the end of a leader epoch, and whether an offset is out of range.
 //!
 //! A leader's high watermark can be too low in two ways. A new leader does not know the commit index until an entry of
-//! its own term commits. A deposed leader that was partitioned or paused does not know what its successor has
-//! acknowledged. Consumers would take the first for lost records, and the second for a lost position.
+//! its own term commits, and consumers would conclude that records were lost. A deposed leader that was partitioned or
+//! paused does not know what its successor has acknowledged, and consumers would conclude that their position is
+//! invalid.
 //!
 //! So a query waits until a majority has confirmed the leader after the query arrived, and an entry of the leader's
 //! term has committed. While a majority is up, an ordinary fetch needs only the second condition, because the records
@@ -25,13 +26,14 @@ use raftline_raft::types::Round;
 /// A request that may be answered only after a majority has confirmed that this replica still leads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeaderQuery {
-    /// A fetch whose offset may be out of range, or whose leader is too new or has no majority.
+    /// A fetch that needs the confirmation, because its offset may be out of range, or because the leader does not know
+    /// its commit index yet or cannot reach a majority.
     Fetch(FetchRequest),
     /// A query for an offset.
     Offset(RequestId, OffsetQuery),
 }
 
-/// The queries that wait for confirmed leadership.
+/// The queries that wait for a majority to confirm that this replica still leads.
 ///
 /// Invariant: `by_request` and `by_deadline` have exactly one item for each item of `waiting`.
 #[derive(Debug, Default)]
@@ -118,8 +120,8 @@ impl LeaderQuery {
     }
 }
 
-/// Returns whether a fetch needs confirmed leadership. A leader that has lost contact with its majority will soon be
-/// replaced, and would report a high watermark behind its successor's.
+/// Returns whether a fetch must wait for a majority to confirm this leader. One such case is a leader that cannot reach
+/// a majority: it will soon be replaced, and its high watermark would lag behind its successor's.
 pub(crate) fn needs_confirmed_leader<P>(want: &FetchRequest, context: &Context<'_, '_, P>) -> bool {
     let tail = context.tail();
     context.status().is_some_and(|status| {
@@ -233,7 +235,8 @@ fn offset<P>(group: GroupId, request: RequestId, query: OffsetQuery, term: Term,
 }
 
 impl Partition {
-    /// Forgets the last confirmed leadership check, because the checks are numbered from the start in each term.
+    /// Forgets which leadership check a majority last confirmed, because the numbering of those checks restarts in each
+    /// term.
     pub fn forget_rounds(&mut self) {
         self.queries.confirmed = Round(0);
     }

@@ -1,8 +1,8 @@
-//! Handles produces: validates the batch, appends it, and replies when the requested durability is reached.
+//! Handles produce requests: validates the batch, appends it, and replies when the requested durability is reached.
 //!
-//! A parked produce is acknowledged only by the entry with its term *and* index. A leader's log is never truncated.
-//! When the replica steps down, every parked produce fails with "leadership lost", whether or not its entry commits
-//! later.
+//! A waiting request is acknowledged only by the entry with the same term *and* index as its batch. A leader's log is
+//! never truncated, so that entry stays in place while this replica leads. When the replica steps down, every waiting
+//! request fails with "leadership lost", even if its entry commits later.
 
 use super::Partition;
 use super::producers::{Batch, Verdict};
@@ -27,7 +27,7 @@ pub(crate) struct Receipt {
     pub duplicate: bool,
 }
 
-/// The decision about a produce, made before anything is appended.
+/// The leader's decision about a produced batch, made before anything is appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     /// The batch should be proposed.
@@ -39,8 +39,8 @@ pub(crate) enum Admission {
 }
 
 impl WriteAdmission {
-    /// Adjusts the write conditions for the request's sender. State machines such as the group coordinator, whose
-    /// requests set `in_term`, may use part of the reserved disk space.
+    /// Adjusts the conditions for accepting a write to the request's sender. State machines such as the group
+    /// coordinator, whose requests set `in_term`, may still write into part of the disk space that is reserved as free.
     fn of(mut self, request: &ProduceRequest) -> Self {
         if request.in_term.is_some() {
             self.disk = self.disk.for_group_coordinators();
@@ -184,8 +184,9 @@ impl Partition {
         }
     }
 
-    /// Acknowledges the produces that wait only for a majority's memory or the leader's fsync, once that is reached.
-    /// Their terms need not be compared, because only a leader has such produces and its log is never truncated.
+    /// Acknowledges the produce requests that do not wait for a commit, once a majority has their batch in memory or
+    /// the leader has fsynced it, as each one requested. Comparing indexes without terms is enough, because only a
+    /// leader has such requests and its log is never truncated.
     pub fn acknowledge_held<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if !(self.memory.is_empty() && self.leader.is_empty())
             && let Ok((status, _, effects)) = context.read_access()

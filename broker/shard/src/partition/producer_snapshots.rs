@@ -1,9 +1,9 @@
-//! Decides when the leader writes a producer snapshot, and how much of the log is kept for it (docs/decisions/0008).
-//! `producers.rs` builds and reads the snapshots.
+//! Decides when the leader writes a snapshot of the idempotent producers' state, and how much of the log is kept for
+//! that snapshot (docs/decisions/0008). `producers.rs` builds and reads the snapshots.
 //!
 //! The leader writes a snapshot before each command that removes entries. No replica removes entries at or above its
-//! last committed snapshot. The executor reports a segment that was kept only for that reason, and the leader then
-//! writes a new snapshot.
+//! last committed snapshot. If a segment is kept only for that reason, the executor reports it, and the leader writes a
+//! new snapshot so that the segment can be removed.
 
 use super::Partition;
 use super::marks::Mark;
@@ -23,8 +23,8 @@ impl Partition {
     /// Ensures that the log has a snapshot of the idempotent producers' state above `through`, before a compaction
     /// through that index is proposed.
     ///
-    /// If an earlier snapshot exists, a new one is written even when no producer is left. Otherwise a restart would
-    /// revive expired producers from their remaining batches, with stale sequences.
+    /// If an earlier snapshot exists, a new one is written even when all producers have expired. Otherwise a restart
+    /// would restore expired producers from their remaining batches, with outdated sequence numbers.
     pub fn producer_snapshot_above<P>(
         &mut self,
         through: Index,
@@ -49,8 +49,8 @@ impl Partition {
         if producers.is_empty() || stands { Ok(()) } else { self.propose_producer_snapshot(context) }
     }
 
-    /// Handles the executor's report that segments below `up_to` were kept only because the last producer snapshot is
-    /// in them or before them.
+    /// Handles the executor's report that segments below `up_to` could not be removed, only because the log must be
+    /// kept from the last snapshot of the idempotent producers' state.
     pub fn trim_held<P>(&mut self, up_to: Index, context: &mut Context<'_, '_, P>) {
         if !context.is_open() {
             return;
@@ -89,7 +89,7 @@ impl Partition {
         producers.has_committed().then(|| producers.committed_snapshot().map_or(first, |place| place.index))
     }
 
-    /// Records the time of the last applied entry, which determines when its producer expires.
+    /// Records when the last applied entry was reached. These times determine when idle idempotent producers expire.
     pub fn note_producer_age<P>(&mut self, context: &Context<'_, '_, P>) {
         let (tail, now) = (context.tail(), context.now().monotonic);
         let (index, end_offset) = (tail.applied(), tail.high_watermark());

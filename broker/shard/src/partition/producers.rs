@@ -44,8 +44,9 @@ pub(crate) struct Producers {
 /// The producer state derived from a sequence of entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ProducerTable {
-    /// Each producer's last 1 to [`BATCHES_REMEMBERED`] batches, all of its latest epoch. At most [`PRODUCERS_MAX`]
-    /// producers, sorted by id. A `Vec`, because a tree takes ten times the memory for the usual single producer.
+    /// Each producer's last 1 to [`BATCHES_REMEMBERED`] batches, all from its latest epoch. The list is sorted by
+    /// producer id and holds at most [`PRODUCERS_MAX`] producers. It is a `Vec` because most partitions have one
+    /// producer, for which a tree would take ten times the memory.
     producers: Vec<(ProducerId, VecDeque<Batch>)>,
 }
 
@@ -167,8 +168,8 @@ impl Producers {
         self.snapshot = Some(place);
     }
 
-    /// Forgets all state, because the log restarts after entries that this replica never applied. A snapshot in the new
-    /// log restores it.
+    /// Forgets all producer state, because the log was discarded and restarts after entries that this replica never
+    /// applied. A snapshot in the new log restores the state.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
@@ -249,7 +250,8 @@ impl Producers {
         of_snapshot.chain(committed.into_iter().flatten().copied())
     }
 
-    /// Returns the index through which uncommitted batches are already included in the result of `settled`.
+    /// Returns the index through which the last uncommitted producer snapshot already covers the uncommitted batches.
+    /// `settled` includes those batches.
     fn settled_through(&self) -> Index {
         self.pending_snapshots.back().map_or(Index::ZERO, |snapshot| snapshot.place.index)
     }

@@ -22,13 +22,13 @@ use raftline_proto::time::{Monotonic, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetentionState {
     /// The partition's `committed_bytes` when `retention.bytes` was last checked. No new check is needed until the log
-    /// grows. `None` after the configs changed.
+    /// grows. `None` if the topic's configs have changed since.
     bytes_seen: Option<u64>,
     /// When to check next for records beyond `retention.ms`, or beyond `retention.bytes` if the log has grown.
     due: Monotonic,
-    /// Whether deleted segments may still be on disk.
+    /// Whether segments that hold only deleted records may still be on disk.
     pub held: PendingTrim,
-    /// The reason for the most recent deletion.
+    /// The reason why records were most recently deleted from this partition.
     pub reason: TrimReason,
 }
 
@@ -54,17 +54,17 @@ pub(crate) enum PendingTrim {
     /// The segments cannot be removed until the log has a newer snapshot of the idempotent producers' state. Only the
     /// leader keeps checking, since it must write that snapshot.
     ForSnapshot,
-    /// The segments are being removed. One more retention check follows, because the removal needs a file write, which
-    /// may fail.
+    /// The segments are being removed. One more retention check is scheduled, because the removal needs a file write
+    /// that may fail.
     Recheck,
 }
 
 /// The selection of partitions that run their retention check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CleanupScope {
-    /// Only the groups whose check is due.
+    /// Only the partitions whose retention check is due.
     Due,
-    /// All groups, because disk space is low.
+    /// All partitions, because disk space is low.
     All,
 }
 

@@ -1,9 +1,9 @@
-//! Drains a shard before shutdown: leaderships are transferred, so that followers need not detect the broker's absence
-//! first.
+//! Drains a shard before shutdown: it transfers its leaderships, so that followers need not first detect that the
+//! broker is gone.
 //!
-//! Groups that transfer at the same time share their fsyncs, so each waits for the work of all. Only a limited number
-//! of groups (the *window*) therefore transfer at once. The others accept records until their transfer starts
-//! (docs/decisions/0031).
+//! Transfers that run at the same time share their fsyncs, so each one takes longer the more there are. Only a limited
+//! number of Raft groups (the *window*) therefore transfer at once. The other groups accept records until their own
+//! transfer starts (docs/decisions/0031).
 
 use crate::group::WriteAdmission;
 use crate::kind::GroupKind;
@@ -19,22 +19,22 @@ use raftline_proto::time::{Monotonic, Now};
 /// The state of a drain: the transfer of a shard's leaderships before shutdown.
 #[derive(Debug)]
 pub(crate) enum Drain {
-    /// The drain waits until this shard leads no group.
+    /// Leaderships are being transferred, and the shutdown waits until this shard leads no Raft group.
     Waiting(Window),
-    /// The drain has been reported as complete.
+    /// The shard has reported that it is ready to stop.
     Done,
 }
 
 /// The progress of the leadership transfers before shutdown, which go through the groups in id order.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// When the shard stops transferring leaderships before shutdown, even if some remain.
+    /// The time at which the shard gives up on the remaining leadership transfers and lets the shutdown continue.
     limit: Monotonic,
     /// When the next transfers start.
     next: Monotonic,
     /// The groups whose transfer has started and whose new leader is not known yet.
     under_way: Vec<GroupId>,
-    /// The first group whose leadership transfer has not started. It and later groups are served normally.
+    /// The lowest Raft group id whose leadership transfer has not started. Groups from this id on still accept writes.
     untouched: Option<GroupId>,
 }
 
@@ -69,7 +69,8 @@ impl Shard {
         self.tick_drain(now, effects);
     }
 
-    /// Starts the transfers that are due, and ends the drain at its time limit.
+    /// Starts the leadership transfers that are due during shutdown, and stops waiting for transfers once the time
+    /// limit is reached.
     pub(crate) fn tick_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(Window { limit, next, .. })) = self.drain else { return };
         if next.min(limit) <= now.monotonic {
@@ -80,9 +81,9 @@ impl Shard {
         }
     }
 
-    /// Starts leadership transfers up to the concurrency limit, or for all remaining groups if time is running out.
-    /// After a full pass, all transfers are requested again, because Raft abandons a failed transfer after an election
-    /// timeout.
+    /// Starts leadership transfers up to the concurrency limit, or for all remaining Raft groups if the shutdown's time
+    /// limit is near. After a full pass over the groups, the transfers are requested again, because Raft abandons a
+    /// failed transfer after an election timeout.
     fn hand_over_next<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(window)) = &mut self.drain else { return };
         if !window.has_capacity() {
@@ -127,7 +128,8 @@ impl Shard {
         }
     }
 
-    /// Returns the broker state that determines whether the group accepts writes.
+    /// Returns the conditions, such as shutdown and free disk space, that determine whether the Raft group accepts
+    /// writes.
     pub(crate) fn admission(&self, group: GroupId) -> WriteAdmission {
         WriteAdmission { disk: self.disk, draining: self.drain.as_ref().is_some_and(|it| it.covers(group)) }
     }
@@ -144,7 +146,8 @@ fn is_between_leaders(replica: &Replica) -> bool {
     replica.group.is_transferring() || replica.group.status().is_some_and(|status| status.leader().is_none())
 }
 
-/// Returns whether stopping now would cost the other replicas an election timeout, or abandon a waiting write.
+/// Returns whether the shutdown should wait for this replica. It should if stopping now would leave the other replicas
+/// without a leader for an election timeout, or would abandon a waiting write.
 fn holds_up_drain(replica: &Replica, alive: &BTreeSet<NodeId>) -> bool {
     let Some(status) = replica.group.status() else { return false };
     let has_heir = || {

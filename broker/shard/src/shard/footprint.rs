@@ -7,7 +7,7 @@ use raftline_proto::ids::NodeId;
 /// The sizes of a shard's transient collections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// The number of items in the collections of waiting requests. Each request occupies a few.
+    /// The number of items in the collections of waiting requests. One request adds an item to several collections.
     pub requests: usize,
     /// The log entries that are not applied yet.
     pub entries: usize,

@@ -1,7 +1,7 @@
-//! Sheds leaderships from a broker whose disk is full or slow, or whose leader priority is 0.
+//! Transfers leaderships away from a broker whose disk is full or slow, or whose leader priority is 0.
 //!
-//! Each group is transferred to the best replica on a fit broker. This repeats while the cause lasts, because a
-//! transfer may fail, another broker may free disk space, and this broker may be elected again.
+//! Each leadership goes to the best replica on a broker that is better able to lead. The attempt repeats while the
+//! cause lasts, because a transfer may fail, another broker may free disk space, and this broker may be elected again.
 
 use crate::controller::broker_configs::leader_priority;
 use crate::group::Turn;
@@ -54,8 +54,8 @@ impl Shard {
     }
 }
 
-/// Returns the best new leader among the followers whose brokers are better able to lead than this one: by leader
-/// priority, then by log length.
+/// Chooses a new leader among the followers whose brokers are better able to lead than this one. The highest leader
+/// priority wins, and then the longest log.
 fn successor<P>(
     Replica { group, kind }: &Replica,
     image: &MetadataImage,

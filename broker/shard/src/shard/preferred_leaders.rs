@@ -1,11 +1,12 @@
-//! Returns leadership to the preferred replicas. The controller balances those across the brokers, but a broker loses
-//! its leaderships while it is down.
+//! Moves leadership back to each partition's preferred leader. The controller spreads preferred leaders evenly, but a
+//! broker loses its leaderships while it is down.
 //!
 //! The current leader starts the transfer, under these rules:
 //!
-//! 1. The preferred replica's broker has been healthy for a while, so that a flapping broker has no leaderships to
-//!    lose.
-//! 2. The replica is in sync. A transfer to a lagging or closed replica would block produces in vain.
+//! 1. The preferred leader's broker has been healthy for a while, so that a broker that keeps failing gets no
+//!    leaderships.
+//! 2. The preferred replica is in sync. A transfer to a lagging or offline replica would block produce requests for
+//!    nothing.
 //! 3. Only a few partitions transfer at a time, because clients must discover each new leader.
 //! 4. A failed transfer is retried with bounded exponential backoff.
 
@@ -21,8 +22,8 @@ use raftline_proto::time::{Monotonic, Now};
 /// The schedule for returning leadership to the preferred leaders of partitions that this shard leads.
 #[derive(Debug, Default)]
 pub(crate) struct PreferredTransfers {
-    /// When to check next for leaderships to return. `None` while none are known, or all their preferred leaders are
-    /// unhealthy.
+    /// The time of the next check for partitions whose leadership should move to their preferred leader. `None` while
+    /// there are none, or all their preferred leaders are unhealthy.
     due: Option<Monotonic>,
     /// The retry time and the last backoff of each partition that this broker still leads after starting a transfer to
     /// its preferred leader.
@@ -40,7 +41,7 @@ impl PreferredTransfers {
 }
 
 impl Shard {
-    /// Schedules a check for leaderships to return, if this broker now leads the group and is not its preferred leader.
+    /// Schedules a transfer check, if this broker now leads the partition but is not its preferred leader.
     pub(crate) fn schedule_preferred_check(&mut self, now: Now, id: GroupId) {
         let Some(after) = self.config.timings.preferred_after else { return };
         let at = now.monotonic + after;
@@ -52,7 +53,8 @@ impl Shard {
         }
     }
 
-    /// Schedules a check after a broker became healthy, since it may be the preferred leader of a group led here.
+    /// Schedules a transfer check after a broker became healthy, because it may be the preferred leader of a partition
+    /// that this broker leads.
     pub(crate) fn on_broker_healthy(&mut self, now: Now) {
         if let Some(after) = self.config.timings.preferred_after {
             self.preferred_transfers.check_by(now.monotonic + after);

@@ -1,5 +1,5 @@
-//! Reconciles a shard's groups with the metadata image. Shard 0 publishes the image, and every shard opens, configures
-//! and deletes its groups to match.
+//! Makes a shard's replicas match the cluster metadata. Shard 0 runs the metadata group and publishes each new version
+//! of the metadata. Every shard then starts, configures and deletes its replicas accordingly.
 
 use crate::controller::broker_configs::preferred_leader;
 use crate::controller::configs::Settings;
@@ -18,7 +18,8 @@ use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
 use raftline_proto::time::Now;
 
 impl Shard {
-    /// Publishes the metadata group's image if it changed, and reconciles this shard with it.
+    /// Publishes the cluster metadata to the rest of the broker if it changed, and updates this shard's replicas to
+    /// match.
     pub(crate) fn publish_image<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(replica) = self.groups.get(&GroupId::COORDINATOR) else { return };
         let (Some(image), Stage::Open(_) | Stage::Closed(_)) = (replica.kind.image(), &replica.group.stage)
@@ -35,7 +36,7 @@ impl Shard {
         self.follow_image(now, image, effects);
     }
 
-    /// Opens, configures and deletes groups to match `image`.
+    /// Starts, configures and deletes this shard's replicas to match the cluster metadata in `image`.
     pub(crate) fn follow_image<P>(
         &mut self,
         now: Now,
@@ -94,7 +95,8 @@ impl Shard {
         self.delete_leftovers(&image, effects);
     }
 
-    /// Reopens a replica that was taken offline and whose log has been repaired, in the same way as after a restart.
+    /// Restarts a replica that was offline and whose log has been repaired. The log is loaded in the same way as after
+    /// a broker restart.
     pub(super) fn reopen<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
         let Some(closed) = self.groups.remove(&id) else { return };
         self.timers.rearm(id, closed.group.armed, None);
@@ -124,8 +126,8 @@ impl Shard {
         }
     }
 
-    /// Updates the metadata group's desired membership. Every broker replicates the metadata, so that it can operate
-    /// whichever peers are reachable.
+    /// Updates the metadata group's desired membership. Every broker is a member, so that it has its own copy of the
+    /// metadata even when other brokers are unreachable.
     fn follow_brokers(&mut self, image: &MetadataImage) {
         let group = GroupId::COORDINATOR;
         if image.feature_level >= MOVES_LEVEL
@@ -190,8 +192,9 @@ impl Shard {
         }
     }
 
-    /// Requests a new replica in place of a lost or corrupt one. Must run after [`Self::delete_former_replica`], so that the group
-    /// never relies on the old replica, which is about to be deleted.
+    /// Asks the controller for a new replica in place of a lost or corrupt one. Must run after
+    /// [`Self::delete_former_replica`]. Otherwise the Raft group could add the broker again and rely on the old
+    /// replica, which is about to be deleted.
     fn request_new_replica<P>(
         &self,
         topic: &TopicImage,
@@ -267,8 +270,8 @@ mod tests {
     use alloc::vec;
     use raftline_proto::ids::{Index, NodeId, TopicId};
 
-    /// The broker may never see metadata that lists its former replica, for example if its metadata log starts with a
-    /// snapshot.
+    /// The broker must delete its former replica even if it never sees metadata that lists that replica, as when its
+    /// metadata log starts with a snapshot.
     #[test]
     fn a_replica_removed_while_the_broker_was_down_is_deleted_at_startup() {
         let changes = |former| ReplicaChanges { former, ..ReplicaChanges::default() };

@@ -17,10 +17,11 @@ pub(crate) struct Timers {
     /// The groups whose in-sync check is due at `look_at`. Invariant: `look_at` is `Some` exactly if there are any.
     looks: BTreeSet<GroupId>,
     look_at: Option<Monotonic>,
-    /// The groups whose Raft timer has expired, but that must wait because only a limited number may campaign or probe
-    /// per interval.
+    /// The Raft groups whose timer has expired, but that must wait because only a limited number may start an election
+    /// or probe a follower per interval.
     queued: BTreeSet<(Monotonic, GroupId)>,
-    /// The end of the current [`STAGGER_INTERVAL`], and the number of groups ticked in it.
+    /// The end of the current [`STAGGER_INTERVAL`], and the number of Raft groups whose expired timers were handled in
+    /// that interval.
     stagger: (Monotonic, usize),
 }
 
@@ -62,8 +63,8 @@ impl Timers {
         self.queued.insert((since, group));
     }
 
-    /// Takes the group that has waited longest for its Raft timer to be handled and still `is_due`, unless the limit of
-    /// groups per interval is reached.
+    /// Takes the Raft group whose expired timer has waited longest and that still satisfies `is_due`. Returns `None` if
+    /// this interval's limit on handled timers is reached.
     pub fn pop_queued(
         &mut self,
         now: Monotonic,

@@ -22,14 +22,15 @@ pub struct RequestId(pub u64);
 /// The point at which a produce is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// When a majority has fsynced the batch. This default survives the loss of any minority, and a power loss on all
-    /// brokers.
+    /// The batch is acknowledged when a majority has fsynced it. This is the default. The batch survives the loss of
+    /// any minority, and a power loss on all brokers.
     Quorum,
-    /// When a majority has the batch in memory. A power loss on a majority may lose the latest acknowledged batches.
+    /// The batch is acknowledged when a majority has it in memory. A power loss on a majority may lose the latest
+    /// acknowledged batches.
     Memory,
-    /// When the leader has fsynced the batch. It may be lost if the leader fails.
+    /// The batch is acknowledged when the leader has fsynced it. It may be lost if the leader fails.
     Leader,
-    /// As soon as the batch has an offset. It may be lost if the leader's process dies.
+    /// The batch is acknowledged as soon as it has an offset. It may be lost if the leader's process dies.
     None,
 }
 
@@ -37,7 +38,7 @@ pub enum Durability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceRequest {
     pub request: RequestId,
-    /// The partition's group.
+    /// The id of the partition's Raft group.
     pub group: GroupId,
     /// If set, the batch is appended only while this replica leads in this term. State machines such as the group
     /// coordinator set it, because their writes depend on the log that they loaded in that term.
@@ -49,12 +50,12 @@ pub struct ProduceRequest {
     pub deadline: Monotonic,
 }
 
-/// A request from a state machine's leader to append one part of its snapshot.
+/// A request to append one part of a state machine's snapshot, such as the group coordinator's, to its partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotWrite {
     /// The request's id. The reply has the same form as the reply to a produce.
     pub request: RequestId,
-    /// The partition's group.
+    /// The id of the partition's Raft group.
     pub group: GroupId,
     /// The part is appended only while this replica leads in this term.
     pub in_term: Term,
@@ -72,7 +73,7 @@ pub struct SnapshotWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
     pub request: RequestId,
-    /// The partition's group.
+    /// The id of the partition's Raft group.
     pub group: GroupId,
     /// The first offset to read.
     pub from: Offset,
@@ -83,8 +84,9 @@ pub struct FetchRequest {
     /// When to reply with the available records, even if there are none.
     pub deadline: Monotonic,
     pub served_by: ServedBy,
-    /// The leader epoch that the client knows. The fetch fails once the replica is in a later term, even while the
-    /// fetch is waiting, because the client would mistake records of a newer epoch for a sign of log truncation.
+    /// The leader epoch that the client knows. The fetch fails as soon as the replica is in a later term, even if the
+    /// fetch is already waiting. Otherwise the client would receive records of a newer epoch, and wrongly conclude that
+    /// the log was truncated.
     pub known_term: Option<Term>,
 }
 
@@ -124,14 +126,15 @@ pub enum OffsetQuery {
     Earliest,
     /// The high watermark: the offset the next committed record will have.
     Latest,
-    /// The high watermark, only if the replica still leads in this term. That proves that no other replica has led
-    /// since the term began.
+    /// The high watermark, but only if the replica still leads in this term. A successful answer proves that no other
+    /// replica has led since the term began.
     LatestIn(Term),
     /// The first offset whose timestamp is this or later.
     AtOrAfter(Timestamp),
     /// The offset of the first record with the greatest timestamp.
     MaxTimestamp,
-    /// The offset after a term's last record, or after the last earlier record if the term wrote none.
+    /// The offset after this term's last record. If the term has no records, the offset after the last record of an
+    /// earlier term.
     EndOfTerm(Term),
 }
 
@@ -142,7 +145,8 @@ pub enum FindBy {
     AtOrAfter(Timestamp),
     /// The first record with the greatest timestamp.
     MaxTimestamp,
-    /// The offset after a term's last record, or after the last earlier record if the term wrote none.
+    /// The offset after this term's last record. If the term has no records, the offset after the last record of an
+    /// earlier term.
     EndOfTerm(Term),
 }
 
@@ -151,8 +155,8 @@ pub enum FindBy {
 pub enum Reply {
     /// The reply to [`Event::Produce`].
     Produced(Result<Produced, ProduceError>),
-    /// The reply to an [`Event::Fetch`] that reads nothing. The executor builds replies with records from
-    /// [`Effect::Read`].
+    /// The reply to an [`Event::Fetch`] that returns no records. A reply with records is built by the executor, when it
+    /// performs [`Effect::Read`].
     Fetched(Result<EmptyFetch, FetchError>),
     /// The reply to an [`Event::ListOffset`] for the log's start or end.
     Offset(Result<Offset, FetchError>),
@@ -211,7 +215,7 @@ pub enum ProduceError {
     /// The disk is full. The batch was not appended, and can be retried once space is freed.
     DiskFull {
         free_bytes: u64,
-        /// The disk space that must stay free.
+        /// The free disk space, in bytes, that the broker requires to accept records.
         reserve_bytes: u64,
     },
     /// The batch exceeds the topic's size limit.
@@ -256,7 +260,7 @@ pub enum FetchError {
         /// This replica's term.
         term: Term,
     },
-    /// The offset is below the start offset, or beyond the log end of a confirmed leader.
+    /// The offset is below the log start offset, or is beyond the log's end on a leader that a majority has confirmed.
     OffsetOutOfRange {
         asked: Offset,
         /// The log start offset.
@@ -274,7 +278,7 @@ pub enum FetchError {
     },
     /// Too many fetches or queries are already waiting.
     Busy,
-    /// The replica was closed after a storage failure, for the given reason.
+    /// The replica is offline after a storage failure, for the given reason.
     Storage(String),
 }
 
@@ -318,15 +322,15 @@ pub struct ReplicaDescription {
     /// The topic and partition index, or `None` for the metadata group.
     pub partition: Option<(TopicId, PartitionIndex)>,
     pub role: Role,
-    /// True if the replica does not count towards a majority yet, because it lost its saved Raft votes or replaces an
-    /// earlier replica.
+    /// True if the replica does not count towards a majority yet. That is the case after its stored Raft term and vote
+    /// were lost, or when it replaces an earlier replica on the same broker.
     pub is_joining: bool,
     pub term: Term,
     /// The leader, if known.
     pub leader: Option<NodeId>,
     /// The membership in force.
     pub membership: Membership,
-    /// The previous voters, until this replica knows that the change of voters is committed. Otherwise empty.
+    /// The voters before the latest membership change. Empty once this replica knows that the change is committed.
     pub voters_before: Vec<NodeId>,
     /// The last entry of this replica's log.
     pub last: EntryId,
@@ -354,8 +358,8 @@ pub struct FollowerDescription {
     pub matched: Index,
     /// The follower's approximate lag in bytes. Only the executor knows it, and fills it in.
     pub bytes_behind: u64,
-    /// The bytes of segment files copied to the follower that it has stored but not installed yet. They do not count as
-    /// lag.
+    /// The bytes of whole segment files that were copied to the follower, but that it has not yet made part of its log.
+    /// They do not count as lag.
     pub bytes_shipped: u64,
     /// The follower's recent catch-up rate, or zero if it is not catching up.
     pub bytes_per_second: u64,
@@ -363,7 +367,7 @@ pub struct FollowerDescription {
     pub in_flight_bytes: u64,
     /// Whether the leader is probing for the point where their logs match.
     pub is_probed: bool,
-    /// The time since which the leader has been waiting for any response.
+    /// The time since which the leader has been waiting for a response from this follower, if it is waiting.
     pub asked_since: Option<Monotonic>,
     /// The number of rejections and timeouts since the follower last acknowledged a new entry.
     pub consecutive_errors: u16,

@@ -17,14 +17,15 @@ pub struct Condition {
     pub slow: bool,
     /// Whether the broker is shutting down, and so must not receive leaderships.
     pub stopping: bool,
-    /// Whether the wall clock is distrusted, which pauses time-based retention.
+    /// Whether the broker suspects that its wall clock is wrong, which pauses time-based retention.
     pub clock_off: bool,
-    /// Whether the broker's replica of the metadata is offline after a failure, so that the broker cannot open new
-    /// partitions.
+    /// Whether the broker's replica of the metadata is offline after a failure, so that the broker cannot start
+    /// replicas of new partitions.
     pub metadata_closed: bool,
     /// The maximum number of replicas that the broker can hold, or zero if unknown.
     pub replicas_max: u32,
-    /// The highest supported feature level. Versions that report none have zero here, and support level 1.
+    /// The highest feature level that the broker supports. Zero means an old version that reports no level and supports
+    /// level 1.
     pub feature_level_max: u32,
 }
 

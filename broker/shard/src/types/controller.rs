@@ -19,8 +19,8 @@ pub enum ControllerCommand {
     /// Removes a broker from the cluster.
     RemoveBroker {
         node: NodeId,
-        /// The id of the data directory to remove. A delayed duplicate of this command then cannot remove a broker that
-        /// has returned with a new disk.
+        /// The id of the broker's data directory. It ensures that a delayed duplicate of this command cannot remove the
+        /// broker after it has returned with a new disk.
         incarnation: Incarnation,
         removal: Removal,
     },
@@ -30,7 +30,7 @@ pub enum ControllerCommand {
     AlterBroker { node: NodeId, configs: BTreeMap<String, Option<String>> },
     /// Sets and removes users, ACLs and quotas, atomically.
     ChangeAccess(Vec<AccessRecord>),
-    /// Changes the number of metadata voters.
+    /// Changes the number of brokers that are voters of the metadata group.
     SetVoterCount {
         /// The new number of voters, which must be odd.
         wanted: u32,
@@ -46,8 +46,8 @@ pub enum ControllerCommand {
         replication: Option<u32>,
         /// The topic's configs, under Kafka's names.
         configs: BTreeMap<String, String>,
-        /// Each partition's replicas, which override the partition count and the replication factor. If empty, the
-        /// controller places them.
+        /// Each partition's replicas. If set, they override the partition count and the replication factor. If empty,
+        /// the controller chooses the replicas.
         assignment: Vec<Vec<NodeId>>,
     },
     /// Deletes a topic and its data.
@@ -84,12 +84,14 @@ pub enum ControllerCommand {
         voters: Vec<NodeId>,
         /// The reporting leader's term.
         term: Term,
-        /// The completed assignment epoch: see [`raftline_proto::metadata::ReplicaChanges::wish`].
+        /// The assignment epoch (the partition's reassignment counter) of the completed reassignment: see
+        /// [`raftline_proto::metadata::ReplicaChanges::wish`].
         assignment_epoch: u64,
     },
-    /// A broker's report that a replica must be rebuilt, or is ready to be added again.
+    /// A broker's notice that a replica must be rebuilt, or that the old replica is deleted and a new one can be added.
     ReportReplica(RebuildStep),
-    /// Recovers a partition from one replica's log, regardless of what the others hold.
+    /// Forces a partition to continue from one replica's log (unsafe recovery). Entries that only other replicas hold
+    /// are lost.
     RecoverPartition {
         name: String,
         index: PartitionIndex,
@@ -97,18 +99,20 @@ pub enum ControllerCommand {
         /// The Raft term of the surviving replica. If zero, the chosen broker need not have a replica, and the
         /// partition restarts there empty.
         term: Term,
-        /// The partition's assignment epoch (its reassignment counter) when the operator inspected it. A recovery
-        /// changes the epoch, so a duplicate command is rejected.
+        /// The partition's assignment epoch (its reassignment counter) when the operator inspected it. The recovery
+        /// advances that counter, so a duplicate of this command is rejected.
         assignment_epoch: u64,
     },
-    /// Recovers the metadata group from the receiving replica's log. Fails as busy until that replica leads.
+    /// Forces the metadata group to continue from the log of the broker that receives this command (unsafe recovery).
+    /// Returns a busy error until that broker is the leader.
     RecoverMetadata {
-        /// The disks of all brokers that are down. They are removed from the cluster.
+        /// The node id and data directory id of every broker that is down. These brokers are removed from the cluster.
         lost: Vec<(NodeId, Incarnation)>,
     },
     /// Writes a metadata snapshot now, however little has changed. The reply follows its commit.
     SnapshotMetadata,
-    /// Allocates a unique block of [`crate::limits::PRODUCER_IDS_BLOCK`] producer ids for a broker to hand out.
+    /// Allocates a unique block of [`crate::limits::PRODUCER_IDS_BLOCK`] producer ids, which the requesting broker
+    /// gives to its clients.
     AllocateProducerIds,
     /// Raises the feature level, if all brokers support the new one.
     RaiseFeatureLevel {
@@ -146,12 +150,13 @@ pub enum Removal {
     Drained,
     /// The broker's disk is lost. Its replicas are given up, and it may return with a new disk.
     Lost,
-    /// Like `Lost`, and the operator also accepts losing the records of which the disk had the only copy.
+    /// The broker's disk is lost, and the operator accepts losing the records of which that disk had the only copy. The
+    /// broker may return with a new disk.
     LostWithRecords,
 }
 
 impl Removal {
-    /// Converts the two flags with which requests on the wire encode the reason for a broker's removal.
+    /// Builds the reason for a broker's removal from the two flags that encode it in requests.
     #[must_use]
     pub const fn from_flags(is_lost: bool, accepts_loss: bool) -> Self {
         match (is_lost, accepts_loss) {
@@ -176,7 +181,7 @@ pub enum Pinning {
 /// The reason why a broker has no working replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaFate {
-    /// The replica is closed because of corruption, and the group should remove it.
+    /// The replica is offline because of corruption, and its Raft group should remove it.
     Damaged,
     /// The leader reports that the replica joined with an old log, which may hold deleted keys whose tombstones
     /// compaction has already removed. Used from feature level 8.
@@ -193,7 +198,8 @@ pub enum SchemaChange {
     Register {
         subject: String,
         version: u32,
-        /// The schema's id. `None` reuses its id in the subject's context, or allocates the next one.
+        /// The id to give the schema. With `None`, the schema keeps any id that it already has in the subject's schema
+        /// context (namespace), and otherwise gets the next free id.
         id: Option<SchemaId>,
         schema: Arc<Schema>,
     },
@@ -219,13 +225,13 @@ pub enum ControllerReply {
         /// The topic's number of partitions.
         partitions: u32,
     },
-    /// The first producer id of the allocated block.
+    /// The first id in the allocated block of producer ids.
     ProducerId(ProducerId),
     /// The cluster's feature level after the command.
     FeatureLevel(u32),
     /// The version was registered with this schema id.
     SchemaRegistered(SchemaId),
-    /// The metadata is committed through this index, which covers all earlier commands.
+    /// The metadata is committed through this index, which includes the changes of all earlier commands.
     Through(Index),
 }
 
@@ -279,7 +285,8 @@ pub enum ControllerError {
     /// The replication factor is zero, or exceeds the number of brokers.
     InvalidReplication {
         asked: u32,
-        /// The number of registered brokers that may receive new replicas, which excludes cordoned ones.
+        /// The number of registered brokers that may receive new replicas. Brokers that an operator has cordoned are
+        /// not counted.
         brokers: u32,
     },
     /// The requested replica assignment is not possible.
@@ -289,7 +296,7 @@ pub enum ControllerError {
     },
     /// The feature level cannot be raised, or is too low for the command.
     InvalidFeatureLevel {
-        /// The cause and the next step.
+        /// A message with the cause of the error and the next step.
         why: String,
     },
     /// A config's name or value is invalid.
@@ -315,33 +322,34 @@ pub enum ControllerError {
     UnknownReference { subject: String, version: u32 },
     /// Another schema already has this id.
     SchemaIdTaken { id: SchemaId },
-    /// The broker is registered with a different disk, so its data directory was emptied or swapped.
+    /// The broker is registered with a different data directory id, so its data directory was emptied or swapped.
     IncarnationMismatch {
         node: NodeId,
-        /// The registered disk's id.
+        /// The data directory id with which the broker is registered.
         known: Incarnation,
-        /// The disk id in the request.
+        /// The data directory id in the request.
         found: Incarnation,
     },
     /// No broker with this id is registered.
     UnknownBroker { node: NodeId },
-    /// The broker was removed from the cluster together with this disk.
+    /// The broker was removed from the cluster while it had this data directory, so it cannot register with that
+    /// directory again.
     DiskRemoved { node: NodeId, incarnation: Incarnation },
     /// A broker cannot be removed.
     InvalidRemoval {
         node: NodeId,
-        /// The cause and the next step.
+        /// A message with the cause of the error and the next step.
         why: String,
     },
     /// The requested recovery is impossible or unnecessary.
     InvalidRecovery {
-        /// The cause and the next step.
+        /// A message with the cause of the error and the next step.
         why: String,
     },
     /// The metadata group cannot have this number of voters.
     InvalidVoters {
         asked: u32,
-        /// The cause and the valid values.
+        /// A message with the cause of the error and the valid numbers of voters.
         why: String,
     },
     /// A length or a count exceeds its limit.

@@ -21,7 +21,8 @@ use raftline_raft::types::{LogStart, Message, Role, Urgency};
 /// An action for the executor. Effects must be performed in order.
 #[derive(Clone, Debug)]
 pub enum Effect<P> {
-    /// Open or create the group's log; answer with [`Event::Replay`]s and [`Event::Opened`], or [`Event::Failed`].
+    /// Open or create the Raft group's log. The executor answers with [`Event::Replay`]s and then [`Event::Opened`], or
+    /// with [`Event::Failed`].
     Open {
         group: GroupId,
         /// The log's storage settings.
@@ -33,14 +34,15 @@ pub enum Effect<P> {
         /// The new storage settings.
         config: LogConfig,
     },
-    /// Save, with the next batch of fsyncs, that metadata images older than this index must be ignored. The next start
-    /// passes the index to [`crate::Shard::found`].
+    /// Record on disk that metadata older than this index must be ignored after a restart. The write becomes durable
+    /// with the next batch of fsyncs, and the next start passes the index to [`crate::Shard::found`].
     Followed { through: Index },
     /// Close the group's log and delete its directory, as the committed metadata requires.
     Delete {
         group: GroupId,
-        /// The index of the metadata that requires the deletion. The index must be saved durably before the directory
-        /// is deleted, and the next start passes it to [`crate::Shard::found`].
+        /// The index of the metadata change that requires the deletion. The executor must save it durably before
+        /// deleting the directory, and pass it to [`crate::Shard::found`] at the next start, so that older metadata
+        /// cannot undo the deletion.
         followed: Index,
     },
     /// Save the Raft term and vote with the next batch of fsyncs; answer [`Event::HardStateDurable`].
@@ -52,16 +54,17 @@ pub enum Effect<P> {
         /// The last committed entry.
         commit: Index,
     },
-    /// Append one entry as the leader. A data payload is stamped with its base offset and leader epoch, and other
-    /// entries are encoded from their body. Answer [`Event::LogDurable`] after the fsync, or [`Event::AppendFailed`].
+    /// Append one entry as the leader. For a record batch, the executor writes the base offset and leader epoch into
+    /// the payload. Other entries are encoded from their body. The executor answers [`Event::LogDurable`] after the
+    /// fsync, or [`Event::AppendFailed`].
     Append {
-        /// The entry; the header names the group.
+        /// The entry to append. Its header names the Raft group.
         entry: EntryInfo,
         /// The record batch of a data entry.
         payload: Option<P>,
     },
-    /// Append entries received from the leader, byte for byte. The executor answers with the same events as for
-    /// `Append`.
+    /// Append entries received from the leader, byte for byte. The executor answers with `LogDurable` after the fsync,
+    /// or with `AppendFailed`.
     Accept {
         group: GroupId,
         /// The headers of the entries to append.
@@ -102,10 +105,12 @@ pub enum Effect<P> {
         headers_only: bool,
         urgency: Urgency,
     },
-    /// Send a Raft message to a peer's replica of the group. Votes and similar messages overtake bulk data. A
-    /// successful [`AppendReply`](Message::AppendReply) tells the leader that the entries of all earlier effects are in
-    /// the log. Those entries must therefore be written, though not necessarily fsynced, before the reply is sent, and
-    /// the reply must be dropped if the disk rejected them.
+    /// Send a Raft message to a peer's replica of the group. Votes and similar urgent messages are sent ahead of queued
+    /// record data.
+    ///
+    /// A successful [`AppendReply`](Message::AppendReply) tells the leader that the entries of all earlier effects are
+    /// in the log. The executor must therefore write those entries, though it need not fsync them, before it sends the
+    /// reply. It must drop the reply if the disk rejected them.
     Send { group: GroupId, to: NodeId, message: Message, urgency: Urgency },
     /// Send a non-Raft message, for a read, a repair or a segment copy, to a peer's replica of the group.
     SendSide { group: GroupId, to: NodeId, message: SideMessage },
@@ -115,8 +120,9 @@ pub enum Effect<P> {
     Ship { group: GroupId, peer: NodeId, order: ShipOrder<P> },
     /// Send a reply to a client's request.
     Reply { request: RequestId, reply: Reply },
-    /// Answer a fetch with whole entries, from the one that holds `from` through the last that ends at or below
-    /// `up_to`. If fewer than `bytes_min` are available and `force` is not set, answer [`Event::ReadShort`] instead.
+    /// Answer a fetch with whole entries, from the entry that holds offset `from` through the last entry that ends at
+    /// or below `up_to`. If fewer than `bytes_min` bytes are available and `force` is not set, answer the shard with
+    /// [`Event::ReadShort`] instead.
     Read(LogRead),
     /// Answer an offset query by searching the log between `from` and `up_to`.
     FindOffset {
@@ -142,13 +148,15 @@ pub enum Effect<P> {
         group: GroupId,
         /// Segments whose newest record is older than this have expired.
         older_than: Option<Timestamp>,
-        /// The oldest segments have expired as long as more than this many bytes would remain.
+        /// The size limit for retention. The oldest segment counts as expired if the log would still exceed this many
+        /// bytes without it.
         bytes_max: Option<u64>,
         /// Segments that hold an entry at or above this index never expire.
         up_to: Index,
     },
-    /// Remove whole segments that hold only deleted records. Answer [`Event::Trimmed`] once that is durable. Also
-    /// answer [`Event::TrimHeld`] if more segments were kept only for the last producer snapshot (`kept_from`).
+    /// Remove whole segments that hold only deleted records. Answer [`Event::Trimmed`] once the removal is durable.
+    /// Also answer [`Event::TrimHeld`] if further segments were kept only to preserve the last snapshot of the
+    /// idempotent producers' state (`kept_from`).
     Trim {
         group: GroupId,
         /// The bounds of the removal.
@@ -177,15 +185,16 @@ pub enum Effect<P> {
     },
     /// Reports, for operators, that this replica committed its first entry as the leader of a term.
     FirstCommit { group: GroupId, term: Term },
-    /// Reports, for operators, that a stopping broker no longer accepts records for a group that it leads.
+    /// Reports, for operators, that this broker is shutting down and has stopped accepting records for a Raft group
+    /// that it leads.
     HandingOver { group: GroupId },
-    /// Reject the remaining appends to this log in the current list of effects, as a full disk would. Answered by
-    /// [`Event::AppendFailed`].
+    /// Reject all later appends to this log in the current list of effects, as if the disk were full. The executor
+    /// answers with [`Event::AppendFailed`].
     RefuseAppends { group: GroupId },
     /// Check the logs on `nodes` for corruption by reading them in full, before a reassignment removes the partition's
     /// other replicas. Answered by [`Event::CopiesVerified`], unless the desired replicas or the leader change first.
     VerifyCopies(Box<CopyCheck>),
-    /// Reports that the replica was closed after a storage error or a broken invariant.
+    /// Reports that the replica was taken offline after a storage error or a broken invariant.
     Closed { group: GroupId, reason: String },
     /// Reports the in-sync replicas of a group that this replica leads, including itself (`partition/in_sync.rs`).
     InSync {
@@ -197,7 +206,8 @@ pub enum Effect<P> {
     },
     /// Reports, for operators, how many entries each lagging follower of this leader lacks.
     Behind { group: GroupId, nodes: Vec<(NodeId, u64)> },
-    /// Send a command to the controller, wherever it is, and retry until it is decided. Nothing waits for the reply.
+    /// Send a command to the controller, on whichever broker it runs, and retry until the controller accepts or rejects
+    /// it. The shard does not wait for the reply.
     Report(Box<ControllerCommand>),
     /// Reports a broken invariant, which must be shown to the operator.
     Alarm { group: GroupId, alarm: ShardAlarm },
@@ -213,7 +223,8 @@ pub struct CopyCheck {
     pub group: GroupId,
     pub topic: TopicId,
     pub index: PartitionIndex,
-    /// The epoch of the assignment that lowers it: see [`raftline_proto::metadata::ReplicaChanges::wish`].
+    /// The assignment epoch (the partition's reassignment counter) of the reassignment that lowers the replication
+    /// factor: see [`raftline_proto::metadata::ReplicaChanges::wish`].
     pub assignment: u64,
     /// The term in which the requesting replica leads.
     pub term: Term,

@@ -30,10 +30,10 @@ pub enum Event<P> {
     },
     /// A client's request to read records.
     Fetch(FetchRequest),
-    /// A client's offset query, which needs a confirmed leader.
+    /// A client's offset query. The leader answers it only after a majority has confirmed its leadership.
     ListOffset {
         request: RequestId,
-        /// The partition's group.
+        /// The id of the partition's Raft group.
         group: GroupId,
         query: OffsetQuery,
     },
@@ -44,7 +44,8 @@ pub enum Event<P> {
     Barrier {
         request: RequestId,
         group: GroupId,
-        /// The weakest proof of up-to-date state that the reader accepts: a leader lease, or a majority's confirmation.
+        /// The weakest proof that the reader accepts for the replica being up to date: a leader lease, or a majority's
+        /// confirmation of the leader.
         assurance: Assurance,
     },
     /// A client's request to delete a partition's oldest records. Answered with [`Reply::RecordsDeleted`] once the
@@ -53,7 +54,7 @@ pub enum Event<P> {
     /// [`Reply::RecordsDeleted`]: super::Reply::RecordsDeleted
     DeleteRecords {
         request: RequestId,
-        /// The partition's group.
+        /// The id of the partition's Raft group.
         group: GroupId,
         up_to: DeleteUpTo,
         /// When to stop waiting for the commit.
@@ -69,7 +70,7 @@ pub enum Event<P> {
     /// [`Reply::NoSnapshot`]: super::Reply::NoSnapshot
     ReadSnapshot {
         request: RequestId,
-        /// The partition's group.
+        /// The id of the partition's Raft group.
         group: GroupId,
         /// The part's number, from 0.
         part: u32,
@@ -87,7 +88,7 @@ pub enum Event<P> {
     Transfer {
         /// The id for the reply, which is sent once the transfers have started.
         request: RequestId,
-        /// The group to transfer, or `None` for all of this shard's groups.
+        /// The Raft group whose leadership to transfer, or `None` for all of this shard's groups.
         group: Option<GroupId>,
         /// The new leader, or `None` for the most suitable follower.
         to: Option<NodeId>,
@@ -112,15 +113,16 @@ pub enum Event<P> {
         /// The state that was recovered from disk.
         recovered: OpenedGroup,
     },
-    /// Entries read from the log while a group opens, in order. Sent any number of times before [`Event::Opened`].
+    /// Entries that were read from the log, in order, while a replica starts. This event is sent any number of times
+    /// before [`Event::Opened`].
     Replay {
         group: GroupId,
-        /// An index known to be committed, as in [`OpenedGroup`]. Entries through it are applied at once. The replay
-        /// may omit batches through this index, except each idempotent producer's last ones.
+        /// An index that is known to be committed, as in [`OpenedGroup`]. Entries through it are applied at once. The
+        /// replay may skip record batches through this index, but must include each idempotent producer's last batches.
         commit_hint: Index,
         entries: Vec<EntryInfo>,
     },
-    /// The group's log failed or could not be opened, so the replica must be closed.
+    /// The Raft group's log failed or could not be opened, so the replica must be taken offline.
     Failed {
         group: GroupId,
         cause: FailureCause,
@@ -151,8 +153,8 @@ pub enum Event<P> {
     },
     /// Ends a fetch's wait early. It is answered with the available records, unless it was already answered.
     CompleteFetch { group: GroupId, request: RequestId },
-    /// Answer to an [`Effect::Read`] without `force` that found fewer than `bytes_min`. It includes the original read,
-    /// so that the shard need not keep track of reads in progress.
+    /// Answer to an [`Effect::Read`] that found fewer than `bytes_min` bytes and did not set `force`. It includes the
+    /// original read, so that the shard need not keep track of reads in progress.
     ReadShort {
         /// The read that the shard requested.
         read: LogRead,
@@ -161,8 +163,8 @@ pub enum Event<P> {
     },
     /// Answer to [`Effect::Repair`].
     Repaired { group: GroupId, outcome: RepairOutcome },
-    /// Answer to [`Effect::Ship`]: the sealed segments to copy to that peer and their entry range, or `None` if copying
-    /// files is not worthwhile.
+    /// Answer to [`Effect::Ship`]: the sealed segment files to copy to that peer, and the range of entries that they
+    /// hold. `None` if copying files is not worthwhile.
     Sealed { group: GroupId, peer: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)> },
     /// Answer to [`Effect::Survey`].
     Surveyed { group: GroupId, facts: CompactionFacts },
@@ -186,8 +188,8 @@ pub enum Event<P> {
         /// The log's new start.
         start: LogStart,
     },
-    /// Answer to [`Effect::Trim`]: the entries below `up_to` were kept only for the last producer snapshot
-    /// (`kept_from`).
+    /// Answer to [`Effect::Trim`]: the entries below `up_to` were kept only to preserve the last snapshot of the
+    /// idempotent producers' state (`kept_from`).
     TrimHeld {
         group: GroupId,
         /// The entry at which the log would start if the producer snapshot did not have to be kept.
@@ -200,19 +202,20 @@ pub enum Event<P> {
     DiskSpace(DiskSpace),
     /// A new metadata image. Shard 0, which runs the metadata group, publishes it to the other shards.
     Image(Arc<MetadataImage>),
-    /// A shard that lost its state file, with its votes and its list of groups, has recovered that list. From now on it
-    /// acts on metadata images at or after this index.
+    /// The shard has learned again which Raft groups it hosts, after it lost the file that holds that list and its Raft
+    /// votes. From now on it acts on metadata at or after this index.
     GroupsKnown { followed: Index },
     /// The broker is shutting down, so the shard must transfer its leaderships and reject new writes.
     Drain,
 }
 
-/// The class of a replica's failure, which determines whether a fresh copy would help.
+/// The kind of failure that took a replica offline. It determines whether copying the data from another replica would
+/// help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureCause {
     /// Durable bytes are missing, altered or unreadable. The replica is repaired or rebuilt from the others.
     Damage,
-    /// A failure that a fresh copy would not fix, or whose files must be kept as evidence: another version's format, an
-    /// unwritable directory, or a bug.
+    /// A failure that copying the data again would not fix, or whose files must be kept for diagnosis. Examples are
+    /// another version's file format, an unwritable directory, or a bug.
     Other,
 }

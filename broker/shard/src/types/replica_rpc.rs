@@ -12,9 +12,10 @@ pub enum SideMessage {
         /// The request's id, which the reply repeats. The broker never reuses one, even across restarts.
         ticket: u64,
     },
-    /// Returns the commit index, after a majority confirmed the sender's leadership following the request.
+    /// The leader's answer to `ReadIndex`, with its commit index. It is sent after a majority has confirmed the
+    /// leadership, in a check that started after the request arrived.
     ReadIndexReply { ticket: u64, commit: Index },
-    /// Requests entries whose copy on the sender is corrupt.
+    /// Requests a range of entries from another replica, because the sender's own copy of them is corrupt.
     FetchRange(EntryRange),
     /// Answers `FetchRange`. The payload holds the first entries of the range, and is absent if the sender lacks them.
     Range(EntryRange),
@@ -23,11 +24,11 @@ pub enum SideMessage {
     Reopened,
     /// Carries a chunk of one of the leader's segments as its payload.
     Chunk(SegmentChunk),
-    /// Answers `Chunk` with the number of bytes of that segment that the follower has stored, or zero if it declines
-    /// the segment files.
+    /// Answers `Chunk` with the number of bytes of that segment file that the follower has stored. Zero means that the
+    /// follower refuses the copied files.
     Stored { chunk: SegmentChunk, bytes: u64 },
-    /// An order from the leader of `term` to replace the log with the segments named in the payload, which hold these
-    /// committed entries.
+    /// An order from the leader in `term`: replace the log with the copied segment files that the payload lists. They
+    /// hold the committed entries in `range`.
     Install { term: Term, range: EntryRange },
 }
 
@@ -44,13 +45,14 @@ pub struct SegmentChunk {
 /// A step of copying segment files to or from a peer (docs/decisions/0028).
 #[derive(Clone, Debug)]
 pub enum ShipOrder<P> {
-    /// List the sealed segments through this committed entry. Answer `Event::Sealed`.
+    /// List the sealed segments that hold only entries through this committed index. Answer with `Event::Sealed`.
     List { committed: Index },
     /// Send a [`SideMessage::Chunk`]. If the segment is no longer readable, answer `Event::Sealed` without segments.
     Send { chunk: SegmentChunk, bytes_max: u64 },
-    /// Send a [`SideMessage::Install`].
+    /// Finish the copying: send a [`SideMessage::Install`], which tells the follower to replace its log with the copied
+    /// segments.
     Conclude { term: Term, range: EntryRange, segments: Vec<SealedSegment> },
-    /// Store a received chunk, and acknowledge it.
+    /// Store a chunk of a segment file from the leader, and acknowledge it.
     Store { chunk: SegmentChunk, bytes: P },
 }
 
@@ -70,11 +72,11 @@ pub enum RepairOrder<P> {
     Locate,
     /// Overwrite the damaged range with these entries.
     Patch(P),
-    /// Raise the term and stop voting ([`raftline_proto::ids::HardState::joining`]), because the replica is about to
-    /// forget entries that it acknowledged. Once that is durable, empty the log.
+    /// Discard the log. The replica thereby forgets entries that it acknowledged, so first raise its term and bar it
+    /// from voting ([`raftline_proto::ids::HardState::joining`]). Empty the log once that change is durable.
     Discard,
-    /// Close an intact log and replace it with segment files copied from the leader. Answered with `Done` whether or
-    /// not that succeeds.
+    /// Replace an intact log with the segment files copied from the leader. The executor answers `Done` whether or not
+    /// that succeeds.
     Install { range: EntryRange, manifest: P },
     /// Answer another replica's [`SideMessage::FetchRange`].
     Serve { to: NodeId, range: EntryRange },

@@ -15,7 +15,8 @@ use raftline_raft::types::{Alarm, LogStart};
 pub struct LogConfig {
     /// The size at which a segment is sealed.
     pub segment_bytes: u64,
-    /// A segment is also sealed before a batch that is more than this many milliseconds newer than its first one.
+    /// The time limit of a segment, in milliseconds. A segment is sealed before appending a batch that is newer than
+    /// the segment's first batch by more than this.
     pub segment_ms: i64,
 }
 
@@ -29,7 +30,7 @@ pub struct OpenedGroup {
     pub start: LogStart,
     /// The membership in force at `start`, or `None` if it is the group's initial one.
     pub start_membership: Option<Membership>,
-    /// The last entry; equal to `start.previous` if there is none.
+    /// The log's last entry, or `start.previous` if the log is empty.
     pub last: EntryId,
     /// Whether an incomplete write, left by a crash, followed the last entry and was truncated.
     pub torn: bool,
@@ -55,7 +56,8 @@ pub struct ExpiredPrefix {
     pub reason: TrimReason,
 }
 
-/// The bounds for removing a log's first segments, which hold only deleted records or entries that a snapshot covers.
+/// The bounds for removing segments from the start of a log. Such segments hold only deleted records, or entries that a
+/// snapshot has replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
     /// All records below this offset are deleted.
@@ -65,7 +67,8 @@ pub struct Trim {
     pub reason: Option<TrimReason>,
     /// Entries at or above this committed index are kept.
     pub up_to: Index,
-    /// Entries at or above this index, the last producer snapshot, are kept too. `None` if there is no producer state.
+    /// The index of the last snapshot of the idempotent producers' state. Entries from this index on are kept. `None`
+    /// if there is no producer state.
     pub kept_from: Option<Index>,
 }
 
@@ -85,18 +88,19 @@ pub struct CompactionFacts {
 pub enum DiskSpace {
     /// Free disk space is above the configured reserve.
     Enough,
-    /// Free disk space is below the configured reserve. Produces are rejected, and everything else continues. Group
-    /// coordinators may still use half of the reserve: they write little, and consumers could otherwise neither join
-    /// nor commit offsets.
+    /// Free disk space is below the configured reserve. Produce requests are rejected, and everything else continues.
+    /// Group coordinators may still write until half of the reserved space is used. They write little, and consumers
+    /// could otherwise neither join groups nor commit offsets.
     Low {
         free_bytes: u64,
-        /// The disk space that must stay free.
+        /// The free disk space, in bytes, that the broker requires to accept records.
         reserve_bytes: u64,
     },
 }
 
 impl DiskSpace {
-    /// Returns the disk space as it applies to group coordinators, which may use half of the reserve.
+    /// Returns the disk space status that applies to group coordinators, which may use half of the space that is
+    /// reserved as free.
     #[must_use]
     pub const fn for_group_coordinators(self) -> Self {
         match self {
@@ -109,9 +113,9 @@ impl DiskSpace {
 /// A change in a peer's liveness or health, detected through heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LivenessChange {
-    /// The peer and this broker hear each other.
+    /// The peer and this broker each receive the other's heartbeats.
     Up,
-    /// The peer is silent or does not hear this broker, or its process is gone.
+    /// The peer sends no heartbeats, does not receive this broker's heartbeats, or is no longer running.
     Down,
     /// The peer restarted or reconnected.
     Reset,

@@ -24,7 +24,7 @@ struct Waiting {
     request: RequestId,
     text: String,
     records: u32,
-    /// The time after which the client gives up on the reply, because the broker must have died with the request.
+    /// The time after which the client stops waiting for a reply, and assumes that the broker died before answering.
     until: Monotonic,
 }
 

@@ -196,7 +196,8 @@ fn deleted_without_node_3() -> (World, GroupId) {
     (world, group)
 }
 
-/// Adds node 3 back before it learns of its removal, and checks that it ends with the same records as the others.
+/// Reassigns the partition to node 3 again, before that node has learned of its removal. Checks that it ends up with
+/// the same records as the others.
 fn ends_alike(world: &mut World, group: GroupId) {
     place(world, &[N1, N2, N3]);
     world.holds_reports = false;

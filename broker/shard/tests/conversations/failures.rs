@@ -1,4 +1,4 @@
-//! Tests drains, closed replicas, lagging followers, idle clusters and disks that lose data.
+//! Tests graceful shutdowns, offline replicas, lagging followers, idle clusters and disks that lose data.
 
 use crate::log::GroupFiles;
 use crate::world::{End, N1, N2, N3, World};
@@ -164,7 +164,8 @@ fn runs_are_deterministic() {
     assert_eq!(trace(), trace());
 }
 
-/// Starts a node with an older copy of a group, and checks that its replica closes because of the lost entries.
+/// Starts a node with an older copy of a Raft group's files, and checks that its replica goes offline because it has
+/// lost entries.
 fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles) {
     world.node(node).disk.live.insert(group, copy.clone());
     world.node(node).disk.durable.insert(group, copy);
@@ -175,7 +176,7 @@ fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles
     assert!(failure.contains("the disk lost acknowledged entries"), "{failure}");
 }
 
-/// The leader loses its majority while a follower loses entries, and is then elected again.
+/// The leader loses its majority. Meanwhile, a follower loses entries. The same leader is then elected again.
 #[test]
 fn entries_lost_while_the_group_had_no_leader_are_detected() {
     let (mut world, group) = World::with_topic();

@@ -181,8 +181,8 @@ fn retention_advances_the_start_offset() {
     world.assert_no_alarms();
 }
 
-/// The retention checks need several batches, because more partitions have grown than fit in one. None of them has
-/// anything to delete, so none schedules another check.
+/// More partitions have grown than one batch of retention checks can cover, so several batches run. No partition has
+/// anything to delete, so none of them schedules another check.
 #[test]
 fn a_later_retention_check_survives_a_round_of_several_batches() {
     let mut world = World::registered();

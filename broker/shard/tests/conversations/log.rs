@@ -132,7 +132,8 @@ impl Log {
         self.entries.iter().rev().find(same).map_or(self.start.previous, |stored| stored.info.header.id)
     }
 
-    /// Keeps each key's last record at or below the rule's point. The text `k=v` is a record, and `k=` is a tombstone.
+    /// Compacts the log through the rule's index, keeping each key's last record. The text `k=v` is a record, and `k=`
+    /// is a tombstone.
     pub fn compact(&mut self, rule: CompactionRule) {
         let key = |text: &Text| text.split_once('=').map(|(key, _)| key.to_owned());
         let covered = |stored: &Stored| stored.info.header.id.index <= rule.through;
@@ -199,7 +200,7 @@ pub struct GroupFiles {
 pub struct Disk {
     pub live: BTreeMap<GroupId, GroupFiles>,
     pub durable: BTreeMap<GroupId, GroupFiles>,
-    /// The metadata index through which deletions were carried out.
+    /// The metadata index through which this node has carried out replica deletions.
     pub followed: Index,
 }
 

@@ -38,8 +38,8 @@ impl World {
     }
 }
 
-/// A learner never campaigns, so after a disconnect it must learn the leader in another way. Simulator seed 700896
-/// found this case.
+/// A learner never starts an election, so after a disconnect it must discover the leader in another way. Simulator seed
+/// 700896 found this case.
 #[test]
 fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
     let mut world = World::registered();

@@ -561,7 +561,8 @@ impl Node {
         }
     }
 
-    /// Sends `TrimHeld` if more records would be removed with `up_to` as the only limit.
+    /// Sends `TrimHeld` if more records could have been removed, had the log not been kept for the last producer
+    /// snapshot.
     fn report_if_held(&mut self, group: GroupId, below: Offset, up_to: Index) {
         if self.keeps_files {
             return;

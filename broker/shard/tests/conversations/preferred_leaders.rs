@@ -118,8 +118,8 @@ fn a_flapping_broker_gets_no_leaderships() {
     world.assert_no_alarms();
 }
 
-/// The preferred replica is offline but its node is healthy, so it could be offered leadership repeatedly, blocking
-/// produces each time.
+/// The preferred replica is offline but its node is healthy. If the leader kept trying to transfer leadership to it,
+/// each attempt would block produce requests.
 #[test]
 fn leadership_is_not_offered_to_a_closed_preferred_replica() {
     let (mut world, groups) = wide();
@@ -139,7 +139,8 @@ fn leadership_is_not_offered_to_a_closed_preferred_replica() {
     }
 }
 
-/// Transfers to a node with a slow disk are retried with backoff, which must not delay other groups' transfers.
+/// Leadership transfers to a node with a slow disk are retried with backoff. That backoff must not delay the transfers
+/// of other Raft groups.
 #[test]
 fn the_backoff_of_one_transfer_does_not_delay_others() {
     let (mut world, groups) = wide();

@@ -411,7 +411,7 @@ fn a_batch_for_another_term_is_rejected() {
     assert_eq!(base_offset(send(&mut world, term)), Offset(1), "nothing was appended in between");
 }
 
-/// Produces a batch that is tied to a term, as group coordinators do.
+/// Produces a batch that may be appended only in the given term, as group coordinators do.
 fn produce_in(
     world: &mut World,
     leader: NodeId,

@@ -10,8 +10,8 @@ use raftline_shard::types::{
 };
 use std::time::Duration;
 
-/// Sends one request more than the queue's limit `fits`, and checks that only the last is answered. Returns that answer
-/// and the waiting requests.
+/// Sends one request more than the queue's limit `fits`, and checks that only that extra request is answered. Returns
+/// its answer and the requests that still wait.
 fn overflow(
     world: &mut World,
     fits: usize,

@@ -103,7 +103,7 @@ fn a_rebuild_cannot_be_cancelled_like_a_reassignment() {
     world.rebuilt(N2, group, &replicas);
 }
 
-/// The leader's message to install copied segment files arrives late, or twice.
+/// The leader's order to replace the log with copied segment files arrives late, or twice.
 #[test]
 fn shipped_segments_never_replace_existing_entries() {
     let (mut world, group) = World::with_topic();

@@ -160,7 +160,7 @@ fn slow_fsyncs_cause_no_split_votes_when_a_leader_dies() {
     assert!(world.now.since(began) < Duration::from_millis(900), "{:?}", world.now.since(began));
 }
 
-/// Checks that every group accepts a record after each fault, and holds all of them at the end.
+/// Checks that every Raft group accepts a record after each fault, and holds all those records at the end.
 fn drain_kill_and_isolate(thousands: u32) {
     let mut world = World::registered();
     let mut groups: Vec<GroupId> = Vec::new();

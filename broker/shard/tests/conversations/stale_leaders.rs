@@ -106,7 +106,8 @@ fn a_deposed_leader_answers_no_offset_query() {
     }
 }
 
-/// The old leader still hears the others, but they do not hear it and elect a new leader.
+/// The old leader still receives the other nodes' messages, but they do not receive its messages, and so elect a new
+/// leader.
 #[test]
 fn a_leader_that_nobody_hears_reports_no_stale_high_watermark() {
     let (mut world, group) = World::with_topic();

@@ -1,4 +1,4 @@
-//! Tests that a hung shard or a full disk loses its own leaderships, and no others.
+//! Tests that a hung shard thread or a full disk costs only the affected Raft groups their leader.
 
 use crate::node::Node;
 use crate::world::{N1, N2, N3, SHARDS, World};

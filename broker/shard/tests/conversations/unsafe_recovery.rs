@@ -1,4 +1,5 @@
-//! Tests unsafe recovery, including the return of the old majority.
+//! Tests unsafe recovery, which continues a Raft group from one replica after its majority is lost. Also tests the
+//! later return of the lost replicas.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, Offset, PartitionIndex, Term};
@@ -42,7 +43,8 @@ fn of_five_nodes_on(replicas: &[NodeId]) -> (World, GroupId) {
     (world, group)
 }
 
-/// Returns a partition that was recovered on node 1, while nodes 4 and 5 are down with one more record.
+/// Returns a partition that was forcibly recovered on node 1. Nodes 4 and 5 are down, and hold one record that node 1
+/// lacks.
 fn recovered() -> (World, GroupId) {
     let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
@@ -63,7 +65,8 @@ fn recovered() -> (World, GroupId) {
     (world, group)
 }
 
-/// Restarts the old majority, at first with stale metadata, and checks that it ends with the survivor's log.
+/// Restarts the replicas that formed the lost majority, at first with outdated metadata. Checks that they end up with
+/// the surviving replica's log.
 fn assert_not_undone(mut world: World, group: GroupId) {
     world.muted.insert(GroupId::COORDINATOR);
     [N4, N5].into_iter().for_each(|node| world.start(node));
@@ -200,7 +203,7 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
     world.assert_no_alarms();
 }
 
-/// Leaves only node 1 running, with a replica of this group that may not vote yet.
+/// Stops all nodes except node 1, whose replica of this Raft group is still joining and so may not vote yet.
 fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]) {
     world.run_for(Duration::from_secs(3));
     others.iter().chain([&N1]).for_each(|node| world.end(*node, End::Killed));
@@ -209,7 +212,8 @@ fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]
     world.run_for(Duration::from_secs(5));
 }
 
-/// Simulates a power loss on node 1 that keeps the recovery's entry but restores the earlier hard state.
+/// Simulates a power loss on node 1 during an unsafe recovery. The recovery's log entry survives, but the Raft term and
+/// vote revert to their earlier values.
 fn interrupt_recovery(world: &mut World, group: GroupId, command: ControllerCommand, asked: NodeId) {
     let (before, last) = (world.node(N1).disk.live[&group].hard_state, world.node(N1).last(group));
     world.node(N1).sync_us = 20_000;

@@ -54,7 +54,7 @@ pub struct World {
     requests: u64,
     boots: u64,
     topics: u128,
-    /// The metadata position at which each late node joined.
+    /// For each node that joined later, the metadata group's term and index at the time of its joining.
     pub joined: BTreeMap<NodeId, Joined>,
 }
 
@@ -181,7 +181,7 @@ impl World {
         self.nodes.get_mut(&id).expect("one of three")
     }
 
-    /// Drops all messages between `id` and the other founding nodes, in both directions.
+    /// Drops all messages between `id` and the other nodes of the initial cluster, in both directions.
     pub fn isolate(&mut self, id: NodeId) {
         for peer in [N1, N2, N3].into_iter().filter(|peer| *peer != id) {
             self.cut.insert((id, peer));

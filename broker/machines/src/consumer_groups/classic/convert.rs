@@ -1,4 +1,5 @@
-//! The classic group's half of the online migration to and from KIP-848. `consumer::convert` has the other half.
+//! Converts a classic group with live members to and from the KIP-848 protocol. This module has the methods of the
+//! classic group, and `consumer::convert` has those of the KIP-848 group.
 
 use super::{ClassicGroup, Member};
 use crate::consumer_groups::limits::{GROUP_BYTES_MAX, SUBSCRIBED_TOPICS_MAX};

@@ -12,7 +12,8 @@ use core::time::Duration;
 use raftline_proto::time::Monotonic;
 
 impl ClassicGroup {
-    /// Handles expired pending ids, sessions, and join and sync deadlines.
+    /// Handles the group's expired timeouts: unused member ids, member sessions, and the deadlines for JoinGroup and
+    /// SyncGroup.
     pub fn tick(&mut self, turn: &mut CallContext<'_>) {
         let now = turn.now.monotonic;
         let pending = self.pending.len();
@@ -93,8 +94,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Returns the protocol that most members prefer, among those that all members offer. Ties go to the first name.
-    /// Returns `None` if there are no members.
+    /// Returns the protocol that most members prefer, among those that all members offer. A tie goes to the name that
+    /// sorts first. Returns `None` if there are no members.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let offers =
             |member: &Member, name: &str| member.protocols.iter().any(|offered| offered.name == name);
@@ -196,7 +197,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Keeps the leader if it has rejoined, or else picks a member that has. Returns false if no member has rejoined.
+    /// Chooses the group's leader: the current leader if it has rejoined, and otherwise any member that has rejoined.
+    /// Returns false if no member has rejoined.
     fn elect_leader(&mut self) -> bool {
         let joined = |id: &String| self.members.get(id).is_some_and(|member| member.joining.is_some());
         if !self.leader.as_ref().is_some_and(joined) {
@@ -212,6 +214,6 @@ impl ClassicGroup {
     }
 }
 
-/// The minimum time before a rebalance checks again whether any member has rejoined, when only absent static members
-/// remain. It applies even if their rebalance timeouts are shorter.
+/// The minimum time by which a rebalance is extended when the group has only static members and none of them has
+/// rejoined. It applies even if their rebalance timeouts are shorter.
 const SILENT_WAIT_MIN: Duration = Duration::from_secs(1);

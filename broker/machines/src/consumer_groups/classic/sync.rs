@@ -67,8 +67,8 @@ impl ClassicGroup {
         self.maybe_all_synced();
     }
 
-    /// Handles a failed or timed-out write of the group's assignment. The record may still commit, so the group moves
-    /// to a new generation.
+    /// Handles a failed or timed-out write of the group's assignment. The record may still commit later, so this
+    /// generation cannot be reused and the group rebalances.
     pub fn sync_failed(&mut self, generation: i32, turn: &mut CallContext<'_>) {
         if generation == self.generation
             && self.state == ClassicState::CompletingRebalance(AssignmentProgress::Storing)

@@ -85,7 +85,8 @@ impl ClassicGroup {
         if self.members.values().any(uses) { Err(GroupError::GroupSubscribedToTopic) } else { Ok(()) }
     }
 
-    /// Checks that `id` is a member and, if an instance id is given, still holds it.
+    /// Checks that `id` is a member. If an instance id is given, also checks that this member still holds that instance
+    /// id.
     pub(super) fn check_member(&self, id: &str, instance_id: Option<&String>) -> Result<(), GroupError> {
         if let Some(instance_id) = instance_id {
             match self.instances.get(instance_id) {

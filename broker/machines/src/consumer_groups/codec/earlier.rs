@@ -66,7 +66,8 @@ pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, Reco
 }
 
 /// Builds batches that rewrite legacy records in Kafka's format. Only the committed `records` whose legacy keys are in
-/// `earlier` are rewritten. Each batch is small enough for any log, and leaves the state unchanged.
+/// `earlier` are rewritten. Each batch is small enough that the log never rejects it for its size, and applying it
+/// leaves the state unchanged.
 #[must_use]
 pub fn rewrite_batches(
     records: impl Iterator<Item = GroupRecord>,
@@ -143,7 +144,7 @@ mod kind {
     pub const CONSUMER_CURRENT: u8 = 6;
 }
 
-/// The version of a legacy record value that needs no newer feature. It is stored in the value's first byte.
+/// The legacy value version that records have unless they need a newer field. It is stored in the value's first byte.
 const VALUE_VERSION: u8 = 1;
 
 /// The legacy value version for a member that subscribes by regular expression.

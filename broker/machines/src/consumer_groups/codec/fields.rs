@@ -30,7 +30,7 @@ pub(super) fn millis(reader: &mut Reader<'_>) -> Read<u32> {
     u32::try_from(found).map_err(|_| RecordError::Number { found })
 }
 
-/// Reads an unsigned varint, by reading a signed one and reapplying the zigzag encoding.
+/// Reads an unsigned varint. The reader supports only signed varints, so this undoes their zigzag decoding.
 fn unsigned(reader: &mut Reader<'_>) -> Read<u32> {
     let signed = reader.varint()?;
     Ok(((signed << 1) ^ (signed >> 31)).cast_unsigned())
@@ -117,7 +117,7 @@ pub(super) fn no_tagged_fields(reader: &mut Reader<'_>) -> Read<()> {
     tagged_fields(reader, |_, _| Ok(false))
 }
 
-/// Reads a compact size, which is stored plus one. Returns -1 for null.
+/// Reads a size in Kafka's compact encoding, which stores the size plus one. Returns -1 for null.
 fn compact_size(reader: &mut Reader<'_>) -> Read<i32> {
     let raw = unsigned(reader)?;
     Ok(raw.wrapping_sub(1).cast_signed())
@@ -144,7 +144,8 @@ fn items<T>(
     Ok(items)
 }
 
-/// Checks a count against `max` and the remaining bytes, so that it is safe to allocate for.
+/// Checks an element count against `max` and against the remaining bytes, so that the caller can safely allocate that
+/// many elements.
 fn counted(reader: &Reader<'_>, found: i32, max: usize, item_bytes_min: usize) -> Read<usize> {
     let count = usize::try_from(found).map_err(|_| RecordError::Number { found })?;
     if count > max {

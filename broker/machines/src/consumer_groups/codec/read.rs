@@ -216,7 +216,8 @@ fn topics(reader: &mut Reader<'_>) -> Read<Vec<TopicPartitions>> {
     })
 }
 
-/// Converts `topics` to an assignment, and adds to `earlier` the partitions assigned before `member_epoch`.
+/// Converts `topics` to an assignment. Partitions that the member received before `member_epoch` are also added to
+/// `earlier`, with their epochs.
 fn owned(topics: Vec<TopicPartitions>, member_epoch: i32, earlier: &mut PartitionEpochs) -> Assignment {
     let mut assignment = Assignment::new();
     for topic in topics {

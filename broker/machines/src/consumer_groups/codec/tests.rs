@@ -280,7 +280,7 @@ fn offset_and_classic_byte_layout_is_stable() {
     assert_eq!(value, Some(expected.concat()));
 }
 
-/// Existing logs and external readers depend on these bytes too.
+/// Existing logs and external tools depend on the byte layout of the KIP-848 records.
 #[test]
 fn kip_848_byte_layout_is_stable() {
     let encoded = |record: GroupRecord| {

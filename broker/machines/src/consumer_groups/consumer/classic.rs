@@ -1,9 +1,8 @@
 //! Classic members of a KIP-848 group ("online migration"). The coordinator computes their assignments too, and
 //! delivers them through JoinGroup, SyncGroup and Heartbeat. A member's generation is its member epoch.
 //!
-//! When a member can take its next reconciliation step, its heartbeat fails with `REBALANCE_IN_PROGRESS` and it
-//! rejoins. A cooperative member reports its partitions when it does. There is no group leader: every member is a
-//! follower.
+//! When a member's assignment can change, its heartbeat fails with `REBALANCE_IN_PROGRESS`, so the member rejoins. A
+//! cooperative member reports the partitions that it owns in that JoinGroup. No member is the group leader.
 
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::expression_cache::Catalog;

@@ -1,8 +1,8 @@
 //! Converts a group with live members between the classic protocol and KIP-848 ("online migration"). A rolling restart
 //! of the consumers can change the protocol in either direction.
 //!
-//! Each member keeps its partitions. The epoch continues from the generation, or the reverse, so that no member
-//! confuses the two. A conversion is written as one record batch.
+//! Each member keeps its partitions. The group epoch continues from the classic generation number, or the reverse, so
+//! that no member mistakes an old number for a current one. A conversion is written as one record batch.
 
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::classic::{ClassicGroup, MigratedMember};

@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_shard::types::RequestId;
 
-/// The relation of a heartbeat's sender to the group.
+/// Whether the sender of a heartbeat is a new member, an existing member, or a restarted static member.
 enum Sender {
     /// A consumer that is not a member yet.
     New,
@@ -111,8 +111,8 @@ impl ConsumerGroup {
         Ok(Sender::New)
     }
 
-    /// Accepts the member's current epoch. Also accepts the previous one, in case a response was lost, if the member
-    /// owns only partitions that are still assigned to it.
+    /// Checks the epoch in a heartbeat. The member's current epoch is accepted. Its previous epoch is accepted too,
+    /// because a response may have been lost, but only if all partitions that the member owns are still assigned to it.
     fn check_epoch(&self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         let current = self.state.currents.get(&beat.member_id).ok_or(GroupError::FencedMemberEpoch)?;
         let lost = beat.member_epoch < current.member_epoch
@@ -184,8 +184,8 @@ impl ConsumerGroup {
         matters
     }
 
-    /// Computes the target assignment for the group epoch. The target epoch record is written last, so that a new
-    /// leader which finds only some of the targets computes them again.
+    /// Computes the target assignment for the group epoch. The record with the target's epoch is written last. If a new
+    /// leader finds only some members' targets in the log, it sees the old epoch and computes them again.
     pub(super) fn make_target(&mut self, catalog: &mut Catalog<'_>, plan: &mut Vec<GroupRecord>) {
         let assignor = preferred(&self.state.members);
         let matches = self.matches(catalog);

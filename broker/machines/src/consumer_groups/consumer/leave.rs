@@ -40,8 +40,8 @@ impl ConsumerGroup {
         turn.respond_committed(request, &self.id, GroupResponse::ConsumerHeartbeat(answer));
     }
 
-    /// Removes members whose deadlines have passed, and checks for new topics once the cooldown between topic-triggered
-    /// rebalances has ended.
+    /// Removes members whose deadlines have passed. Also checks for new topics, unless a recent rebalance for changed
+    /// topics still delays that check.
     pub fn tick(&mut self, catalog: &mut Catalog<'_>, turn: &mut CallContext<'_>) {
         let now = turn.now.monotonic;
         let due = self.sessions.iter().filter(|(_, session)| {
@@ -72,8 +72,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Removes members. The epoch bump is written first, so that a new leader computes a new target even if only some
-    /// of the records were committed.
+    /// Removes members from the group. The record that bumps the group epoch is written first, so that a new leader
+    /// computes a new target assignment even if only some of the records were committed.
     pub(super) fn fence(
         &mut self,
         ids: &[String],

@@ -23,16 +23,17 @@ pub(in crate::consumer_groups) enum TopicsChange {
 /// A group's in-memory state for regex subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct TopicTracker {
-    /// New regular expressions, which take effect only at the next heartbeat. Topics that the member subscribed to by
-    /// name in the same request are assigned first, because Kafka's clients may depend on that order.
+    /// New regular expressions, which take effect only at the next heartbeat. The delay lets topics that the member
+    /// subscribed to by name in the same request be assigned first. Kafka's clients may depend on that order.
     unresolved: BTreeSet<String>,
     /// The end of the cooldown: a period after a rebalance for changed topics, during which new topics do not bump the
     /// group epoch.
     cooldown_until: Option<Monotonic>,
-    /// Whether topics were created during the cooldown between topic-triggered rebalances, and still have to be
-    /// assigned.
+    /// Whether topics were created shortly after a rebalance for changed topics. They are assigned once
+    /// `cooldown_until` has passed.
     is_behind: bool,
-    /// The permissions of members with a regular expression, by member id. A member without an entry may see every topic.
+    /// The topics that each member with a regular expression is permitted to see, by member id. A member without an
+    /// entry may see every topic.
     visibility: BTreeMap<String, Visibility>,
 }
 
@@ -56,7 +57,8 @@ impl TopicTracker {
         }
     }
 
-    /// Moves a static member's permissions to its new id, so that its restart causes no rebalance.
+    /// Moves a static member's topic permissions to its new member id, so that the member's restart causes no
+    /// rebalance.
     pub fn hand_over(&mut self, old_id: &str, new_id: &str) {
         if let Some(visibility) = self.visibility.remove(old_id) {
             self.visibility.insert(new_id.into(), visibility);
@@ -69,8 +71,8 @@ impl TopicTracker {
         self.is_behind = true;
     }
 
-    /// Returns when the group must next check for new topics, which is at the end of its cooldown. `None` if no check
-    /// is pending.
+    /// Returns when the group must next check for new topics, or `None` if no check is pending. Such checks are delayed
+    /// for a while after a rebalance for changed topics.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.cooldown_until.filter(|_| self.is_behind)
     }
@@ -105,7 +107,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns whether new topics wait to be assigned until the cooldown between topic-triggered rebalances ends.
+    /// Returns whether new topics are waiting to be assigned, because the group recently rebalanced for other topic
+    /// changes.
     pub fn is_behind(&self) -> bool {
         self.tracker.is_behind
     }
@@ -192,9 +195,9 @@ impl ConsumerGroup {
         }
     }
 
-    /// Hashes the subscribed topics and the expressions in effect (64-bit FNV-1a).
+    /// Hashes the subscribed topics and the regular expressions in effect (64-bit FNV-1a).
     ///
-    /// The expressions are included because of this case:
+    /// Hashing only the topics would miss this case:
     /// 1. Member `a` reads `t` and member `b` reads `u`. Then `a` adds the expression `t|u`, which is not in effect
     ///    yet.
     /// 2. The leader crashes. The next leader does not know that the expression is pending, and gives `a` its share of

@@ -35,8 +35,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Returns a predicate over a member id and the epoch that the member knows. It is true if the member's next
-    /// heartbeat would change its epoch or assignment.
+    /// Returns a predicate that takes a member id and the epoch that the member knows. The predicate is true if the
+    /// member's next heartbeat would change its epoch or assignment.
     pub fn change_predicate(&self) -> impl Fn(&str, i32) -> bool {
         let owned =
             || self.state.currents.values().flat_map(|current| [&current.assigned, &current.revoking]);
@@ -88,9 +88,10 @@ impl ConsumerGroup {
         }
     }
 
-    /// Checks that the member may commit these offsets. It needs its current epoch, or an older one if it has owned all
-    /// the partitions since then (KIP-1251). A commit may be in flight while a heartbeat advances the epoch, but it
-    /// must not overwrite the offsets of a partition that another member owned in between.
+    /// Checks that the member may commit these offsets (KIP-1251). The member's current epoch is accepted. An older
+    /// epoch is accepted if the member has owned all the partitions since then, because a heartbeat can advance the
+    /// epoch while a commit is in flight. Otherwise the commit could overwrite the offsets of another member that owned
+    /// a partition in between.
     ///
     /// # Errors
     /// Fails if the member is unknown or its epoch is stale.

@@ -43,7 +43,8 @@ pub struct JoinGroup {
     pub protocols: Vec<GroupProtocol>,
     /// Whether a new member must first obtain a member id, which depends on the JoinGroup version.
     pub member_id_rule: MemberIdRule,
-    /// True from v9, in which a restarted static leader can be told to skip the assignment (KIP-814).
+    /// True from JoinGroup v9. In those versions, a static group leader that restarts can be told not to compute a new
+    /// assignment (KIP-814).
     pub can_skip_assignment: bool,
     /// A unique random number from the API layer, used to build a new member's id.
     pub fresh_id: u128,

@@ -16,11 +16,11 @@ pub struct TopicPartition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommit {
     pub group: String,
-    /// The sender's member id. Empty for a commit without membership.
+    /// The sender's member id. Empty if the sender is not a member of the group.
     pub member_id: String,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The member's generation or KIP-848 member epoch, or -1 for a commit without membership.
+    /// The member's generation or KIP-848 member epoch, or -1 if the sender is not a member of the group.
     pub generation: i32,
     pub offsets: Vec<CommitOffset>,
 }

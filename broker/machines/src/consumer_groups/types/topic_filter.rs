@@ -8,10 +8,11 @@ use core::net::IpAddr;
 /// because every heartbeat carries a current one.
 #[derive(Clone)]
 pub struct TopicFilter {
-    /// The client's identity, so that another broker can build the filter for a forwarded heartbeat.
+    /// The client's principal. If the heartbeat is forwarded, the receiving broker uses it to rebuild this filter.
     pub principal: Arc<str>,
     pub address: Option<IpAddr>,
-    /// A number for comparing filters cheaply: two live filters with the same version allow the same topics.
+    /// A number for comparing filters cheaply: two filters that exist at the same time and have the same version allow
+    /// the same topics.
     pub version: u64,
     pub allows: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }

@@ -11,8 +11,8 @@ use raftline_proto::access::Permission::Allow;
 use raftline_proto::api;
 use serde_json::Value;
 
-/// Returns all audit events so far. To be sure that none is missing, it causes one more event and waits for it, because
-/// events are written in order.
+/// Returns all audit events so far. Events are written in order, so this causes one more event and waits for it, which
+/// proves that no earlier event is missing.
 async fn events(secured: &SecuredBroker) -> Vec<Value> {
     secured.grant(Allow, "auditor", "read topic:__audit").await;
     let request = api::FetchRequest {

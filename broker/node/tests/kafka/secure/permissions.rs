@@ -1,6 +1,7 @@
-//! The permissions of every Kafka API, gRPC method and HTTP route. Each is tried without a login, without permissions,
-//! with exactly the permissions that Kafka specifies, and with all permissions but one required permission denied. The
-//! lists of APIs come from the server's own definitions, so a new API fails here until it has an entry.
+//! Tests the permissions of every Kafka API, gRPC method and HTTP route. Each is tried in four ways: without a login,
+//! without permissions, with exactly the permissions that Kafka specifies, and with every permission except one that is
+//! required. The lists of APIs come from the server's own definitions, so a new API fails this test until it has an
+//! entry here.
 
 use super::{SecuredBroker, until};
 use crate::client::{Connection, fetch, name, only_fetched, produce, text};
@@ -58,8 +59,8 @@ fn offset(topic: &str) -> pb::CommittedOffset {
     pb::CommittedOffset { topic: topic.into(), offset: Some(0), ..<_>::default() }
 }
 
-/// Creates the test users for `rights`. Returns each user with the permission that it lacks, if any. `|` separates
-/// permissions of which one is enough.
+/// Creates the users for testing the permissions in `rights`. Returns each user with the permission that it lacks, if
+/// any. In `rights`, `|` separates alternative permissions.
 async fn users<'a>(secured: &SecuredBroker, rights: &'a str) -> Vec<(String, Option<&'a str>)> {
     let mut users = vec![("nobody".to_owned(), rights.split_terminator(", ").next())];
     for enough in rights.split_terminator(" | ") {

@@ -92,7 +92,7 @@ async fn certificates_are_reloaded_without_closing_connections() {
     secured.stop().await;
 }
 
-/// Opens a control connection with a hello from node 3, and returns the broker's verdict.
+/// Opens a broker-to-broker control connection and claims to be node 3. Returns whether the broker accepts that claim.
 async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
     let hello = Hello { from_node: 3, to_node: 1, cluster_name: "dev".into(), ..<_>::default() };
     let head = PeerFrame { frame: Some(Frame::Hello(hello)) }.encode_to_vec();

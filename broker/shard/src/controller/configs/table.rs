@@ -166,8 +166,8 @@ pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
     "When a Kafka producer's acks=all is answered: once a majority has the records on stable storage (quorum) or in memory (memory), once the leader has them on stable storage (leader), or as soon as they have an offset (none).",
 );
 
-/// The config that controls the validation of compressed batches. It may be set at any feature level, because older
-/// brokers ignore stored configs that they do not know, and never validate compressed batches.
+/// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
+/// because older brokers ignore stored configs that they do not know, and never validate compressed batches anyway.
 pub(super) const RAFTLINE_VALIDATE_COMPRESSED: ConfigKey = key(
     "raftline.validate.compressed",
     Boolean,

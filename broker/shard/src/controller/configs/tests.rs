@@ -5,7 +5,7 @@ fn configs(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
     entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-/// Returns why the entry is rejected, or `None` if it is rejected because the config is unknown.
+/// Returns why the config value is rejected, or `None` if the rejection is for an unknown config name.
 fn refused(name: &str, value: &str) -> Option<String> {
     fault(&check_config(name, value).expect_err(name)).1
 }

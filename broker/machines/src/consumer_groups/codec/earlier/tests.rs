@@ -150,7 +150,8 @@ fn records_in_kafka_format_are_not_rewritten() {
     assert!(rewrite_batches([record].into_iter(), &BTreeSet::new(), &|_| None).is_empty());
 }
 
-/// Each batch must be small enough for the log, and keep a group together with its target epoch.
+/// Each batch must be below the log's batch size limit, and must keep a group's record together with its target epoch
+/// record.
 #[test]
 fn large_rewrite_is_split_into_batches() {
     let value = |epoch| ConsumerValue { epoch, topics_digest: 1, epoch_timestamp: Timestamp(1) };
