@@ -1,6 +1,6 @@
-//! Compares the cost of encoding and verifying an entry with the unavoidable work: one checksum pass and one `memcpy`
-//! over the same bytes, in the same run. Only the ratio is comparable between machines. If `encode / crc32` is close to
-//! 1, the codec adds nothing to the cost of its checksum.
+//! Compares the cost of encoding and verifying a log entry with the unavoidable work: one checksum pass and one
+//! `memcpy` over the same bytes, in the same run. Only the ratio is comparable between machines. If `encode / crc32` is
+//! close to 1, encoding costs no more than computing the checksum.
 //!
 //! `cargo bench -p raftline-benches --bench codec`
 

@@ -77,7 +77,7 @@ fn batches(codec: Codec) -> Vec<Bytes> {
     (0..RECORDS / RECORDS_PER_BATCH).map(|nth| batch(nth * RECORDS_PER_BATCH)).collect()
 }
 
-/// Runs the baseline: reads all of `files`, and writes and fsyncs `kept` bytes.
+/// Runs the baseline for a compaction: reads all of `files`, then writes and fsyncs `kept` bytes to a new file.
 fn copy_raw(files: &[PathBuf], kept: u64, beside: &Path) {
     let mut chunk = vec![0; 1 << 20];
     let mut out = std::fs::File::create(beside).expect("there is room");
@@ -104,7 +104,7 @@ fn time(measured: impl FnOnce()) -> Duration {
     start.elapsed()
 }
 
-/// The durations of a compaction's two phases.
+/// The time that a compaction spends in its background job, and afterwards on the thread that owns the log.
 struct Timings {
     job: Duration,
     adoption: Duration,

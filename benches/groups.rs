@@ -20,7 +20,7 @@ use std::hint::black_box;
 
 const NOW: Now = Now { monotonic: Monotonic(1), wall: Timestamp(1_800_000_000_000) };
 
-/// The number of partitions that each group consumes, at 100 per topic.
+/// The number of partitions that each consumer group consumes. Each topic has 100 of them.
 const PARTITIONS: u32 = 1_000;
 
 /// Builds batches of 1,000 commits. Each commit has a different group or partition, and their order is scrambled.
@@ -50,7 +50,8 @@ fn log(commits: u32) -> Vec<Bytes> {
     (0..commits).step_by(1_000).map(batch).collect()
 }
 
-/// Replays `log` into a new coordinator and fetches one offset. Returns the offset and the loaded runtime.
+/// Replays `log` into a new group coordinator and fetches one committed offset. Returns that offset and the
+/// coordinator.
 fn load_coordinator(log: &[Bytes]) -> (i64, Runtime<Groups>) {
     let mut actions = Vec::new();
     let machine = Groups::new(GroupsConfig::default());

@@ -59,7 +59,7 @@ fn sync(log: &mut Log<RealDisk>) {
     }
 }
 
-/// Does the background work of a broker: preallocation and retention.
+/// Does the background work that a broker does for a log: preallocating segments and deleting old ones.
 fn maintain(log: &mut Log<RealDisk>) {
     if let Some(allocation) = log.allocation_wanted() {
         let result = allocation.run();
@@ -109,7 +109,8 @@ impl Raw {
     }
 }
 
-/// Alternates between the raw file and the log, whichever is being timed, so that both see the same disk load.
+/// Benchmarks appending and fsyncing. Writes to the raw file and to the log alternate, although only one of them is
+/// timed, so that both benchmarks run under the same disk load.
 fn append_and_sync(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("append_sync");
     for (name, bytes) in SIZES {

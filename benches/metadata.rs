@@ -1,6 +1,6 @@
-//! Measures the CPU cost of a metadata change, with no topics and with many. It covers the controller's shard from
-//! command to reply, and a second shard that applies the new image. Only the ratio `10,000 / 0` is comparable between
-//! machines.
+//! Measures the CPU cost of a metadata change, in a cluster with no topics and in one with 10,000. The cost covers the
+//! controller's work from command to reply, and the work of a second shard (a set of partitions on one thread) that
+//! applies the new metadata. Only the ratio `10,000 / 0` is comparable between machines.
 //!
 //! `cargo bench -p raftline-benches --bench metadata`
 
@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 /// The number of partitions per topic.
 const PARTITIONS: u64 = 6;
 
-/// A broker with two shards and an instant disk. All partitions are on another broker, so that their cost is excluded.
+/// A broker with two shards, whose disk operations complete instantly. All partitions are placed on another broker, so
+/// that the cost of hosting them is not measured.
 struct Broker {
     shards: [Shard; 2],
     now: Now,
@@ -51,7 +52,8 @@ impl Broker {
         self.run(effects, &[]);
     }
 
-    /// Performs `effects` and feeds the results back to the shard, until no effects remain.
+    /// Performs the I/O that the shard requested in `effects` and feeds the results back to the shard, until it
+    /// requests no more.
     fn run(&mut self, mut effects: Vec<Effect<()>>, found: &[EntryInfo]) {
         while !effects.is_empty() {
             let mut events = Vec::new();

@@ -17,7 +17,8 @@ use std::hint::black_box;
 /// The size of a small batch. Raft sees only this number, never the bytes.
 const ENTRY_BYTES: u64 = 1024;
 
-/// The log length at which the group is replaced, because the benchmark keeps the whole log in memory.
+/// The log length at which the benchmark starts over with a new Raft group. This bounds memory, since the whole log is
+/// kept in memory.
 const LOG_MAX: usize = 1 << 18;
 
 const LEADER: usize = 0;
@@ -96,7 +97,8 @@ impl Group {
         self.process_outputs(at);
     }
 
-    /// Ends one iteration of replica `at`: reports one fsync for all of its new appends, then flushes the replica.
+    /// Ends one event-loop iteration of replica `at`. Tells the replica that all its new entries are fsynced, then
+    /// makes it send its pending messages.
     fn end_turn(&mut self, at: usize) {
         let last = self.replicas[at].last();
         if self.replicas[at].durable() < last.index {

@@ -59,7 +59,8 @@ pub struct Admin {
 
 /// A reply that may carry an error.
 trait Reply {
-    /// True if the request changes state, and so may have taken effect even though its response was lost.
+    /// True if the request changes the cluster's state. Such a request may have taken effect even if its response was
+    /// lost.
     const CHANGES_STATE: bool;
     fn error(&mut self) -> Option<api::Error>;
 }
@@ -80,7 +81,7 @@ replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroup
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
     ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply);
 
-/// The broker that receives a request first.
+/// The broker to which an admin request is sent first.
 enum Recipient<'a> {
     Controller,
     /// Any broker, which forwards the request if necessary.
@@ -197,7 +198,8 @@ impl Admin {
             .await
     }
 
-    /// Like [`Admin::node_status`], but the broker also queries its peers to determine whether it is safe to stop.
+    /// Returns the status of a broker's replicas and peers, as [`Admin::node_status`] does. The broker also queries its
+    /// peers, and reports whether it can be stopped safely.
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
@@ -242,8 +244,9 @@ impl Admin {
         }
     }
 
-    /// Raises the cluster's feature level to `to`, or by default to the highest level that all brokers support. Returns the
-    /// resulting level. Brokers that do not support that level can no longer join.
+    /// Raises the cluster's feature level, which determines the data formats that brokers may write. The new level is
+    /// `to`, or by default the highest level that all brokers support. Returns the new level. Brokers that do not
+    /// support it can no longer join.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] lists the brokers that do not support the level or do not respond.
@@ -268,7 +271,8 @@ impl Admin {
         Ok(Timestamp(asked.await?.wall_time_ms))
     }
 
-    /// Returns the stub for a broker. Refreshes the metadata if the broker is unknown, since it may have just joined.
+    /// Returns the gRPC stub for a broker. Refreshes the metadata if the broker is unknown, since it may have just
+    /// joined.
     async fn node_stub(&self, node: NodeId, at_most: Duration) -> Result<Stub, AdminError> {
         if let Some(stub) = self.cluster.node_stub(Purpose::Requests, node) {
             return Ok(stub);
@@ -297,7 +301,7 @@ impl Admin {
         self.request_within(self.cluster.config.request_timeout, question, whom, call).await
     }
 
-    /// Like `request`, with `waited` as the timeout.
+    /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or `waited` has elapsed.
     async fn request_within<R, F>(
         &self,
         waited: Duration,
@@ -369,8 +373,8 @@ impl Admin {
         }
     }
 
-    /// Fails if the target partition does not exist or is not authorised, because waiting for its leader would be
-    /// futile.
+    /// Fails if the partition that the request addresses does not exist, or if the client may not access it. In both
+    /// cases, waiting for a leader would be futile.
     fn check_partition_exists(&self, whom: &Recipient<'_>) -> Result<(), AdminError> {
         let Recipient::Leader { topic, partition } = whom else { return Ok(()) };
         let view = self.cluster.view();
@@ -417,9 +421,9 @@ impl Admin {
         }
     }
 
-    /// Chooses the broker for the next attempt: the one named in the last error, or else the one in the cached
-    /// metadata. If any broker can forward or redirect the request, falls back to a random broker, and to the
-    /// unresponsive (`silent`) one only as a last resort.
+    /// Chooses the broker for the next attempt: the broker named in the last error, or else the one in the cached
+    /// metadata. If neither is usable and any broker can forward or redirect the request, chooses a random broker. The
+    /// broker that stopped responding (`silent`) is chosen only as a last resort.
     fn target(
         &self,
         whom: &Recipient<'_>,
@@ -447,8 +451,8 @@ impl Admin {
     }
 }
 
-/// Converts a failed call into an error. An authorisation failure stays distinct, so that callers do not consider the
-/// broker lost.
+/// Converts a failed gRPC call to a broker into an `AdminError`. An authorisation failure gets its own error, so that
+/// callers do not conclude that the broker is down.
 fn node_error(node: NodeId, status: &tonic::Status) -> AdminError {
     let denial = final_refusal(status).filter(|refusal| refusal.code == ErrorCode::NotAuthorized);
     denial.map_or_else(

@@ -12,8 +12,9 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// A blocking wrapper around a [`Client`] or a handle created from it. The background thread stops when the last wrapper is
-/// dropped, so close producers and group consumers first.
+/// A blocking wrapper around a [`Client`], or around a producer, consumer or admin client created from it. All wrappers
+/// share a background thread, which stops when the last wrapper is dropped. Close producers and group consumers before
+/// that.
 #[derive(Clone, Debug)]
 pub struct Blocking<T> {
     inner: T,
@@ -21,7 +22,7 @@ pub struct Blocking<T> {
     keeps_running: Arc<oneshot::Sender<()>>,
 }
 
-/// See [`Client::connect`].
+/// Connects to a cluster through its bootstrap brokers, and blocks until one responds. See [`Client::connect`].
 ///
 /// # Panics
 /// If the background thread cannot be started.
@@ -138,7 +139,7 @@ impl Blocking<GroupConsumer> {
         self.runtime.block_on(self.inner.commit())
     }
 
-    /// Commits, and leaves the group.
+    /// Commits the offsets of the processed records, and leaves the consumer group.
     pub fn close(self) -> Result<(), CommitError> {
         self.runtime.block_on(self.inner.close())
     }

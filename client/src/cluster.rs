@@ -16,13 +16,14 @@ use std::time::Duration;
 /// A snapshot of the cluster's metadata. It is copied on write, so a holder never sees it change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
-    /// The number of metadata refreshes so far. Callers that found the same version outdated share one refresh.
+    /// The number of metadata refreshes so far. If several callers find the same version outdated, only one of them
+    /// refreshes the metadata.
     pub(crate) version: u64,
     pub(crate) brokers: BTreeMap<NodeId, String>,
     /// The addresses of the brokers that the responding broker reported as down.
     pub(crate) down: BTreeSet<String>,
     pub(crate) topics: BTreeMap<String, Arc<TopicView>>,
-    /// The errors returned for requested topics.
+    /// The error that the broker returned for each topic that it could not describe, by topic name.
     pub(crate) refused: BTreeMap<String, Refusal>,
     pub(crate) controller: Option<NodeId>,
 }
@@ -69,7 +70,8 @@ pub(crate) struct Cluster {
     view: RwLock<Arc<View>>,
     /// The topics in use. Every refresh requests all of them, so that one refresh serves all callers.
     topics_in_use: RwLock<BTreeSet<String>>,
-    /// Locked during a refresh. Holds the address that responded last, which is tried first.
+    /// A lock that is held during a metadata refresh. It guards the address of the broker that responded last, which
+    /// the next refresh tries first.
     refreshing: tokio::sync::Mutex<Option<String>>,
 }
 
@@ -145,7 +147,8 @@ impl Cluster {
         self.connections.stub(purpose, view.brokers.get(&node)?).ok()
     }
 
-    /// Records the leader hint from an error response, unless that broker is unknown.
+    /// Caches the leader that an error response named for a partition. Ignores a leader that is not among the known
+    /// brokers.
     pub(crate) fn note_leader(&self, topic: &str, partition: u32, leader: NodeId) {
         let mut view = self.view.write();
         let Some(index) = usize::try_from(partition).ok() else { return };
@@ -161,7 +164,7 @@ impl Cluster {
     }
 }
 
-/// An invalid topic name, used to request only the list of brokers.
+/// An invalid topic name. Requesting metadata for it returns the brokers without any topics.
 pub(crate) const NO_TOPIC: &str = "!";
 
 /// The failure reason for a partition whose leader no broker knows.
@@ -220,8 +223,8 @@ pub(crate) fn refusal(error: api::Error) -> Refusal {
     Refusal { code: error.code().convert(), message: error.message }
 }
 
-/// Bounded exponential backoff. Each delay is shortened by up to a third at random, so that clients do not retry in
-/// step.
+/// Bounded exponential backoff. Each delay is shortened by up to a third at random, so that clients do not all retry at
+/// the same time.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     next: Duration,
@@ -241,7 +244,7 @@ impl Backoff {
         pause.mul_f64(1.0 - rand::random::<f64>() / 3.0)
     }
 
-    /// Returns to the minimum delay, after a success.
+    /// Resets the delay to its minimum. Call it after a success.
     pub(crate) fn reset(&mut self) {
         self.next = self.min;
     }

@@ -17,7 +17,8 @@ pub use crate::wire::{Compression, Durability};
 /// Connection settings for a [`crate::Client`].
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// The timeout for bootstrapping and for connecting to one broker. A newly started single broker responds after 3 s.
+    /// The timeout for the initial connection to the cluster, and for each later connection to a broker. It should
+    /// exceed 3 s, which a newly started single broker needs before it responds.
     pub connect_timeout: Duration,
     /// The timeout for an admin request, including retries. Also limits how long a producer or consumer waits for the
     /// metadata of a new topic.
@@ -99,21 +100,23 @@ pub struct ProducerConfig {
     /// The level for gzip (1 to 9, default 6) or zstd (up to 22, default 3; levels below 1 are its fast modes). Values out
     /// of range are clamped. Other codecs ignore it.
     pub compression_level: Option<i32>,
-    /// A batch is closed at this size (before compression). Never over the topic's `max.message.bytes`.
+    /// The uncompressed size in bytes at which a batch stops accepting records. The topic's `max.message.bytes` applies
+    /// instead if it is smaller.
     pub batch_bytes: usize,
     /// How long a batch waits for more records. With zero, a batch is sent as soon as its partition has fewer than
     /// `in_flight_batches` batches in flight.
     ///
-    /// While a broker has more than 128 unacknowledged batches from this producer, a partial batch waits longer: until
-    /// its partition has none in flight, and at least 0.2 ms for each batch over 128, up to 250 ms.
+    /// A batch that is not full waits longer while its broker has more than 128 unacknowledged batches from this
+    /// producer. It then waits until its own partition has no batch in flight. It also waits at least 0.2 ms for each
+    /// unacknowledged batch over 128, up to 250 ms.
     pub linger: Duration,
     /// The limit on the bytes of queued and unacknowledged records. Sending waits at this limit.
     pub in_flight_bytes: usize,
     /// The maximum number of unacknowledged batches per partition, from 1 to 5.
     pub in_flight_batches: usize,
-    /// The time allowed to deliver a record, including retries. After it, the delivery fails with an error that says
-    /// whether the record may have been stored. The timer restarts whenever the partition's broker acknowledges a batch
-    /// that a quota throttled.
+    /// The time allowed to deliver a record, including retries. When it expires, the delivery fails with an error that
+    /// says whether the record may have been stored. Throttling does not cause timeouts: the time restarts whenever the
+    /// partition's broker acknowledges a batch that a quota delayed.
     pub delivery_timeout: Duration,
     /// Whether brokers deduplicate retried batches.
     pub idempotence: Idempotence,
@@ -192,7 +195,8 @@ pub struct ConsumerConfig {
     pub prefetch_bytes: usize,
     /// The behaviour when the offset is out of range.
     pub out_of_range: OutOfRange,
-    /// How long a partition may be unknown to all brokers before [`crate::ConsumeError::UnknownPartition`].
+    /// How long the consumer retries a partition that no broker knows, before it returns
+    /// [`crate::ConsumeError::UnknownPartition`].
     pub unknown_timeout: Duration,
     #[doc(hidden)]
     pub interceptors: Vec<Hook<dyn ConsumerInterceptor>>,
@@ -261,31 +265,34 @@ pub enum Assignor {
 pub struct GroupConsumerConfig {
     /// The settings for reading the assigned partitions.
     pub consumer: ConsumerConfig,
-    /// Where to start in a partition without a committed offset. An offset that is out of range is clamped.
+    /// Where to start reading a partition that has no committed offset. If this is an offset outside the partition's
+    /// range, the nearest valid offset is used.
     pub start: StartAt,
     pub auto_commit: AutoCommit,
     pub processed: Processed,
-    /// With [`Processed::WhenAcknowledged`], the number of unacknowledged records at which the consumer pauses. At least 1.
+    /// The number of unacknowledged records at which the consumer stops returning more. It applies only with
+    /// [`Processed::WhenAcknowledged`], and must be at least 1.
     pub unacknowledged_max: usize,
-    /// How long a revoked partition waits for the [`Self::on_rebalance`] hook and for outstanding acknowledgements. Capped
-    /// at half of `rebalance_timeout`.
+    /// How long the consumer waits for the [`Self::on_rebalance`] hook and for outstanding acknowledgements before it
+    /// releases a revoked partition. Capped at half of `rebalance_timeout`.
     pub revoke_timeout: Duration,
     /// Also subscribes to all current and future topics whose full name matches this regular expression (RE2 syntax).
     /// Internal topics such as `__audit` can match too.
     pub pattern: Option<String>,
-    /// Enables static membership (KIP-345). After a close, the partitions stay reserved for this id until the session
-    /// times out. A second consumer with the same id is rejected while the first is still a member. A crashed consumer
-    /// remains a member until its session times out.
+    /// The instance id, which enables static membership (KIP-345). After the consumer closes, its partitions stay
+    /// reserved for this id until its session times out. A second consumer with the same id is rejected while the first
+    /// is still a member. A crashed consumer remains a member until its session times out.
     pub instance_id: Option<String>,
     #[doc(hidden)]
     pub on_rebalance: Option<Hook<RebalanceListener>>,
     /// The maximum time between calls to [`crate::GroupConsumer::next`] during a rebalance. A member that does not release
     /// its revoked partitions in time is removed from the group.
     pub rebalance_timeout: Duration,
-    /// How long joining may fail (the coordinator is unreachable or cannot write) before [`crate::GroupConsumer::next`]
-    /// returns an error. `None` waits indefinitely.
+    /// How long the consumer retries joining its group before [`crate::GroupConsumer::next`] returns an error. Joining
+    /// fails while the group coordinator is unreachable or cannot write. `None` retries indefinitely.
     pub join_timeout: Option<Duration>,
-    /// An upper limit on the heartbeat interval that the brokers request. Assignment changes arrive without waiting for it.
+    /// The longest interval between heartbeats, even if the brokers request a longer one. A long interval does not
+    /// delay assignment changes, because the consumer long-polls for those.
     pub heartbeat_interval_max: Duration,
     /// The preferred assignor. If members disagree, the most common choice wins.
     pub assignor: Assignor,

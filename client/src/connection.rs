@@ -1,5 +1,5 @@
-//! HTTP/2 connections to brokers: one per broker for requests, and as many as its subscriptions need. Each is opened on
-//! first use, and tonic reconnects it when it breaks.
+//! HTTP/2 connections to brokers. Each broker gets one connection for requests, and as many more as the consumers'
+//! subscription streams need. A connection is opened on first use, and tonic reconnects it when it breaks.
 
 use crate::config::ClientConfig;
 use crate::error::{ConnectError, Refusal};
@@ -20,14 +20,14 @@ use tonic::transport::Endpoint;
 /// A broker's gRPC stub. Cheap to clone.
 pub(crate) type Stub = BrokerClient<Session>;
 
-/// The purpose of a connection, which determines its flow-control windows.
+/// The kind of traffic that a connection carries, which determines its HTTP/2 flow-control windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
     /// The connection carries produce and admin requests. Its HTTP/2 flow-control windows are large, because the
     /// responses are always read at once.
     Requests,
-    /// The nth connection for consumer subscriptions. Its HTTP/2 flow-control windows are small, because brokers fill
-    /// them even if the consumer does not read.
+    /// The connection with this index among those that carry consumer subscriptions. Its HTTP/2 flow-control windows
+    /// are small to limit memory, because a broker sends a full window of data even if the consumer does not read it.
     Subscriptions(usize),
 }
 
@@ -70,8 +70,8 @@ impl Connections {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Reserves a stream for one subscription, on a new connection if the others are full. A stream beyond a
-    /// connection's limit would wait forever without an error.
+    /// Reserves an HTTP/2 stream for one subscription, and uses a new connection if the existing ones are full. Without
+    /// the reservation, a stream beyond a connection's limit would wait forever and report no error.
     pub(crate) fn reserve_subscription(
         &self,
         address: &str,
@@ -118,7 +118,7 @@ impl Connections {
 /// The prefix of an authentication failure's message. Retrying such a failure does not help.
 pub(crate) const NOT_AUTHENTICATED: &str = "not authenticated: ";
 
-/// Returns the error if the status shows that the broker understood the call and will never accept it.
+/// Returns an error if the gRPC status is a permanent rejection by the broker. Returns `None` if a retry may succeed.
 pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
     let code = match status.code() {
         tonic::Code::InvalidArgument | tonic::Code::Unimplemented => ErrorCode::InvalidRequest,

@@ -57,7 +57,8 @@ pub struct Consumer {
     budget: Arc<Semaphore>,
     chunk: Option<Chunk>,
     records: std::vec::IntoIter<ConsumedRecord>,
-    /// An error that ended the last `next_batch` early. The next call returns it.
+    /// An error that occurred after `next_batch` had already collected some records. Those records were returned, and
+    /// the next call returns the error.
     failure: Option<ConsumeError>,
 }
 
@@ -67,13 +68,14 @@ struct Assigned {
     generation: u64,
     /// The subscription task, or `None` while the partition is paused.
     task: Option<AbortHandle>,
-    /// Where reading resumes while there is no position yet.
+    /// The configured starting point, which is used until `position` is known.
     start: StartAt,
-    /// The offset after the last returned record, or after the batch that is being returned.
+    /// The offset after the last record returned to the application. While a batch is only partly returned, this is the
+    /// offset after that batch.
     position: Option<Offset>,
     high_watermark: Option<Offset>,
-    /// The Raft group whose log the position refers to, which reveals a deleted and recreated topic. A pause keeps it,
-    /// and a seek clears it.
+    /// The id of the partition's Raft group when `position` was read. A different id shows that the topic was deleted
+    /// and recreated. Pausing keeps this value, and seeking clears it.
     raft_group: Option<u64>,
 }
 
@@ -107,7 +109,7 @@ struct Chunk {
     high_watermark: Offset,
     raft_group: Option<u64>,
     batches: VecDeque<BatchView>,
-    /// The permit for these batches' bytes under the prefetch limit, which is released on drop.
+    /// The share of the consumer's prefetch limit that these batches occupy. It is released when they are dropped.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -231,7 +233,8 @@ impl Consumer {
     }
 
     /// Pauses a partition. Its prefetched records are discarded, and fetched again on resume. If the partition was
-    /// assigned with `StartAt::End` and has received nothing yet, its end is looked up again on resume.
+    /// assigned with `StartAt::End` and has received nothing yet, reading resumes at the end offset at the time of
+    /// resuming.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
@@ -310,7 +313,8 @@ impl Consumer {
         Ok(records)
     }
 
-    /// Iterates over the prefetched records. Stops at an error, which the next call returns.
+    /// Iterates over the prefetched records. If it meets an error, it stops and saves the error for the consumer's next
+    /// read.
     pub(crate) fn read_ahead(&mut self) -> impl Iterator<Item = ConsumedRecord> {
         std::iter::from_fn(|| {
             self.try_next().unwrap_or_else(|failure| {

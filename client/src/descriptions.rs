@@ -20,7 +20,7 @@ macro_rules! received {
     )+};
 }
 
-/// Like `received!`, but also defines the conversion to the message.
+/// Defines public structs that mirror fields of a protobuf message, with conversions both from and to that message.
 macro_rules! exchanged {
     ($($(#[$doc:meta])* $name:ident = $message:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })+) => {$(
         received! { $(#[$doc])* $name = $message { $($(#[$field_doc])* $field: $type,)+ } }

@@ -1,4 +1,5 @@
-//! Fetches metadata from the first broker that responds, and asks other brokers for the leaders that it does not know.
+//! Fetches metadata from the first broker that responds. If that broker does not know some leaders, other brokers are
+//! asked for them.
 
 use crate::cluster::{Cluster, NO_TOPIC};
 use crate::connection::{Purpose, describe_status};
@@ -100,8 +101,8 @@ impl Cluster {
         }
     }
 
-    /// Returns each known address once: the preferred one, the brokers in random order, then the bootstrap addresses.
-    /// Brokers that are reported as down come last.
+    /// Returns each known broker address once, in the order in which to try them: `preferred`, the known brokers in
+    /// random order, and then the bootstrap addresses. Brokers that are reported as down come last.
     pub(crate) fn candidates(&self, preferred: Option<&str>) -> Vec<String> {
         use rand::seq::SliceRandom;
         let mut brokers: Vec<String> = self.view().brokers.values().cloned().collect();
@@ -118,8 +119,8 @@ impl Cluster {
     }
 }
 
-/// Tries the candidates in order, starting the next as soon as one fails or is slow. Returns the first successful
-/// response and its address.
+/// Sends a request to the candidate addresses in order, and moves on to the next as soon as one fails or is slow.
+/// Returns the first successful response and its address.
 pub(crate) async fn first_response<T: Send + 'static, F>(
     candidates: Vec<String>,
     ask: impl Fn(String) -> F,
@@ -152,8 +153,9 @@ where
     }
 }
 
-/// Returns the other brokers that host a partition with an unknown leader, or all of them if the controller is unknown.
-/// Includes brokers reported as down, since the responding broker may itself be partitioned from the majority.
+/// Returns the brokers to ask about the leaders that `reply` lacks: those that host a partition with an unknown leader,
+/// or all other brokers if the controller is unknown. Brokers reported as down are included, because the broker that
+/// sent `reply` may be the one that is cut off.
 fn brokers_to_query(reply: &api::MetadataReply) -> Vec<String> {
     let partitions = reply.topics.iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.filter(|partition| partition.leader_node.is_none());
@@ -165,7 +167,8 @@ fn brokers_to_query(reply: &api::MetadataReply) -> Vec<String> {
     reply.brokers.iter().filter(knowing).map(|broker| broker.grpc_address.clone()).collect()
 }
 
-/// Copies the leaders from `other` that have a higher term, or the same term where `reply` has no leader.
+/// Updates the leaders in `reply` from the response `other`. A leader is copied if its term is higher, or if the terms
+/// are equal and `reply` names no leader.
 fn learn_leaders(reply: &mut api::MetadataReply, other: api::MetadataReply) {
     let mut known: BTreeMap<u64, api::PartitionInfo> = BTreeMap::new();
     for partition in other.topics.into_iter().flat_map(|topic| topic.partitions) {

@@ -29,7 +29,7 @@ pub struct Attempt {
     pub reason: String,
 }
 
-/// Every broker that was tried.
+/// The failed attempts to reach a broker, one for each broker that was tried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempts(pub Vec<Attempt>);
 
@@ -120,7 +120,7 @@ pub enum SendError {
         bytes: usize,
         bytes_max: usize,
     },
-    /// More headers than a record may have.
+    /// The record has more headers than allowed.
     #[error(
         "a record with {found} headers exceeds the limit of {}",
         raftline_proto::limits::RECORD_HEADERS_MAX
@@ -136,7 +136,7 @@ pub enum SendError {
         topic: String,
         /// The time spent retrying.
         waited: Duration,
-        /// The last attempts.
+        /// The most recent failed attempts to reach the brokers.
         tried: Attempts,
     },
 }
@@ -146,7 +146,7 @@ pub enum SendError {
 pub enum Outcome {
     /// The record is not in the log, and never will be.
     NotStored,
-    /// The record may be in the log, or may still get there.
+    /// The record may be in the log already, or may still be appended later.
     Unknown,
 }
 
@@ -252,7 +252,8 @@ pub enum ConsumeError {
         /// The time spent retrying.
         waited: Duration,
     },
-    /// The topic was deleted and recreated, so the position is no longer valid. A group consumer restarts automatically.
+    /// The topic was deleted and recreated, so the consumer's position is no longer valid. A group consumer handles
+    /// this automatically, by restarting the partition.
     #[error(
         "topic `{topic}` was deleted and recreated while partition {partition} was read: seek to its start"
     )]
@@ -278,12 +279,13 @@ pub enum ConsumeError {
         /// The broker's error.
         refusal: Refusal,
     },
-    /// The partition is not among those assigned.
+    /// The partition is not assigned to this consumer.
     #[error("topic `{topic}` partition {partition} is not assigned to this consumer: assign it first")]
     NotAssigned { topic: String, partition: PartitionIndex },
 }
 
-/// An error from a group consumer. A coordinator that moves or is briefly unreachable causes retries, not errors.
+/// An error from a group consumer. If the group coordinator moves or is briefly unreachable, the consumer retries and
+/// reports no error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupConsumeError {
@@ -324,13 +326,13 @@ pub enum GroupConsumeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// The consumer is not in the group at the moment: it has lost its partitions, perhaps to others.
+    /// The consumer was removed from its group, so it no longer owns its partitions. Other members may own them now.
     #[error(
         "group `{group}` removed this consumer (session or rebalance timeout), so nothing was committed: the \
          records read since the last commit will be read again; call `next` to rejoin"
     )]
     NotAMember { group: String },
-    /// The coordinator refused, or did not answer in time.
+    /// The group coordinator rejected the commit, or did not answer in time.
     #[error(transparent)]
     Failed(#[from] AdminError),
     /// The consumer's runtime was shut down.

@@ -1,7 +1,8 @@
-//! The consumer group member. This file has the handle, and [`membership`] has the task that keeps it in the group.
+//! The consumer group member. This file has the public type, and [`membership`] has the background task that keeps it
+//! in the group.
 //!
-//! The brokers assign partitions (KIP-848). The task sends heartbeats and receives the assignment, and the handle
-//! applies it inside [`GroupConsumer::next`]. The handle stops reading a revoked partition, commits its position, and
+//! The brokers assign partitions (KIP-848). The task sends heartbeats and receives the assignment, and the consumer
+//! applies it inside [`GroupConsumer::next`]. The consumer stops reading a revoked partition, commits its position, and
 //! only then releases it, so the next owner resumes exactly there. No partition is released between calls of `next`, so
 //! no other member owns a partition while one of its records is being processed.
 
@@ -61,14 +62,15 @@ pub struct GroupConsumer {
     membership: JoinHandle<()>,
     /// The sequence number of the last membership update that was applied.
     round: u64,
-    /// True after the first assignment, even an empty one.
+    /// True once the consumer has received its first assignment, even an empty one.
     has_joined: bool,
     /// The partitions that this member owns.
     reading: BTreeSet<TopicPartition>,
-    /// The offset after each record that the last call returned, in order. Those records count as processed at the next
-    /// call.
+    /// For each record that the application's last read returned, the record's partition and the offset after it. These
+    /// records count as processed when the application reads again.
     returned: Vec<(TopicPartition, Offset)>,
-    /// Keeps commits below the first unacknowledged record. Empty unless `Processed::WhenAcknowledged` is set.
+    /// The tracker of unacknowledged records, which keeps commits from passing one of them. It is empty unless
+    /// `Processed::WhenAcknowledged` is set.
     acknowledger: Acknowledger,
     rebalance: Option<PendingRebalance>,
     /// The offset after the last processed record, for owned partitions only.
@@ -124,9 +126,11 @@ impl GroupConsumer {
         }
     }
 
-    /// Like [`GroupConsumer::next`], but returns `None` if no record arrives within `wait`. It still completes a pending
-    /// assignment change, which repeatedly cancelling `next` might never do. It does not wait longer for hooks or
-    /// acknowledgements; the next call resumes that wait.
+    /// Waits for the next record as [`GroupConsumer::next`] does, but returns `None` if none arrives within `wait`.
+    ///
+    /// Prefer this to a timeout around `next`, which may cancel a change of assignment again and again. This method
+    /// completes such a change even after `wait`. Only the wait for hooks and acknowledgements is cut short, and the
+    /// next call resumes it.
     ///
     /// # Errors
     /// As [`GroupConsumer::next`].
@@ -151,8 +155,9 @@ impl GroupConsumer {
         records
     }
 
-    /// Returns a stream that calls [`GroupConsumer::next`] repeatedly. Concurrent combinators request a record before the
-    /// previous one is processed, so use them with [`Processed::WhenAcknowledged`].
+    /// Returns a stream that calls [`GroupConsumer::next`] repeatedly. By default, requesting a record marks the
+    /// previous one as processed. Combinators that process records concurrently request them early, so use those only
+    /// with [`Processed::WhenAcknowledged`].
     pub fn stream(&mut self) -> impl Stream<Item = Result<ConsumedRecord, GroupConsumeError>> + Send + Unpin {
         Box::pin(stream::unfold(self, |consumer| async { Some((consumer.next().await, consumer)) }))
     }
@@ -332,7 +337,8 @@ impl GroupConsumer {
         committed
     }
 
-    /// Like [`GroupConsumer::close`], but the records from the last call do not count as processed and are delivered again.
+    /// Leaves the group as [`GroupConsumer::close`] does, but does not count the most recently returned records as
+    /// processed. The group therefore receives those records again.
     ///
     /// # Errors
     /// As [`GroupConsumer::close`].
@@ -345,8 +351,8 @@ impl GroupConsumer {
         self.read.extend(self.returned.drain(..));
     }
 
-    /// Applies the latest membership update, and stops early if that starts a rebalance. Calling it again continues the
-    /// work, also after a cancellation.
+    /// Applies the latest assignment or error from the heartbeat task. Returns early if that starts a rebalance. The
+    /// next call continues the work, even if this call was cancelled.
     async fn apply_update(&mut self) -> Result<(), GroupConsumeError> {
         let told = self.updates.borrow_and_update().clone();
         match told {
@@ -384,7 +390,8 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Stops reading revoked or lost partitions, and starts the hook. [`Self::finish_rebalance`] must be called afterwards.
+    /// Stops reading revoked or lost partitions, and starts the application's rebalance hook.
+    /// [`Self::finish_rebalance`] must be called afterwards.
     fn start_rebalance(&mut self, kind: RebalanceKind, partitions: BTreeSet<TopicPartition>) {
         if partitions.is_empty() {
             return;
@@ -399,8 +406,8 @@ impl GroupConsumer {
         self.rebalance = Some(PendingRebalance::begin(&self.config, kind, partitions));
     }
 
-    /// Completes a rebalance after its hook. Commits revoked partitions before they are released, so that the next
-    /// owner resumes there.
+    /// Completes a rebalance after the application's hook has ended. Commits the offsets of revoked partitions before
+    /// releasing them, so that their next owner resumes at those offsets.
     async fn finish_rebalance(&mut self) -> Result<(), CommitError> {
         let Some(announcement) = &self.rebalance else { return Ok(()) };
         let (kind, moved, set) =
@@ -422,8 +429,9 @@ impl GroupConsumer {
         committed
     }
 
-    /// Starts reading new partitions at their committed offsets, or else at the configured start. That start offset is
-    /// committed too, so that a later owner of the partition does not resolve `StartAt::End` again and skip records.
+    /// Starts reading newly assigned partitions at their committed offsets. A partition without one starts at the
+    /// configured position, and that offset is committed at once. Otherwise, with `StartAt::End`, a later owner of the
+    /// partition would look up the end again and skip records.
     async fn start_reading(&mut self, added: BTreeSet<TopicPartition>) -> Result<(), GroupConsumeError> {
         if added.is_empty() {
             return Ok(());
@@ -453,8 +461,8 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Returns the start offsets of partitions without a commit. A configured offset is clamped to each partition's
-    /// range.
+    /// Returns the offset at which to start reading each of these partitions, which have no committed offset. A
+    /// configured offset is clamped to each partition's range.
     async fn starts(&self, new: &[TopicPartition]) -> Result<Vec<Offset>, AdminError> {
         let StartAt::Offset(asked) = self.config.start else {
             return self.admin.list_offsets(new, self.config.start).await;
@@ -489,7 +497,7 @@ impl GroupConsumer {
         self.round = round;
     }
 
-    /// Starts a background commit if the interval has passed and an offset has changed.
+    /// Starts a background commit if the auto-commit interval has passed and an offset has changed.
     fn commit_if_due(&mut self) {
         if self.commit_at.is_none_or(|at| at > clock::monotonic()) {
             return;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 /// A strategy that chooses a record's partition. Closures implement this trait.
 pub trait Partitioner: Send + Sync + 'static {
-    /// Returns a partition below `partitions`; a larger one fails the send. `None` selects the default partitioning.
+    /// Returns the record's partition, or `None` to use the default partitioning. The send fails unless the returned
+    /// index is below `partitions`.
     fn partition(&self, record: &Record, partitions: u32) -> Option<PartitionIndex>;
 }
 
@@ -20,13 +21,14 @@ impl<F: Fn(&Record, u32) -> Option<PartitionIndex> + Send + Sync + 'static> Part
     }
 }
 
-/// Sees what a producer sends (KIP-42). It runs on the producer's tasks, so it must neither block nor panic.
+/// A hook that can inspect and modify the records that a producer sends (KIP-42). It runs on the producer's tasks, so
+/// it must neither block nor panic.
 pub trait ProducerInterceptor: Send + Sync + 'static {
     /// Called once per record, before partitioning and the size check. Retries do not call it again.
     fn on_send(&self, _record: &mut Record) {}
 
-    /// Called once per batch, before its records' delivery futures resolve. The delivery describes the first record;
-    /// the others have consecutive offsets.
+    /// Called once per batch with its result, before the futures of its records resolve. The reported offset is that of
+    /// the batch's first record, and the other records follow consecutively.
     fn on_acknowledgement(
         &self,
         _partition: &TopicPartition,
@@ -36,7 +38,7 @@ pub trait ProducerInterceptor: Send + Sync + 'static {
     }
 }
 
-/// Sees what a consumer reads (KIP-42). It must neither block nor panic.
+/// A hook that can inspect and modify the records that a consumer reads (KIP-42). It must neither block nor panic.
 pub trait ConsumerInterceptor: Send + Sync + 'static {
     /// Called before a record is returned. Changes to its topic, partition and offset are ignored.
     fn on_consume(&self, _record: &mut ConsumedRecord) {}
@@ -58,9 +60,12 @@ pub struct Rebalance {
 }
 
 impl Rebalance {
-    /// Sets the next offset of an affected partition, for applications that store their own offsets. An assigned partition
-    /// is read from there. For a revoked partition the offset is committed, even with unacknowledged records or
-    /// [`AutoCommit::Never`](crate::AutoCommit::Never). Does nothing for other partitions, or after the hook has ended.
+    /// Sets the next offset to read in one of this rebalance's partitions, for applications that store their own
+    /// offsets.
+    ///
+    /// A newly assigned partition is read from that offset. For a revoked partition the offset is committed, even with
+    /// unacknowledged records or [`AutoCommit::Never`](crate::AutoCommit::Never). The call does nothing for other
+    /// partitions, or after the hook has ended.
     pub fn set_position(&self, partition: &TopicPartition, next: Offset) {
         if self.kind != RebalanceKind::Lost && self.partitions.contains(partition) {
             self.positions.send_modify(|positions| {

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-/// HTTP/2 window of one stream (the default of 64 KiB halved the throughput when that was measured).
+/// The HTTP/2 flow-control window of one stream. HTTP/2's default of 64 KiB halved the measured throughput.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 16 << 20;
 
-/// HTTP/2 window of one connection, all streams together.
+/// The HTTP/2 flow-control window of one connection, which all its streams share.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 
-/// HTTP/2 window of one subscription: the bytes that a broker can push while the consumer does not read.
+/// The HTTP/2 flow-control window of one subscription stream: the bytes that a broker can send while the consumer does
+/// not read.
 pub(crate) const SUBSCRIPTION_WINDOW_BYTES: u32 = 1 << 20;
 
-/// HTTP/2 window of a connection that carries subscriptions.
+/// The HTTP/2 flow-control window of a connection that carries consumers' subscription streams.
 pub(crate) const CONSUMER_WINDOW_BYTES: u32 = 8 << 20;
 
 /// The most subscription streams on one connection. A broker allows 256, and the margin covers streams that are still
@@ -21,17 +22,18 @@ pub(crate) const SUBSCRIPTIONS_PER_CONNECTION: usize = 200;
 /// The maximum size requested for one subscription response.
 pub(crate) const SUBSCRIPTION_MESSAGE_BYTES: u32 = 1 << 20;
 
-/// The maximum number of prefetched chunks across all partitions. The byte limit normally applies first.
+/// The maximum number of subscription responses that a consumer prefetches across all partitions. The limit on
+/// prefetched bytes is normally reached first.
 pub(crate) const CHUNKS_AHEAD_MAX: usize = 1024;
 
-/// The interval of keep-alive pings on a silent connection with open calls.
+/// The interval between keep-alive pings on a connection that has open calls but receives nothing.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The time after which an unanswered ping closes the connection.
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The ping interval and timeout of a consumer's connection. They are shorter because silence is the only sign of a
-/// frozen leader, and a consumer can resume elsewhere at the same record.
+/// The keep-alive interval and timeout of a consumer's connection. They are shorter than on other connections, because
+/// only a missed ping reveals a frozen leader. A false alarm is cheap, since the consumer resumes at the same record.
 pub(crate) const CONSUMER_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// The timeout of one metadata request to one broker.
@@ -40,13 +42,13 @@ pub(crate) const METADATA_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for one broker before also querying the next.
 pub(crate) const METADATA_HEDGE_DELAY: Duration = Duration::from_millis(200);
 
-/// The time after which an unresponsive broker is abandoned, if there is another one to try.
+/// How long the client waits for an unresponsive broker before it switches to another one, if there is one.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(800);
 
-/// How long an overview waits for slow brokers while some leaders are unconfirmed.
+/// How long `Admin::overview` waits for slow brokers while some partition's leader has not yet confirmed that it leads.
 pub(crate) const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a group description waits for one partition's offsets before omitting them.
+/// How long `Admin::describe_group` waits for a partition's start and end offsets before it omits them.
 pub(crate) const OFFSET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of concurrent offset lookups.
@@ -58,7 +60,8 @@ pub(crate) const OFFSETS_PER_REQUEST: usize = 10_000;
 /// How long a group member retries one heartbeat or commit before checking whether its session has expired.
 pub(crate) const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a member tries to leave its group. If that fails, its session expires later.
+/// How long a member tries to leave its group. If it fails, the coordinator removes the member when its session
+/// expires.
 pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The capacity of the queue from a group consumer to its membership task.
@@ -67,13 +70,14 @@ pub(crate) const MEMBER_COMMANDS_MAX: usize = 16;
 /// Kafka's limit on an idempotent producer's batches in flight: brokers remember the last five.
 pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 5;
 
-/// The bytes added to each record's share of the in-flight budget, so that empty records are limited too.
+/// The bytes that each record counts against the producer's limit on in-flight bytes, in addition to its size. This
+/// bounds the number of empty records too.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// The bytes of keyless records sent to one partition before switching to the next (KIP-794).
 pub(crate) const STICKY_BYTES: usize = 32 << 10;
 
-/// The broker's default of `max.message.bytes`, where a topic does not set it.
+/// The broker's default for `max.message.bytes`, which applies if a topic does not set it.
 pub(crate) const MESSAGE_BYTES_DEFAULT: usize = 1 << 20;
 
 /// The longest that a rebalance waits for the application, regardless of the configuration.

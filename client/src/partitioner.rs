@@ -1,5 +1,5 @@
-//! The default partitioning. Keys are hashed with murmur2, as in Kafka's clients. Keyless records rotate among the
-//! partitions by bytes.
+//! The default partitioning. Keys are hashed with murmur2, as in Kafka's clients. Keyless records go to one partition
+//! until it has received a fixed number of bytes, and then to the next.
 
 use crate::limits::STICKY_BYTES;
 use raftline_proto::ids::PartitionIndex;
@@ -54,8 +54,8 @@ impl StickyPartitioner {
         Self { current: AtomicU32::new(partition), given_bytes: AtomicUsize::new(0) }
     }
 
-    /// Returns the partition for a record of `bytes`. Skips partitions that are not `usable` (have no leader), unless
-    /// none is.
+    /// Returns the partition for a keyless record whose size is `bytes`. Skips partitions for which `usable` is false
+    /// because they have no leader, unless that is true of all partitions.
     pub(crate) fn next(&self, bytes: usize, partitions: u32, usable: impl Fn(u32) -> bool) -> PartitionIndex {
         let current = self.current.load(Ordering::Relaxed) % partitions;
         let given_bytes = self.given_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -75,7 +75,7 @@ impl StickyPartitioner {
 mod tests {
     use super::*;
 
-    /// The vectors are from Kafka's `UtilsTest.testMurmur2`.
+    /// The test vectors are from Kafka's `UtilsTest.testMurmur2`.
     #[test]
     fn murmur2_agrees_with_kafka() {
         let known: [(&[u8], i32); 7] = [

@@ -1,6 +1,6 @@
 //! The producer. This file has the public type, whose `send` returns a [`ticket`]: a future for the record's result.
-//! Records accumulate in a [`queue`] as a [`batch`]. One [`lane`] per partition orders and retries the batches, and the
-//! [`sender`] task writes them to a [`stream`].
+//! Records accumulate into a [`batch`] in their partition's [`queue`]. Each partition has a [`lane`], the state machine
+//! that orders and retries its batches. The [`sender`] task writes the batches to a gRPC [`stream`].
 
 mod backlog;
 mod batch;
@@ -65,7 +65,7 @@ pub struct Producer {
     handle: Arc<Handle>,
 }
 
-/// The state that all clones share. Dropping it tells the sender task to finish.
+/// The state that all clones of a `Producer` share. Dropping it tells the background sender task to finish.
 #[derive(Debug)]
 struct Handle {
     shared: Arc<Shared>,
@@ -73,7 +73,7 @@ struct Handle {
     events: mpsc::UnboundedSender<Event>,
 }
 
-/// The state that the handle shares with the sender task.
+/// The state that the `Producer` shares with its background sender task.
 #[derive(Debug)]
 pub(crate) struct Shared {
     config: ProducerConfig,
@@ -82,12 +82,13 @@ pub(crate) struct Shared {
     budget: Arc<Semaphore>,
     budget_bytes: usize,
     topics: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
-    /// Every partition's queue. The sender task keeps its state for the partition (its lane) at the same index.
+    /// The record queue of every partition in use. The sender task keeps each partition's send state at the same index
+    /// in its own list.
     queues: Mutex<Vec<Arc<Queue>>>,
     closed: AtomicBool,
 }
 
-/// A topic that records were sent to. Replaced when partitions are added.
+/// The producer's cached state for a topic that it has sent to. It is replaced when the topic gains partitions.
 #[derive(Debug)]
 struct Topic {
     partitions: Vec<Arc<Queue>>,
@@ -113,11 +114,12 @@ impl Producer {
         Self { handle: Arc::new(Handle { shared, cluster, events }) }
     }
 
-    /// Queues a record and returns a ticket that resolves to its delivery result. Waits only at the in-flight limit, and for
-    /// metadata on the first use of a topic.
+    /// Queues a record, and returns a future (a ticket) that resolves to its delivery result. This call waits only if
+    /// the limit on in-flight bytes is reached, or for metadata on the first use of a topic.
     ///
     /// # Errors
-    /// Nothing was sent: the topic or partition does not exist, the record is too large, the producer is closed.
+    /// The topic or partition does not exist, the record is too large, or the producer is closed. The record was then
+    /// not sent.
     pub async fn send(&self, mut record: Record) -> Result<Ticket, SendError> {
         let shared = &self.handle.shared;
         if shared.closed.load(Ordering::Acquire) {
@@ -226,7 +228,8 @@ impl Producer {
         }
     }
 
-    /// Checks the record's explicit partition, and refreshes the metadata once if that partition is unknown.
+    /// Checks that the partition which the record names exists. If the cached metadata lacks it, refreshes the metadata
+    /// once before failing.
     async fn with_partition(&self, topic: Arc<Topic>, record: &Record) -> Result<Arc<Topic>, SendError> {
         let Some(asked) = record.partition.filter(|asked| asked.0 >= topic.partition_count()) else {
             return Ok(topic);
@@ -252,7 +255,7 @@ impl Drop for Handle {
 }
 
 impl Shared {
-    /// Applies added partitions and new size limits from the cached metadata to the topics in use.
+    /// Updates the topics in use from the cached metadata, which may have more partitions or a new `max.message.bytes`.
     pub(crate) fn adopt(&self, view: &View) {
         let known: Vec<Arc<str>> = self.topics.read().keys().cloned().collect();
         for name in known {

@@ -7,7 +7,7 @@ use raftline_proto::time::Timestamp;
 use std::fmt;
 use std::sync::Arc;
 
-/// A topic by its name, and one of its partitions, counted from 0.
+/// A topic name and a partition number. Partitions are numbered from 0.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic's name.
@@ -48,7 +48,8 @@ pub struct Header {
 pub struct Record {
     /// The topic name. Create it once and clone it, which is cheap.
     pub topic: Arc<str>,
-    /// The partition. With `None`, the key determines it; records without a key rotate among the partitions.
+    /// The partition to write to. With `None`, the record's key determines the partition, and records without a key are
+    /// spread over all partitions.
     pub partition: Option<PartitionIndex>,
     /// The key, if any. Records of one key stay in one partition, and so in order.
     pub key: Option<Bytes>,
@@ -127,7 +128,7 @@ pub struct Delivery {
     pub partition: PartitionIndex,
     /// The record's offset.
     pub offset: Offset,
-    /// The leader's term.
+    /// The Raft term (leader epoch) of the leader that acknowledged the record.
     pub term: Term,
     /// The replicas known to have fsynced the record when it was acknowledged.
     pub durable_on: Arc<[NodeId]>,

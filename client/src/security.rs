@@ -31,7 +31,8 @@ use tower::ServiceExt;
 pub struct TlsConfig(pub(crate) Arc<rustls::ClientConfig>);
 
 impl TlsConfig {
-    /// Loads the trusted CAs from a PEM file, or uses the system's. `own` gives the client's certificate and key files.
+    /// Loads the TLS settings. `authorities` is a PEM file of trusted CAs; without it, the system's CAs are trusted.
+    /// `own` holds the paths of the client's certificate and private key.
     ///
     /// # Errors
     /// A file is unreadable or invalid, or other users can read the key file.
@@ -172,14 +173,15 @@ impl Login {
     }
 }
 
-/// Connects, and waits briefly for the broker's first HTTP/2 frame. In TLS 1.3 a rejected client certificate is reported only after
-/// the handshake, and tonic would turn that alert into "connection closed".
+/// Connects over TLS, and waits briefly for the broker's first HTTP/2 frame. In TLS 1.3, the alert for a rejected
+/// client certificate arrives only after the handshake. Reading here exposes that alert, which tonic would report only
+/// as "connection closed".
 async fn connect(
     address: &str,
     config: Arc<rustls::ClientConfig>,
 ) -> io::Result<BufReader<Box<dyn tls::Duplex>>> {
-    /// The longest wait for the broker's first HTTP/2 frame. Only a proxy that waits for the client to speak first
-    /// takes this long.
+    /// The longest wait for the broker's first HTTP/2 frame. A broker sends it at once, so the limit is reached only
+    /// behind a proxy that waits for the client to send first.
     const FIRST_FRAME_WAIT: Duration = Duration::from_millis(200);
     // Later reads are larger than this buffer, and bypass it.
     let mut stream = BufReader::with_capacity(1, tls::connect(address, Some(config)).await?);

@@ -39,7 +39,8 @@ impl Convert<Refusal> for api::Error {
     }
 }
 
-/// Defines public enums that mirror wire enums. A new wire variant fails to compile until it is added here.
+/// Defines public enums that mirror protobuf enums. If a protobuf enum gains a variant, the crate fails to compile
+/// until the variant is added here.
 macro_rules! mirrored {
     ($($(#[$doc:meta])* $name:ident = $wire:ty { $($(#[$case_doc:meta])* $case:ident,)+ })+) => {$(
         $(#[$doc])*
@@ -87,14 +88,14 @@ mirrored! {
         Zstd,
     }
 
-    /// Who chooses the preferred leader after a move.
+    /// Whether the caller or the controller chooses a partition's preferred leader after a reassignment.
     Pinning = api::Pinning {
         /// The first of the given replicas stays the preferred leader.
         #[default]
         Pinned,
         /// The controller may choose another replica, to balance the leaders.
         Unpinned,
-        /// The partition keeps its current setting.
+        /// The preferred leader stays fixed if it was fixed before, and otherwise the controller may still change it.
         Unchanged,
     }
 
@@ -112,7 +113,7 @@ mirrored! {
         UnknownTopicOrPartition,
         /// The broker has too many pending requests.
         Busy,
-        /// The free disk space is down to the reserve. Reads still work.
+        /// The broker's free disk space has fallen to its configured reserve, so it rejects writes. Reads still work.
         DiskFull,
         /// The broker is shutting down, and another broker will take over.
         Stopping,
@@ -126,9 +127,9 @@ mirrored! {
         InvalidBatch,
         /// The batch exceeds the topic's max.message.bytes.
         BatchTooLarge,
-        /// The producer's sequence numbers have a gap, or repeat more than its last five batches.
+        /// The batch's sequence number leaves a gap, or belongs to a batch that is older than the producer's last five.
         OutOfOrderSequence,
-        /// A later instance of the producer has taken over.
+        /// A newer instance of this producer, with a higher epoch, has taken over its producer id.
         ProducerFenced,
         TopicExists,
         /// The name is empty, over 249 bytes, "." or "..", or has characters other than letters, digits, '.', '_' and
@@ -142,8 +143,8 @@ mirrored! {
         InvalidConfig,
         /// A field of the request is invalid. The message names it.
         InvalidRequest,
-        /// The replica closed after a storage error, which the broker's log describes. If it was the leader, another
-        /// replica takes over: refresh the metadata and retry.
+        /// The replica went offline after a storage error, which the broker's log describes. If it was the leader,
+        /// another replica takes over: refresh the metadata and retry.
         StorageError,
         /// The request would exceed one of the cluster's limits.
         LimitExceeded,
@@ -153,7 +154,7 @@ mirrored! {
         GroupNotEmpty,
         /// A member of the consumer group is subscribed to the topic.
         GroupSubscribedToTopic,
-        /// The consumer group has members that speak another protocol.
+        /// The consumer group's members use a different group protocol from this client.
         GroupTypeMismatch,
         /// The member is not, or no longer, in the consumer group. It must rejoin.
         UnknownMember,
@@ -163,8 +164,8 @@ mirrored! {
         StaleMemberEpoch,
         /// The topic is internal, and clients may only read it.
         InternalTopic,
-        /// The client lacks a permission. If that rejects a whole call, the gRPC status is PERMISSION_DENIED instead.
-        /// Brokers return this code from feature level 4 on.
+        /// The client lacks a permission for part of a call. If the whole call is denied, the broker returns the gRPC
+        /// status PERMISSION_DENIED instead of this code. Brokers use this code from feature level 4 on.
         NotAuthorized,
         /// No such subject, version or schema.
         SchemaNotFound,

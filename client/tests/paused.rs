@@ -11,7 +11,8 @@ use std::time::Duration;
 /// connection timeouts.
 const SOON: Duration = Duration::from_secs(5);
 
-/// The number of repetitions. Each one picks the frozen broker with a probability of one half.
+/// How often each test repeats its scenario. A client picks the frozen broker only half of the time, so one attempt
+/// would prove little.
 const TIMES: usize = 12;
 
 async fn send(client: &Client, value: usize) {
@@ -20,7 +21,7 @@ async fn send(client: &Client, value: usize) {
     producer.send(record).await.expect("taken").await.expect("stored");
 }
 
-/// The connect timeout must cut short a metadata request, whose own timeout is two seconds.
+/// A metadata request has its own timeout of two seconds. A shorter connect timeout must still take effect.
 #[tokio::test]
 async fn connect_respects_its_timeout() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -1,8 +1,9 @@
 //! Sends malformed input to a live broker's Kafka listener.
 //!
 //! Many connections send valid, corrupted, truncated and random requests of every API and version, at a fixed rate.
-//! Meanwhile a well-behaved connection measures its round-trip times. For comparison, these rounds alternate with
-//! rounds of as many valid requests. The senders run in an idle-priority process, so they take no CPU from the broker.
+//! Meanwhile a well-behaved connection measures its round-trip times. Rounds of this traffic alternate with rounds of
+//! as many valid requests, for comparison. The senders run in an idle-priority process, so they take no CPU from the
+//! broker.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -39,11 +40,11 @@ use target::TargetConnection;
 /// The volume and rate of the traffic, and the listener that receives it.
 #[derive(Clone, Copy, Debug)]
 pub struct Hostile {
-    /// The total number of frames.
+    /// The total number of requests to send, whether well-formed or not.
     pub frames: u64,
-    /// The number of concurrent connections, which share the frames equally.
+    /// The number of concurrent connections, which share the requests equally.
     pub connections: u64,
-    /// Frames per second, over all connections.
+    /// The requests sent per second, over all connections.
     pub rate: u64,
     /// The seed that determines the requests and their corruption.
     pub seed: u64,
@@ -209,7 +210,7 @@ pub enum Frames {
     Hostile,
 }
 
-/// Sends all frames, and returns the number of connections that the broker closed.
+/// Sends all requests, and returns the number of connections that the broker closed.
 #[must_use]
 pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
     let closed = Arc::new(AtomicU64::new(0));
@@ -296,8 +297,9 @@ fn hostile_bytes(rng: &mut Random) -> Vec<u8> {
     [&size.to_be_bytes()[..], &frame].concat()
 }
 
-/// A connection that discards responses and reconnects whenever the broker closes it. It also reconnects after a few
-/// frames, because the broker processes nothing behind a blocked request, such as a join that awaits other members.
+/// A connection that sends requests and discards the responses. It reconnects whenever the broker closes it. It also
+/// reconnects after a few requests, because one blocked request, such as a JoinGroup that waits for other members,
+/// stops the broker from processing the later ones.
 struct Sender {
     target: HostileTarget,
     frames: Frames,
@@ -418,16 +420,17 @@ fn wall_clock() -> Instant {
     Instant::now()
 }
 
-/// The maximum number of frames sent on one connection.
+/// The maximum number of requests sent on one connection.
 const FRAMES_MAX: usize = 8;
 
-/// The most valid requests, and the most corrupted ones, sent in one round. Alternating every few seconds gives both
-/// kinds the same conditions.
+/// The maximum number of requests of each kind, valid and corrupted, in one round. It keeps a round to a few seconds,
+/// so that both kinds are measured under the same conditions.
 const ROUND_FRAMES_MAX: u64 = 50_000;
 
 /// The time in each round during which latency is measured without any other traffic.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// The allowed growth of peak memory: the budget for requests (`KAFKA_FRAME_KIBIBYTES_MAX`), and as much again for
-/// small buffers, groups created by corrupt requests, and allocator rounding.
+/// The allowed growth of the broker's peak memory. Half of it is the broker's budget for requests
+/// (`KAFKA_FRAME_KIBIBYTES_MAX`). The other half covers small buffers, consumer groups created by corrupt requests, and
+/// allocator rounding.
 const GROWTH_KIB_MAX: u64 = 512 << 10;

@@ -1,6 +1,6 @@
 //! Measures the CPU time and memory of idle brokers, as the kernel reports them.
 //!
-//! It starts a cluster, creates partitions and optionally writes data. It then waits until the groups are idle, and
+//! It starts a cluster, creates partitions and optionally writes data. It then waits until the partitions are idle, and
 //! measures. If data was written, it also times a restart and measures again.
 
 use std::fs;
@@ -13,14 +13,14 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 
 use crate::cluster::Cluster;
 
-/// The cluster's contents and the timing of the measurement.
+/// The options for measuring idle brokers: how much data the cluster holds, and how long to wait and to measure.
 #[derive(Clone, Copy, Debug)]
 pub struct IdleOptions {
     /// The number of topics, each with three partitions of three replicas.
     pub topics: u32,
     /// The MiB to write beforehand, in 1 KiB records spread over all partitions.
     pub load_mib: u64,
-    /// The wait before the measurement. Groups become idle after 60 to 120 s.
+    /// The wait before the measurement. Partitions become idle 60 to 120 s after their last activity.
     pub settle: Duration,
     /// The duration of the measurement.
     pub watch: Duration,
@@ -37,7 +37,8 @@ pub struct Cost {
     pub anonymous_kib: u64,
 }
 
-/// Prints the idle cost. If data was written, repeats the measurement after killing and restarting all brokers.
+/// Measures and prints the CPU and memory usage of idle brokers. If data was written, repeats the measurement after
+/// killing and restarting all brokers.
 ///
 /// # Errors
 /// Fails if a request fails or the system is not Linux.

@@ -29,7 +29,8 @@ impl Input {
     }
 }
 
-/// The environment variable that names the directory of Loghub files. The default is next to the workspace.
+/// The environment variable that names the directory of the Loghub sample log files. Without it, they are looked for
+/// next to the workspace directory.
 pub const FOLDER_VARIABLE: &str = "RAFTLINE_LOGHUB";
 
 /// Reads the Loghub sample files, or returns `None` if there are none.

@@ -26,7 +26,8 @@ pub struct DeletionOptions {
     pub rounds: u32,
 }
 
-/// Prints the longest gap between acknowledgements on another topic, without and with the deletion.
+/// Measures how deleting a large topic delays writes to another topic. Prints the longest gap between acknowledgements,
+/// both without and with a deletion.
 ///
 /// # Errors
 /// Fails if a request fails, or if the longest gap with a deletion is more than twice the longest without.
@@ -148,7 +149,7 @@ fn reserve(path: &Path, bytes: u64) -> anyhow::Result<()> {
         .with_context(|| format!("{}: failed to allocate {bytes} bytes", path.display()))
 }
 
-/// Runs `beside` during a fixed-rate load, and returns the longest time between two acknowledgements.
+/// Runs the future `beside` while producing at a fixed rate, and returns the longest time between two acknowledgements.
 async fn longest_gap(
     client: &Client,
     watch: Duration,
@@ -214,7 +215,7 @@ async fn produce_at_full_speed(client: &Client, watch: Duration) -> anyhow::Resu
     Ok(f64::from(u32::try_from(count).unwrap_or(u32::MAX)))
 }
 
-/// Returns the Raft term of each partition of the loaded topic.
+/// Returns the Raft term of each partition of the topic that the load writes to.
 async fn terms(client: &Client) -> anyhow::Result<Vec<u64>> {
     let metadata = client.admin().cluster(vec![PACED.to_owned()]).await?;
     Ok(metadata.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.term).collect())

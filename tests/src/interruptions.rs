@@ -35,7 +35,7 @@ const FAULTS: [Interruption; 5] = [
 const TOPIC: &str = "interrupted";
 const PARTITIONS: u32 = 8;
 
-/// The interval between records. Each partition gets one every 16 ms.
+/// The interval between two records of the load. With it, each partition gets a record every 16 ms.
 const PACE: Duration = Duration::from_millis(2);
 
 const PAUSE: Duration = Duration::from_secs(8);

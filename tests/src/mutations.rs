@@ -1,7 +1,8 @@
 //! Mutation testing: deliberate bugs, called mutants, that the tests must catch.
 //!
-//! `tests/mutations/*.toml` defines the mutants. [`instrumentation`] compiles them all into one copy of the source, each behind a
-//! run-time check of its name. [`runner`] then enables them one at a time. The real source contains no trace of them.
+//! `tests/mutations/*.toml` defines the mutants. [`instrumentation`] compiles them all into one copy of the source,
+//! where each mutant's code runs only if an environment variable names it. [`runner`] then enables them one at a time.
+//! The real source contains no trace of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,10 +24,11 @@ pub struct Mutant {
     pub name: String,
     /// A one-sentence description of the bug.
     pub what: String,
-    /// True if the mutant breaks a core guarantee, and so is run for every change.
+    /// True if the mutant breaks a core guarantee. Such mutants are tested on every code change.
     #[serde(default)]
     pub essential: bool,
-    /// Arguments of `cargo test --workspace` that select the tests which must fail. If `None`, the simulator must fail.
+    /// The arguments of `cargo test --workspace` that select the tests which must catch this mutant. With `None`, the
+    /// simulator must catch it.
     pub test: Option<String>,
     /// The number of seeds within which the simulator must fail; 1,000 by default.
     #[serde(default = "default_seeds")]
@@ -47,7 +49,8 @@ impl Mutant {
         self.target().map(|(_, name)| name).filter(|name| !name.is_empty())
     }
 
-    /// Returns the test target and name filter, which is empty for all tests. Returns `None` for a simulator mutant.
+    /// Returns the cargo test target and the test name filter for this mutant. An empty filter selects all of the
+    /// target's tests. Returns `None` if the simulator must catch the mutant.
     fn target(&self) -> Option<(&str, &str)> {
         let test = self.test.as_deref()?;
         // The target is either `--lib` or `--test NAME`.
@@ -57,13 +60,14 @@ impl Mutant {
     }
 }
 
-/// A replacement of a whole expression or of whole statements.
+/// One source replacement of a mutant. It must replace a whole expression or whole statements.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Edit {
     /// The path from the workspace root.
     pub file: PathBuf,
-    /// Unique text that precedes `old`. Without it, `old` itself must be unique in the file.
+    /// Text that occurs once in the file, and after which `old` is searched for. If it is `None`, `old` itself must
+    /// occur only once.
     pub after: Option<String>,
     /// The text to replace.
     pub old: String,

@@ -1,6 +1,6 @@
-//! Tests a rolling upgrade under load. Brokers are upgraded one by one, rolled back, and upgraded again. After the
-//! upgrade is finalized, an older version that lacks the new feature level must refuse to start. No acknowledged record
-//! may be lost, duplicated or reordered.
+//! Tests a rolling upgrade under load. Brokers are upgraded one by one, rolled back, and upgraded again. The cluster's
+//! feature level is then raised, after which an older version that does not support that level must refuse to start. No
+//! acknowledged record may be lost, duplicated or reordered.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -83,7 +83,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Commits and fetches offsets for all groups, which exercises every broker as a coordinator.
+/// Commits and fetches offsets for all consumer groups, which exercises every broker as a group coordinator.
 async fn check_groups(client: &Client, offset: u64) -> anyhow::Result<()> {
     let partition = TopicPartition { topic: TOPIC.into(), partition: PartitionIndex(0) };
     for group in 0..GROUPS {
@@ -145,7 +145,8 @@ async fn check(client: &Client, written: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that the older version refuses to start on the finalized directory, and logs the reason.
+/// Checks that the older version refuses to start on a data directory whose feature level was raised, and that it logs
+/// the reason.
 async fn check_old_version_refuses(cluster: &mut Cluster, node: NodeId, before: &Path) -> anyhow::Result<()> {
     cluster.stop(node);
     cluster.set_program(before);

@@ -147,8 +147,8 @@ impl AclArgs {
     }
 }
 
-/// Rejects a name such as `topic:orders*`. It would match nothing, which is dangerous in a deny rule that looks
-/// effective.
+/// Rejects a resource name with a partial wildcard, such as `topic:orders*`. Such a name matches nothing, so a deny
+/// rule with it would look effective but deny nothing.
 fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
     ensure!(

@@ -5,7 +5,8 @@
 //! benchmark sends as fast as the cluster accepts, and latency is mostly queueing.
 //!
 //! This file has the options. [`load`] paces the records for [`produce`] and [`e2e`], and [`consume`] measures reading.
-//! [`disk`] and `costs` add context, and [`report`], [`latency_log`] and `html` write the results.
+//! [`disk`] measures fsync latency, and `costs` measures resource usage. [`report`], [`latency_log`] and `html` write
+//! the results.
 
 pub mod consume;
 mod costs;
@@ -116,7 +117,8 @@ pub enum ValueContent {
 }
 
 impl LoadArgs {
-    /// Creates the value generator. Each value is `less` bytes short, so that the caller can add a header.
+    /// Creates the generator of record values. Each value is `less` bytes shorter than the requested size, so that the
+    /// caller can prepend a header.
     fn values(&self, less: usize) -> anyhow::Result<load::Values> {
         let size_max = self.size_max.unwrap_or(self.size);
         if size_max < self.size {

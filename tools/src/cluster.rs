@@ -27,7 +27,8 @@ use std::process::ExitCode;
 use tokio::time::Instant;
 use upgrade::UpgradeCommand;
 
-/// Checks that the cluster has formed. Otherwise an empty listing would wrongly suggest that nothing exists.
+/// Checks that the brokers have formed a cluster. Before that, listings are empty, which would wrongly suggest that
+/// nothing exists.
 ///
 /// # Errors
 /// The cluster has no id yet.
@@ -36,7 +37,7 @@ pub fn ensure_formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The message for a cluster that has not formed.
+/// The error message for a cluster whose brokers have not yet elected their first controller.
 pub const NOT_FORMED: &str = "the cluster has not formed yet: start a majority of the brokers";
 
 /// The subcommands of `raftline cluster`.
@@ -139,13 +140,14 @@ pub struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
-    /// Returns the brokers designated as voters of the metadata group, in ascending order.
+    /// Returns the brokers that have been chosen as voters of the metadata group, in ascending order. Some may not be
+    /// voting yet.
     fn voters_wanted(&self) -> Vec<u32> {
         self.metadata.brokers.iter().filter(|broker| broker.voter).map(|broker| broker.node).collect()
     }
 
-    /// Returns the metadata group's actual voters, according to the open replica with the highest commit index. Returns
-    /// the previous voters while a change is uncommitted.
+    /// Returns the brokers that currently vote in the metadata group, as reported by the online replica with the
+    /// highest commit index. While a change of voters is uncommitted, returns the voters from before that change.
     fn voters(&self) -> Vec<u32> {
         let replicas = self.nodes.values().flatten().flat_map(|status| &status.replicas);
         let open = replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
@@ -157,7 +159,8 @@ impl ClusterSnapshot {
     }
 }
 
-/// Fetches the metadata and every broker's status. A broker that has not responded by `until` is recorded as silent.
+/// Fetches the metadata and every broker's status. If a broker has not responded by `until`, an error is stored as its
+/// status.
 ///
 /// # Errors
 /// No broker responded, or the client lacks permission.
@@ -269,7 +272,8 @@ async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
     )
 }
 
-/// Returns the display name of a replica's group: `topic/partition`, the metadata log, or its group id.
+/// Returns the name under which a replica is shown: `topic/partition`, a label for the metadata log, or else its Raft
+/// group id.
 pub fn group_name(replica: &ReplicaStatus) -> String {
     match (replica.group, replica.topic.as_str()) {
         (0, _) => "the metadata log".into(),

@@ -64,7 +64,8 @@ pub struct ConsumeArgs {
     format: Format,
 }
 
-/// Parses `--from` and `--until`. A time needs the `@` prefix only if it is a plain number.
+/// Parses the value of `--from` or `--until`. A plain number is an offset unless it has the prefix `@`, which makes it
+/// a time. Other forms of time need no prefix.
 fn parse_start(text: &str) -> Result<StartAt, String> {
     match text {
         "start" => Ok(StartAt::Start),
@@ -160,8 +161,8 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
     }
 }
 
-/// Returns the next record, or `None` if compaction left no more before the end offsets. Flushes the output before
-/// waiting.
+/// Returns the next record, and flushes the output before waiting for one. Returns `None` if no record remains before
+/// the end offsets, which happens when compaction removed the last ones.
 async fn next(
     consumer: &mut Consumer,
     printer: &mut Printer,
@@ -179,15 +180,17 @@ async fn next(
     Ok(None)
 }
 
-/// How often a waiting consumer checks whether it, or the rest of its group, has reached the end.
+/// How often a consumer that is waiting for records checks whether it, or the rest of its group, has reached the end
+/// offsets.
 const END_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
 
 struct Printer {
     format: Format,
     json: bool,
-    /// Records are escaped on a terminal. A pipe or file gets their exact bytes.
+    /// True if stdout is a terminal. Records are then escaped, whereas a pipe or file gets their exact bytes.
     is_terminal: bool,
-    /// True if values are decoded to JSON, which is then embedded in JSON output unquoted.
+    /// True if values are decoded to JSON with their schemas. JSON output then embeds a value as JSON and not as a
+    /// string.
     has_schemas: bool,
     /// The key decoder and the value decoder.
     decoders: [Option<Decoder>; 2],
@@ -260,7 +263,8 @@ impl Printer {
 }
 
 impl Drop for Printer {
-    /// Prints the records read before an error. A flush error is ignored, so that the original error is reported.
+    /// Flushes the buffered records, so that they are printed even if the command ends with an error. A failure to
+    /// flush is ignored, so that it does not hide that error.
     fn drop(&mut self) {
         drop(self.flush());
     }

@@ -1,5 +1,5 @@
-//! `raftline context`: saves a cluster's address and login settings under a name. A context refers to files, and holds
-//! no secrets.
+//! `raftline context`: saves a cluster's address and login settings under a name, like a kubectl context. A context
+//! holds the paths of credential files, but no secrets.
 
 use crate::cli::Cli;
 use crate::global_options::GlobalOptions;
@@ -39,7 +39,7 @@ pub enum ContextCommand {
     Delete { name: String },
 }
 
-/// A context's values, by flag name.
+/// The flag values that a saved connection profile (a context) holds, by flag name.
 type SavedFlags = BTreeMap<String, String>;
 
 #[derive(Default, Deserialize, Serialize)]
@@ -71,7 +71,8 @@ fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
     Ok(contexts.into_iter().map(|(name, flags)| (name, flags.into_iter().map(saved).collect())).collect())
 }
 
-/// Runs a context subcommand. `matches` covers the whole command line.
+/// Runs a subcommand of `raftline context`. `matches` is the whole parsed command line, from which the flags to save
+/// are taken.
 ///
 /// # Errors
 /// The context does not exist, or the file cannot be read or written.
@@ -146,8 +147,9 @@ pub fn run(common: &GlobalOptions, command: ContextCommand, matches: &ArgMatches
     )
 }
 
-/// Returns the clap command with the selected context's values as defaults. Returns `None` if no context applies, or if
-/// a flag or variable names other brokers, which must never receive the context's credentials.
+/// Returns the clap command with the flags of the selected context (a saved connection profile) as its defaults.
+/// Returns `None` if no context is selected. Also returns `None` if a flag or environment variable names other brokers,
+/// so that they never receive the context's credentials.
 ///
 /// # Errors
 /// The context does not exist, or the file cannot be read.
@@ -203,7 +205,7 @@ impl ContextFile {
         read().with_context(|| format!("fix or remove {}, or pass --brokers", path.display()))
     }
 
-    /// Replaces the file atomically. Only its owner can read it.
+    /// Writes the file of saved contexts atomically, and makes it readable only by its owner.
     fn write(&self) -> anyhow::Result<()> {
         let path = path()?;
         let write = || {
@@ -260,8 +262,8 @@ fn id_of(flag: &str) -> String {
     flag.replace('-', "_")
 }
 
-/// Returns the savable flags from the command line. Paths become absolute, so that the context works from any
-/// directory.
+/// Returns the flags on the command line that a context can save. Paths are made absolute, so that the saved context
+/// works from any directory.
 fn flags_from_command_line(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
     let is_given = |flag: &String| matches.value_source(&id_of(flag)) == Some(ValueSource::CommandLine);
     let with_value = |flag: String| {

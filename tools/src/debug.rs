@@ -1,4 +1,5 @@
-//! `raftline debug bundle`: collects diagnostics for a bug report into one archive, which contains no records.
+//! `raftline debug bundle`: collects diagnostics for a bug report into one archive. The archive contains no records
+//! from topics.
 
 use crate::cluster::health::Health;
 use crate::cluster::take_snapshot;
@@ -24,7 +25,8 @@ pub enum DebugCommand {
     },
 }
 
-/// The collected files, and a list of the parts that could not be fetched, which also helps a diagnosis.
+/// The files collected for a bug report, and a list of the items that could not be fetched. That list is archived too,
+/// because it helps with the diagnosis.
 #[derive(Default)]
 struct Bundle {
     files: Vec<(String, String)>,
@@ -119,7 +121,7 @@ impl Bundle {
     }
 }
 
-/// Formats a value with `Debug`, which includes the fields that no command shows.
+/// Formats a value with `Debug`, so that the archive also contains the fields that no other command prints.
 fn described(what: impl Debug) -> String {
     format!("{what:#?}\n")
 }

@@ -51,7 +51,7 @@ pub struct DemoArgs {
 const TOPIC: &str = "access-log";
 const PARTITIONS: u32 = 6;
 
-/// The demo topic's replication factor, even if there are more brokers.
+/// The highest replication factor of the demo's topic. It applies even if the demo runs more brokers.
 const REPLICATION_MAX: u32 = 3;
 
 /// Exit code after Ctrl-C, as shells show it (128 + SIGINT).

@@ -1,5 +1,5 @@
-//! Escapes the characters that a terminal would interpret. Clients choose group names, member ids, schemas and records, so that text
-//! could otherwise clear the operator's screen, hide lines or set the clipboard.
+//! Escapes the characters that a terminal would interpret. Clients choose group names, member ids, schemas and records.
+//! If printed unescaped, such text could clear the operator's screen, hide lines or set the clipboard.
 
 use std::borrow::Cow;
 use std::io::Write as _;
@@ -9,7 +9,8 @@ pub(crate) fn is_unsafe(character: char) -> bool {
     character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Writes unsafe characters as `\u001b`, which keeps its meaning inside a JSON or Protobuf string. Tabs and line endings stay.
+/// Replaces each character that a terminal would interpret with an escape such as `\u001b`. That form is also valid
+/// inside a JSON or Protobuf string. Tabs and line endings are kept.
 pub(crate) fn text(text: &str) -> Cow<'_, str> {
     let needs_escape = |position: usize, character: char| {
         is_unsafe(character) && !matches!(character, '\n' | '\t') && !text[position..].starts_with("\r\n")
@@ -27,7 +28,8 @@ pub(crate) fn text(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Appends bytes as [`text`] does, and writes invalid UTF-8 as `\x9b`.
+/// Appends `bytes` to `out`, escaping the characters that a terminal would interpret as [`text`] does. Bytes that are
+/// not valid UTF-8 are written in the form `\x9b`.
 pub(crate) fn append_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     for chunk in bytes.utf8_chunks() {
         out.extend_from_slice(text(chunk.valid()).as_bytes());

@@ -1,4 +1,5 @@
-//! `raftline generate`: generates files for other programs, from the same tables that Raftline uses.
+//! `raftline generate`: generates files for other programs, such as alert rules and shell completions. They derive from
+//! Raftline's own definitions of metrics and options.
 
 mod alerts;
 mod config;

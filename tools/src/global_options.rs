@@ -57,8 +57,8 @@ impl GlobalOptions {
         self.began + self.timeout()
     }
 
-    /// Returns the remaining part of `--timeout`, but at least half of the whole timeout. Long-running commands use it
-    /// after their setup.
+    /// Returns the time that remains of `--timeout`, but never less than half of it. Long-running commands use this as
+    /// their timeout once they have connected.
     pub fn time_left(&self) -> Duration {
         self.deadline().saturating_duration_since(Instant::now()).max(self.timeout() / 2)
     }
@@ -110,7 +110,8 @@ impl std::fmt::Display for LoginFailed {
     }
 }
 
-/// Returns true if a command failed because of its credentials or permissions, which says nothing about the cluster's health.
+/// Returns true if a command failed because of its credentials or permissions. Such a failure does not mean that the
+/// cluster is unhealthy.
 pub(crate) fn is_access_error(error: &anyhow::Error) -> bool {
     error.is::<LoginFailed>()
         || error.downcast_ref().and_then(AdminError::code) == Some(ErrorCode::NotAuthorized)
@@ -129,6 +130,6 @@ fn request_timeout(timeout: Duration) -> Duration {
     timeout - (timeout / 5).min(TIMEOUT_MARGIN_MAX)
 }
 
-/// The most by which a request's timeout is shorter than the command's, so that the request fails first and can report
-/// its own cause.
+/// The largest amount by which a request's timeout is shorter than the command's. The request then times out first, so
+/// the user sees its specific error and not a general timeout.
 const TIMEOUT_MARGIN_MAX: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use std::path::Path;
 /// The file name that stands for standard input.
 pub(crate) const STDIN: &str = "-";
 
-/// Returns the name to use in messages.
+/// Returns the name by which error messages refer to an input file or stdin.
 pub(crate) fn name(file: &Path) -> String {
     if file.as_os_str() == STDIN { "stdin".to_owned() } else { file.display().to_string() }
 }

@@ -84,7 +84,8 @@ pub fn run() -> ExitCode {
     result.unwrap_or_else(|error| fail(&error))
 }
 
-/// Parses the arguments. A command that connects to a cluster is parsed again, with its context's flags as defaults.
+/// Parses the arguments. If the command connects to a cluster, they are parsed a second time, with the flags of the
+/// saved connection profile (context) as defaults.
 fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
     use Command::{Broker, Cert, Context, Demo, Dev, Generate, Log};
     let cli = Cli::from_arg_matches(matches)?;

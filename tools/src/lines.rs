@@ -3,18 +3,18 @@
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read};
 
-/// A line longer than this cannot be a record of any topic.
+/// The maximum length of an input line. It equals the largest batch that any topic accepts.
 pub const LINE_BYTES_MAX: usize = raftline_proto::limits::BATCH_BYTES_MAX as usize;
 
-/// An iterator over lines without their delimiter. A final line needs no delimiter, and a final delimiter adds no empty
-/// line.
+/// An iterator over lines, which are returned without their delimiter. The last line need not end in a delimiter. If it
+/// does, no empty line follows it.
 #[derive(Debug)]
 pub struct Lines<R> {
     source: R,
     /// The bytes that end a line. Never empty.
     delimiter: Bytes,
     buffer: BytesMut,
-    /// The number of bytes at the start of the buffer that are known not to begin a delimiter.
+    /// The number of bytes at the start of the buffer that have already been searched for the delimiter.
     searched: usize,
     ended: bool,
     found_delimiter: bool,

@@ -246,8 +246,8 @@ fn records_json(view: &BatchView) -> anyhow::Result<Value> {
     Ok(documents.into())
 }
 
-/// Returns the index through which the log was compacted when this segment was written, or `None` for an uncompacted
-/// segment.
+/// Returns the last entry index covered by the compaction that wrote this segment, or `None` if the segment is not
+/// compacted.
 fn clean_through(segment: &SegmentReport) -> Option<u64> {
     segment.header?.compacted.map(|range| range.clean_through.get())
 }

@@ -37,7 +37,8 @@ pub struct LoginArgs {
     /// Log in with the JWT in this file, which may be renewed while in use. Alternatively, set RAFTLINE_TOKEN.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
-    /// True if the brokers come from a context. A token in the environment may then belong to another cluster.
+    /// True if the broker addresses come from a saved connection profile (a context). A token in the environment is
+    /// then ignored, because it may belong to another cluster.
     #[arg(skip)]
     pub(crate) is_from_context: bool,
 }
@@ -60,7 +61,8 @@ impl LoginArgs {
             .client_id("raftline"))
     }
 
-    /// Explains why a broker would reject the client certificate. The broker's TLS alert carries no reason.
+    /// Returns the reason why a broker would reject the client certificate, if one can be found locally. This is needed
+    /// because the broker's TLS alert gives no reason.
     pub(crate) fn certificate_problem(&self) -> Option<String> {
         let file = self.client_cert.as_ref()?;
         trust::is_version_1(read_certificates(file).ok()?.first()?)

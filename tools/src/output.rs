@@ -25,7 +25,7 @@ pub fn print_json(document: &impl Serialize) -> io::Result<()> {
     print(&text)
 }
 
-/// Prints text, with the characters escaped that a terminal would interpret.
+/// Prints text to stdout, and escapes the characters that a terminal would interpret.
 ///
 /// # Errors
 /// Stdout is closed.
@@ -35,7 +35,7 @@ pub fn print(text: &str) -> io::Result<()> {
     stdout.flush()
 }
 
-/// Prints a line to stderr, escaped as by [`print()`]. A closed stderr is ignored.
+/// Prints a line to stderr, and escapes terminal control characters as [`print()`] does. A closed stderr is ignored.
 pub fn note(line: &str) {
     _ = writeln!(io::stderr(), "{}", escape::text(line));
 }
@@ -52,8 +52,8 @@ pub fn printable(text: &str) -> String {
     text.replace(escape::is_unsafe, "?")
 }
 
-/// Fits a table to `width`. Only the last column is wrapped, beside or below the others, because half an address or id
-/// is useless.
+/// Fits a table to `width`. Only the last column is wrapped, and it may move below the others. The other columns hold
+/// addresses and ids, which are useless when split.
 fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> String {
     const PROSE_WIDTH_MIN: usize = 30;
     let names: Vec<String> = headings.iter().map(|heading| heading.trim_start_matches('>').into()).collect();
@@ -79,8 +79,8 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
     text
 }
 
-/// Formats each row as a paragraph with one line per cell, like psql's expanded display. Returns `None` if a number
-/// might not fit on a line.
+/// Formats each row as a paragraph with one line per cell, like psql's expanded display. Returns `None` if `width` is
+/// so narrow that a number might be split across lines.
 fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<String> {
     const VALUE_WIDTH_MIN: usize = 24;
     let indent = names.iter().map(String::len).max()? + 2;
@@ -93,7 +93,7 @@ fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<Strin
     Some(paragraphs.collect::<Vec<String>>().join("\n"))
 }
 
-/// Aligns the first `headings.len()` columns of each line.
+/// Formats `lines` as aligned columns. Only as many cells of each line are used as there are `headings`.
 fn aligned<'a>(headings: &[&str], lines: impl Iterator<Item = &'a Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).add_rows(lines.map(|line| &line[..headings.len()]));

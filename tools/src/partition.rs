@@ -162,7 +162,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
     }
 }
 
-/// Formats the replica list, with any witness last.
+/// Formats a partition's list of replicas. A witness (a voter that stores no records) is listed last.
 fn replicas(partition: &PartitionInfo) -> String {
     let (witnesses, others): (Vec<u32>, Vec<u32>) =
         partition.replicas.iter().partition(|node| partition.witnesses.contains(node));
@@ -345,8 +345,9 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
     }
 }
 
-/// The time after which a transfer counts as failed if a different broker leads in a later term. Before then, that
-/// broker may be the winner of an earlier election.
+/// How long a leadership transfer is given to reach its target. If another broker leads in a later term after this
+/// time, the transfer has failed. An earlier sighting proves nothing, since that broker may have won an election from
+/// before the transfer.
 const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 
 /// The interval for polling the partition's leader.

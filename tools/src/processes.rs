@@ -1,4 +1,5 @@
-//! Runs the broker processes for `demo` and `dev`. They are started from this executable, and killed however it exits.
+//! Runs the broker processes for `demo` and `dev`. The brokers are started from this same executable, and are killed
+//! when this process exits for any reason.
 
 use anyhow::{Context as _, bail};
 use raftline_broker::free_addresses::free_addresses;
@@ -20,21 +21,25 @@ pub struct Processes {
     cluster: String,
     flags: Vec<Vec<String>>,
     addresses: Vec<String>,
-    /// Reserves [`HTTP`] for node 1 if it was free, so that a concurrent demo sees it as taken.
+    /// The UDP socket that reserves the port of [`HTTP`] for node 1, so that a concurrent demo does not pick it. `None`
+    /// if the port was taken.
     http: Option<UdpSocket>,
     children: Vec<Option<Child>>,
 }
 
-/// The address of node 1's metrics, health and schema API, if the port is free.
+/// The address of node 1's HTTP listener, which serves metrics, health checks and the schema API. It is used only if
+/// the port is free.
 pub const HTTP: &str = "127.0.0.1:9292";
 
-/// Reserves the HTTP port by binding the same UDP port, since the TCP port stays free while the broker starts.
+/// Reserves the HTTP port by binding the UDP port with the same number. Checking the TCP port is not enough, because it
+/// looks free to another demo until the broker has started.
 fn free_http() -> Option<UdpSocket> {
     let twin = UdpSocket::bind(HTTP).ok()?;
     TcpListener::bind(HTTP).ok().map(|_| twin)
 }
 
-/// The ids of the running brokers, for the panic hook. A panic may abort without running destructors.
+/// The process ids of the running brokers, which the panic hook kills. Destructors cannot do that, because a panic may
+/// abort the process.
 static RUNNING: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
 impl Processes {
@@ -51,7 +56,8 @@ impl Processes {
         Ok(processes)
     }
 
-    /// Starts one broker per gRPC address, with its extra flags. The `kept` directory, if given, is not removed.
+    /// Starts one broker per gRPC address, each with its own extra flags. If `kept` is given, the brokers store their
+    /// data there, and that directory is not removed afterwards.
     ///
     /// # Errors
     /// As [`Processes::start`].
@@ -223,7 +229,7 @@ impl Drop for Processes {
     }
 }
 
-/// The interval and number of checks while waiting for the cluster to form: about 30 s in total.
+/// The interval between checks while waiting for the brokers to form a cluster. The checks give up after about 30 s.
 const START_POLL: Duration = Duration::from_millis(50);
 const START_ATTEMPTS: usize = 600;
 

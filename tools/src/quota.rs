@@ -103,7 +103,7 @@ fn row(quota: &Quota) -> Vec<String> {
     vec![quota.entity.to_string(), quota.kind.to_string(), quota.rate.map_or(0.0, QuotaRate::get).to_string()]
 }
 
-/// Converts a quota to JSON. A default entity's name is null.
+/// Converts a quota to JSON. For a default quota, the name of the user, client id or address is null.
 fn document(quota: &Quota) -> Value {
     let entity: Value = quota.entity.parts().map(|(entity_type, name)| (entity_type, name.name())).collect();
     json!({ "entity": entity, "key": quota.kind.name(), "rate": quota.rate.map(QuotaRate::get) })

@@ -139,7 +139,8 @@ impl SchemaType {
         }
     }
 
-    /// Guesses the type from the text, for an error message. `None` if nothing in the text is distinctive.
+    /// Guesses a schema's type from its text, so that an error message can suggest `--type`. Returns `None` if nothing
+    /// in the text is distinctive.
     fn guess(text: &str) -> Option<Self> {
         let Ok(json) = text.parse::<Value>() else {
             let is_protobuf = |line: &str| line.starts_with("syntax") || line.starts_with("message ");
@@ -153,7 +154,7 @@ impl SchemaType {
         }
     }
 
-    /// Returns its name in messages, and as a value of `--type`.
+    /// Returns the schema type's name for messages, and its spelling as a value of `--type`.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Avro => ("Avro", "avro"),
@@ -175,7 +176,8 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
 }
 
 impl SchemaArgs {
-    /// Reads the schema and sends it. If the registry rejects it, the error names the file, and a type that seems to be wrong.
+    /// Reads the schema file and passes it to `request`. If the registry rejects the schema, the error names the file.
+    /// If the text looks like a different schema type, the error also suggests that type.
     async fn send<T, F: Future<Output = Result<T, AdminError>>>(
         self,
         request: impl FnOnce(SchemaText) -> F,
@@ -294,7 +296,8 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
     Ok(())
 }
 
-/// Applies the change unless it is empty, and returns the resulting settings.
+/// Applies a change to a subject's compatibility level or mode, if the request contains one. Returns the subject's
+/// resulting settings.
 async fn alter_and_describe(admin: &Admin, request: SubjectChange) -> anyhow::Result<SubjectSettings> {
     let subject = request.subject.clone();
     if request != (SubjectChange::default().subject(subject.clone())) {

@@ -12,14 +12,15 @@ use tokio::time::Instant;
 #[derive(Clone, Debug)]
 pub(crate) struct Scrape {
     at: Instant,
-    /// The values by metric name and by the first label's value, which is empty if there is no label.
+    /// The metric values, keyed by metric name and then by the value of the metric's first label. The second key is
+    /// empty for a metric without labels.
     values: BTreeMap<String, BTreeMap<String, f64>>,
 }
 
 /// The scrapes of the brokers that responded, by node id.
 pub(crate) type Scrapes = BTreeMap<u32, Scrape>;
 
-/// Two scrapes of the same broker process.
+/// Two readings of the same broker process's metrics, from which rates and means are computed.
 #[derive(Clone, Copy)]
 pub(crate) struct ScrapeInterval<'a> {
     before: &'a Scrape,
@@ -67,7 +68,8 @@ impl Scrape {
         Self { at: Instant::now(), values }
     }
 
-    /// Returns a metric's value for one label, or the sum over all labels.
+    /// Returns a metric's value for the series with this label value, or the sum of all its series if `label` is
+    /// `None`.
     pub(crate) fn value(&self, name: &str, label: Option<&str>) -> f64 {
         let all = self.values.get(name).into_iter().flatten();
         all.filter(|(own, _)| label.is_none_or(|label| label == *own))
@@ -84,7 +86,7 @@ impl ScrapeInterval<'_> {
         (self.after.value(name, label) - self.before.value(name, label)).max(0.0)
     }
 
-    /// Returns the increase per second.
+    /// Returns a counter's increase per second between the two scrapes.
     pub(crate) fn rate(self, name: &str, label: Option<&str>) -> f64 {
         self.increase(name, label) / (self.after.at - self.before.at).as_secs_f64()
     }

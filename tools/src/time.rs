@@ -26,16 +26,16 @@ pub fn parse(text: &str, now_ms: i64) -> Result<i64, String> {
     })
 }
 
-/// Like [`parse`], but relative to the current time and with an optional `@`.
+/// Parses a time as [`parse`] does, but allows a leading `@`. Relative times count from the current time.
 ///
 /// # Errors
-/// As `parse`.
+/// The text is not a valid time. The message gives examples.
 pub fn parse_flag(text: &str) -> Result<i64, String> {
     parse(text.strip_prefix('@').unwrap_or(text), crate::clock::wall_ms())
 }
 
-/// The smallest number that is read as milliseconds rather than seconds. As seconds it is the year 5138, and as
-/// milliseconds 1973.
+/// The smallest number that is read as a Unix time in milliseconds rather than seconds. Read as seconds it would be in
+/// the year 5138, and read as milliseconds it is in 1973.
 pub(crate) const MILLISECONDS_FROM: i64 = 100_000_000_000;
 
 /// Parses a Unix time, treating ten digits as seconds and thirteen as milliseconds.

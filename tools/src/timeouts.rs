@@ -48,7 +48,8 @@ pub enum Source {
 }
 
 impl Source {
-    /// Probes all the brokers. A rejection counts as reachable, since the consumer reports that error itself.
+    /// Checks that every broker that the command depends on is reachable. A broker that rejects the request counts as
+    /// reachable, because the consumer reports that error itself.
     async fn probe(self, admin: Admin) -> Result<(), String> {
         let mut asked = JoinSet::new();
         let partitions = match self {
@@ -79,8 +80,9 @@ impl Source {
     }
 }
 
-/// Returns an error once the source has been unreachable for `--timeout` since `since`. Probes after half of that time.
-/// The caller drops and recreates this future for every record.
+/// Waits while no record arrives, and returns an error if the brokers in `source` stay unreachable for `--timeout`,
+/// counted from `since`. It starts probing them after half of that time. The caller drops this future when a record
+/// arrives, and creates a new one.
 pub async fn wait_until_unreachable(
     common: &GlobalOptions,
     admin: &Admin,

@@ -284,7 +284,8 @@ fn configs_text(configs: &[ConfigEntry]) -> String {
     table(&["CONFIG", "VALUE", "", "MEANING"], &rows.collect::<Vec<_>>())
 }
 
-/// Prints this version's config keys, with the defaults for a topic with three replicas.
+/// Prints the topic config keys that this version of the CLI knows. The defaults shown are those of a topic with three
+/// replicas.
 fn list_config_keys(common: &GlobalOptions) -> anyhow::Result<()> {
     let told = CONFIG_KEYS.iter().map(|key| {
         let (default, values, meaning) =
@@ -330,7 +331,8 @@ fn done(common: &GlobalOptions, document: serde_json::Value, text: &str) -> anyh
     }
 }
 
-/// Returns true if a replica is closed, unreachable or lagging. Replicas that are still being added do not count.
+/// Returns true if a replica of the partition is offline, unreachable or lagging. Replicas that a reassignment is still
+/// adding do not count.
 pub fn is_under_replicated(partition: &PartitionInfo) -> bool {
     let counts = |node: &&u32| !partition.adding.contains(node);
     partition.replicas.iter().filter(counts).any(|node| !partition.in_sync.contains(node))

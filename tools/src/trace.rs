@@ -1,4 +1,5 @@
-//! `raftline trace`: writes one record, and draws the time that each stage on the leader took.
+//! `raftline trace`: writes one record, and prints a chart of the time that the partition's leader spent on each stage
+//! of the request.
 
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note, table};
@@ -76,8 +77,9 @@ pub async fn run(
     }))
 }
 
-/// Warns that the traced record is really written. Asks for confirmation only if the output also goes to a terminal,
-/// since a script may inherit the terminal as stdin while it captures the output.
+/// Warns that tracing writes a real record to the topic. Asks for confirmation only if both the input and the output
+/// are a terminal. Checking stdin is not enough, because a script that captures the output may still inherit the
+/// terminal as stdin.
 async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
     let is_json = common.output == OutputFormat::Json;
     // Existing scripts merge stderr into stdout and parse the result.

@@ -45,10 +45,10 @@ pub struct PasswordArgs {
     iterations: u32,
 }
 
-/// Runs a user subcommand. The timeout starts after the password has been read.
+/// Runs a subcommand of `raftline user`. The timeout starts after the password has been read.
 ///
 /// # Errors
-/// The user unexpectedly exists or does not exist, or the request fails.
+/// The user to create already exists, the user to change does not exist, or the request fails.
 pub async fn run(common: &GlobalOptions, command: UserCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let password = match &command {
         UserCommand::Create(args) | UserCommand::SetPassword(args) => args.password(common, matches)?,

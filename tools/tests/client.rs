@@ -135,8 +135,8 @@ async fn commit_never_passes_an_unacknowledged_record() {
     assert_eq!(consumer.next().await.unwrap().offset, Offset(4));
 }
 
-/// No regular heartbeat is due during this test, so the members can learn of the new assignment only through their long
-/// polls.
+/// The heartbeat interval is longer than this test. The members can therefore learn of the new assignment only by
+/// long-polling the coordinator.
 #[tokio::test]
 async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
     let mut broker = Broker::start();

@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 
 const GROUP: GroupId = GroupId(5);
 
-/// Writes a log with a no-op and ten batches of two records. All batches share one key, and most also have a unique
-/// key.
+/// Writes a log with a no-op entry and ten batches of two records. One key occurs in every batch, and most batches also
+/// have a key that occurs nowhere else.
 fn log_in(dir: &Path) -> Log<RealDisk> {
     let disk = RealDisk::new(dir).expect("there");
     let options = LogOptions { segment_bytes: 1 << 20, segment_ms: i64::MAX };

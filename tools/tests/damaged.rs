@@ -1,5 +1,5 @@
-//! Tests the offline log commands on corrupt logs. They must find the same damage in one group's directory as in the
-//! whole data directory.
+//! Tests the offline log commands on corrupt logs. They must find the same damage whether they are given one
+//! partition's directory or the whole data directory.
 
 mod common;
 

@@ -89,7 +89,8 @@ fn restored_segment_reopens_the_replica() {
     assert_intact(&mut broker, &[]);
 }
 
-/// Returns the words after `raftline` in every command that a message, comment or page quotes in backticks.
+/// Returns every `raftline` command that a message, comment or doc page quotes in backticks, with its file. The word
+/// `raftline` itself is left out.
 fn named_commands() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found = Vec::new();

@@ -17,8 +17,8 @@ fn a_broker_recovers_from_a_flipped_bit_in_any_file_after_a_power_cut() {
     flip_a_bit_in_each_file(Outage::PowerCut);
 }
 
-/// Damage after the last position known to be fsynced looks like an unfinished write. Only the leader knows that the
-/// entry was acknowledged.
+/// The last entry is damaged beyond the position that the follower knows to be fsynced, so it looks like an unfinished
+/// write. Only the leader knows that the follower had acknowledged the entry.
 #[test]
 fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
     let mut three = ThreeBrokers::start_all_with(1, &["--shards", "1"]);
@@ -48,8 +48,8 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
     Crash,
-    /// A power cut: the file `floors` loses everything written to it since the broker started, because those writes are
-    /// never fsynced.
+    /// A simulated power cut. The file `floors`, which records how far each log is fsynced, loses everything written
+    /// since the broker started, because that file is not itself fsynced.
     PowerCut,
 }
 
@@ -109,7 +109,8 @@ fn has_ended(process: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{process}/stat")).is_ok_and(|stat| stat.contains(") Z "))
 }
 
-/// Flips a bit among the first or the last 48 bytes that are in use. A broker deletes some files itself, so the file may be missing.
+/// Flips a bit in the first or the last 48 bytes of a file's data, and returns its position. Returns `None` if the file
+/// is missing, since a broker deletes some files itself.
 fn flip(path: &Path, is_at_end: bool, seed: u64) -> Option<u64> {
     let bytes = std::fs::read(path).ok()?;
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
-/// A timeout that only a failing test reaches.
+/// The longest that a test waits for a condition. It is generous, so that only a failing test reaches it.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn numbers(range: std::ops::Range<u32>) -> Vec<u8> {
@@ -157,7 +157,8 @@ fn value(record: &ConsumedRecord) -> u32 {
     std::str::from_utf8(value).expect("text").parse().expect("a number")
 }
 
-/// Polls both consumers until they own `counts` partitions. No records may arrive meanwhile.
+/// Polls both consumers until each owns the number of partitions that `counts` gives for it. Fails if a record arrives
+/// meanwhile.
 async fn settle(first: &mut GroupConsumer, second: &mut GroupConsumer, counts: (usize, usize)) {
     let settled = async {
         let count = |consumer: &GroupConsumer| consumer.assignment().map_or(0, BTreeSet::len);

@@ -1,5 +1,5 @@
-//! Tests `cluster health` and the brokers' logs on three brokers: each problem is reported once, by topic and
-//! partition.
+//! Tests `cluster health` and the brokers' diagnostic logs on three brokers. Each problem must be reported once, and
+//! must name its topic and partition.
 
 mod common;
 
@@ -7,7 +7,7 @@ use common::three::{ThreeBrokers, WAIT_MAX};
 use raftline_tools::clock::monotonic;
 use serde_json::Value;
 
-/// Enough partitions that one log line per partition would be noticed.
+/// The topic's partition count. It is large enough for the test to notice if a broker logs one line per partition.
 const PARTITIONS: usize = 36;
 
 #[test]

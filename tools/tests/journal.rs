@@ -1,4 +1,5 @@
-//! Tests records that are durable only in the brokers' journals, as after a power failure.
+//! Tests records that survive only in the brokers' write-ahead journals and not in their segments, as after a power
+//! failure.
 
 mod common;
 
@@ -9,7 +10,8 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Zeroes the bytes of a killed broker's segments that are also in its journals, and returns their number.
+/// Simulates a power failure on a killed broker: zeroes the bytes of its segments that its write-ahead journals also
+/// hold. Returns the number of bytes zeroed.
 fn lose_unsynced(data_dir: &Path) -> usize {
     let journals =
         Overlay::of(RealDisk::new(data_dir).expect("it is there"), data_dir, None).expect("readable");

@@ -1,4 +1,5 @@
-//! Tests that commands and starts which would destroy healthy data are rejected, or verify the data first.
+//! Tests operator mistakes. A command or broker start that would destroy healthy data must be rejected, or must verify
+//! the data first.
 
 mod common;
 
@@ -8,7 +9,8 @@ use raftline_client::{Client, ClientConfig};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
-/// Sends the request that `partition recover --empty` sends when it cannot reach the partition's brokers.
+/// `partition recover --empty` may fail to reach a broker that has a live replica. This test sends the request that the
+/// command would then send, and the controller must refuse it.
 #[test]
 fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     let mut three = ThreeBrokers::start(1);
@@ -37,7 +39,8 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     assert_eq!(three.numbers(), [1, 2]);
 }
 
-/// Returns a cluster whose topic `t` has 2,000 records in several segments, and a flipped bit in this byte of node 1's first segment.
+/// Returns a cluster whose topic `t` has 2,000 records in several segments. One bit is flipped in the byte at position
+/// `at` of node 1's first segment.
 fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
     let three = ThreeBrokers::start(1);
     assert_eq!(three.run(&["topic", "alter", "t", "--config", "segment.bytes=1048576"]).0, Some(0));

@@ -1,5 +1,5 @@
-//! Tests clients at the wrong listener, which are disconnected at once with a message that names both ports. Also tests
-//! that requests for unsupported features are logged.
+//! Tests clients that connect to the wrong listener, such as a Kafka client at the gRPC port. They are disconnected at
+//! once, with a message that names both ports. Also tests that requests for unsupported features are logged.
 
 mod common;
 
@@ -62,8 +62,8 @@ fn short(text: &str) -> Vec<u8> {
     [&i16::try_from(text.len()).expect("short").to_be_bytes()[..], text.as_bytes()].concat()
 }
 
-/// The broker's log must explain that transactions are unsupported, since such clients may show their users only an
-/// error code.
+/// The broker's log must explain that transactions are unsupported, because a transactional client may show its user
+/// only an error code.
 #[test]
 fn clients_that_request_transactions_are_named_in_the_log() {
     let broker = Broker::start_with_log("warn");

@@ -1,4 +1,5 @@
-//! Data directories written by earlier releases open without loss. `released/make` creates the fixtures and lists their contents.
+//! Tests that data directories written by earlier releases open without data loss. The script `released/make` creates
+//! the fixtures and lists their contents.
 
 mod common;
 
@@ -8,8 +9,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Flags that the old data needs: the archives are copies of data directories, and their committed offsets are older
-/// than the default retention.
+/// The broker flags needed to start on the fixtures. The fixtures are copied data directories, which a broker rejects
+/// by default. Their committed offsets are also older than the default retention.
 const FLAGS: [&str; 3] = ["--adopt-copy", "--offsets-retention-minutes", "100000000"];
 
 fn unpack(release: &str, into: &Path) {
@@ -18,7 +19,8 @@ fn unpack(release: &str, into: &Path) {
     tar::Archive::new(flate2::read::GzDecoder::new(file)).unpack(into).expect("it is intact");
 }
 
-/// Checks the contents after the first start, and again after the upgrade is finalized and the broker has restarted.
+/// Starts a broker on a release's fixture, and runs `check`. Then raises the feature level, restarts the broker, and
+/// runs `check` again.
 fn opens_whole(release: &str, check: impl Fn(&Broker)) -> Broker {
     let mut broker = Broker::start();
     broker.kill();

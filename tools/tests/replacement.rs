@@ -374,8 +374,8 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     until_said("OFFLINE COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
 }
 
-/// Leaves partition w/0 running on one full replica and a witness, by killing the other full replica. Returns the
-/// killed node, the up-to-date node and the witness.
+/// Kills one of the two replicas of w/0 that store records, leaving the other and a witness (a voter without records).
+/// Returns the killed node, the up-to-date node and the witness.
 fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
     three.run(&["topic", "create", "w", "--partitions", "1", "--replication", "2"]);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
@@ -410,7 +410,7 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
     three.until_healthy();
 }
 
-/// Node 3 was down when the topic was created, and gets the request before it can catch up.
+/// Node 3 was down when the topic was created. It gets the request to replace a disk before it learns of the topic.
 #[test]
 fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let mut three = ThreeBrokers::start(1);
@@ -546,7 +546,8 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
     three.until_healthy();
 }
 
-/// Recovers the metadata on node 1, whose only copy of t/0 is corrupt. The others rejoin with empty disks.
+/// Returns a cluster whose metadata was recovered from node 1, which holds the only copy of t/0, and that copy is
+/// corrupt. The other nodes have rejoined with empty disks.
 fn with_a_damaged_last_copy() -> ThreeBrokers {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");

@@ -9,7 +9,7 @@ use raftline_client::{Client, ClientConfig};
 use raftline_proto::ids::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Returns a cluster of nodes 4, 5 and 6, from which the three founding brokers have been removed.
+/// Returns a cluster of nodes 4, 5 and 6, from which the three initial brokers have been removed.
 fn without_founders() -> ThreeBrokers {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
@@ -124,8 +124,8 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     until_said("Some(0)", || format!("{:?}", cluster.run(&create)));
 }
 
-/// The partitions are idle, and the broker that lost its Raft votes has all their records, so their leaders see no
-/// problem.
+/// A broker that lost its stored Raft terms and votes cannot vote, although it still has all records. The leaders of
+/// its idle partitions do not notice this, but the check for a safe stop must.
 #[test]
 fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
     let mut cluster = ThreeBrokers::start(30);

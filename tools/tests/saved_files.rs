@@ -59,7 +59,7 @@ fn run(broker: &Broker, line: &str) -> Outcome {
     run_in(broker.data(), &broker.address, line)
 }
 
-/// Saves the file, and runs the command with the file's name at its end.
+/// Writes `bytes` to a file called `name`, and runs the command `line` with that name as its last argument.
 fn run_on(broker: &Broker, line: &str, name: &str, bytes: impl AsRef<[u8]>) -> Outcome {
     save(broker.data(), name, bytes);
     run(broker, &format!("{line} {name}"))

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 const PASSWORD: &str = "planted-password";
 const ADMIN: &str = "--ca-cert @/ca.pem --client-cert @/admin.pem";
 
-/// A cluster with certificates. In a command line, `@` stands for their directory.
+/// A test cluster with TLS certificates. In the command lines that it runs, `@` stands for the certificates' directory.
 struct SecuredCluster {
     three: ThreeBrokers,
     folder: PathBuf,
@@ -90,7 +90,8 @@ impl SecuredCluster {
         }
     }
 
-    /// Sends plaintext to a listener of the first broker, and returns the response up to the close or `bytes_max`.
+    /// Sends unencrypted bytes to a listener of the first broker. Returns the response, read until the connection
+    /// closes or `bytes_max` bytes have arrived.
     fn send_plaintext(&self, listener: &str, request: &[u8], bytes_max: u64) -> String {
         let address =
             std::fs::read_to_string(self.three.data_dir(1).join(format!("{listener}.addr"))).unwrap();

@@ -7,7 +7,8 @@ use common::Broker;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-/// Sets the window title, then clears the screen with a C1 control.
+/// Text with terminal control sequences: it sets the window title, and then clears the screen with a C1 control
+/// character.
 const HOSTILE: &str = "x\x1b]0;title\x07\u{9b}2J";
 
 /// Runs a shell line on a pseudo-terminal, using `script` from util-linux. Returns its exit code and the screen's content.

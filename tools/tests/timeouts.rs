@@ -14,7 +14,8 @@ use std::time::Duration;
 /// The timeout in seconds for each command.
 const TIMEOUT: &str = "2";
 
-/// The total time allowed for a command: its timeout, its grace period, and a margin for a busy machine.
+/// The total time that a command may take: its timeout, the extra time that it gets to report a failure, and a margin
+/// for a busy machine.
 const BOUND: Duration = Duration::from_secs(10);
 
 /// Runs the commands in parallel, asserts that each fails in time with exit code `code`, and returns their output.
@@ -22,7 +23,7 @@ fn fail_in_time<'a>(address: &str, commands: impl Iterator<Item = &'a &'a [&'a s
     fail_within(TIMEOUT, address, commands, code)
 }
 
-/// Like `fail_in_time`, with a custom timeout.
+/// Runs the commands in parallel with a custom `--timeout`, asserts that each fails in time, and returns their output.
 fn fail_within<'a>(
     timeout: &str,
     address: &str,

@@ -1,5 +1,6 @@
-//! Raftline's performance targets, called bars. Each target is a ratio between figures of one run. The run measures
-//! each system several times (turns), and the median of those ratios counts.
+//! Raftline's performance targets, which this crate calls bars. Each target is a limit on the ratio between two figures
+//! of one benchmark run. The run measures each system several times, and the median of the ratios is compared with the
+//! limit.
 
 use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, PACED};
 use crate::limits::Limits;
@@ -18,12 +19,12 @@ pub struct Bar {
     /// The smallest and largest ratio among the repeated measurements.
     pub range: Option<(f64, f64)>,
     pub verdict: Verdict,
-    /// True if every cluster involved finished warming up and no JIT compiler became busy again. Otherwise the verdict
-    /// proves nothing.
+    /// True if every cluster involved finished warming up, and no JVM resumed heavy JIT compilation during the
+    /// measurement. Otherwise the verdict is not reliable.
     pub is_warm: bool,
 }
 
-/// The limit that a ratio must meet to reach a performance target. The limit itself passes.
+/// The limit that a measured ratio must meet to reach a performance target. A ratio equal to the limit passes.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Bound {
@@ -33,8 +34,8 @@ pub enum Bound {
     Stated,
 }
 
-/// The outcome of a performance target. It is `NotMeasured` if the systems or workload that it needs were not selected,
-/// or failed.
+/// The outcome of a performance target. It is `NotMeasured` if a system or workload that the target needs was not
+/// selected, or if its measurement failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
@@ -61,7 +62,7 @@ struct Judge<'a> {
 
 /// A figure's label, and the function that reads its value from one measurement.
 type Figure = (&'static str, fn(&Turn) -> Option<f64>);
-/// A label, and the function that reads the value from the machine's limits.
+/// The label of one of the machine's raw performance figures, and the function that reads that figure.
 type Limit = (&'static str, fn(&Limits) -> f64);
 
 impl Judge<'_> {

@@ -43,7 +43,8 @@ pub enum Work {
 }
 
 impl Case {
-    /// Returns the cases of `scenarios` in measurement order. A derived case follows the case that it depends on.
+    /// Returns the cases of `scenarios` in measurement order. A case that needs another case's result comes after that
+    /// case.
     pub fn all_of(scenarios: &[Scenario], many_partitions: &[u32]) -> Vec<Self> {
         let has = |wanted: &[Scenario]| wanted.iter().any(|scenario| scenarios.contains(scenario));
         let mut cases = Vec::new();
@@ -70,8 +71,8 @@ impl Case {
         cases
     }
 
-    /// Returns the systems in `chosen` that run this case, in the order of measurement. Throughput cases end with
-    /// librdkafka against fake brokers, which shows the client's own limit.
+    /// Returns the systems in `chosen` that run this case, in the order of measurement. For throughput cases, the last
+    /// system is librdkafka against fake brokers, which shows the client's own maximum throughput.
     pub fn systems(self, chosen: &[System]) -> Vec<System> {
         let takes_part = |system: &System| {
             let is_raftline = matches!(system, System::Raftline | System::RaftlineNative);
@@ -92,7 +93,8 @@ impl Case {
         systems
     }
 
-    /// Returns the case's workload, or `None` if it needs a maximum throughput that was not measured.
+    /// Returns the case's workload. Returns `None` if the workload's rate derives from a maximum throughput that was
+    /// not measured.
     pub fn work(self, so_far: &Results) -> Option<Work> {
         let produce = |partitions, pace, linger_ms| Work::Produce(Load { partitions, pace, linger_ms });
         Some(match self {
@@ -120,9 +122,9 @@ impl Case {
 
 /// The default partition count. NATS uses this many streams, and RabbitMQ this many queues.
 pub const PARTITIONS: u32 = 16;
-/// The latency baseline for the cases with many partitions.
+/// The fixed-rate case with the default partition count. Latencies with many partitions are compared with it.
 pub const PACED: Case = Case::Paced { partitions: PARTITIONS };
-/// The throughput baseline for the cases with many partitions.
+/// The maximum-throughput case with the default partition count. Throughput with many partitions is compared with it.
 pub const FLAT: Case = Case::Flat { partitions: PARTITIONS };
 /// Consumption of 64 KiB batches, at 1 KiB per record.
 pub const CONSUME_LARGE: Case = Case::Consume { batch_records: 64 };

@@ -100,8 +100,8 @@ pub fn settings(system: System, load: Load) -> String {
     format!("{own}; records under way ≤ {}", window(system, load))
 }
 
-/// One task per partition that awaits acknowledgements in order, so a slow partition does not inflate the others'
-/// latency.
+/// The channels to one task per partition, which awaits that partition's acknowledgements in order. With separate
+/// tasks, a slow partition does not inflate the latency measured for other partitions.
 struct Awaiters<A>(Vec<UnboundedSender<(Due, A)>>);
 
 impl<A, T, E> Awaiters<A>

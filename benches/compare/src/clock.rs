@@ -9,7 +9,7 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Returns at once if `moment` is past.
+/// Sleeps until `moment`. Returns at once if that time has passed.
 pub fn sleep_until(moment: Instant) {
     std::thread::sleep(moment.saturating_duration_since(now()));
 }

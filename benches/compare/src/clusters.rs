@@ -15,7 +15,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Three listening brokers, which may not accept writes yet. Dropping the cluster kills them.
+/// Three brokers that are listening, but may not accept writes yet. Dropping the cluster kills them.
 pub struct Cluster {
     pub kind: ClusterKind,
     pub version: String,
@@ -29,7 +29,7 @@ pub struct Cluster {
 
 /// The directories of a run. All of them exist, and their paths are absolute.
 pub struct Folders {
-    /// The directory of this program and of the systems installed for it.
+    /// The directory that holds this program and the brokers that it has installed.
     pub home: PathBuf,
     pub data: PathBuf,
     pub logs: PathBuf,
@@ -70,7 +70,8 @@ impl Cluster {
         self.processes.iter().map(|process| usage::of_process(process.id)).sum()
     }
 
-    /// Returns the part of [`Self::cpu_seconds`] that JVMs spent on JIT compilation.
+    /// Returns the CPU-seconds that the brokers' JVMs spent on JIT compilation. [`Self::cpu_seconds`] includes this
+    /// time.
     pub fn compiler_seconds(&self) -> f64 {
         self.processes.iter().map(|process| usage::of_compilers(process.id)).sum()
     }

@@ -34,7 +34,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Measures all limits, using the disk that holds `folder`. Takes three seconds.
+    /// Measures the machine's raw performance, using the disk that holds `folder`. Takes three seconds.
     pub fn measure(folder: &Path) -> anyhow::Result<Self> {
         let bytes = vec![0x5a; FILE_BYTES];
         // Write page by page. Larger writes create larger page cache folios, which make a small fsync slower.
@@ -145,7 +145,7 @@ fn mb_per_second(times: &[f64], step_bytes: usize) -> f64 {
     (times.len() * step_bytes) as f64 / 1e6 / times.iter().sum::<f64>()
 }
 
-/// The size of the file for the `sendfile` measurement. It equals the amount that a consumer reads, so that both
-/// benefit equally from CPU caches.
+/// The size of the file for the `sendfile` measurement. It equals the amount that a consumer reads in the consume
+/// benchmark, so that both measurements benefit equally from CPU caches.
 const FILE_BYTES: usize = crate::turn::CONSUMED_RECORDS as usize * crate::load::RECORD_BYTES;
 const SPAN: Duration = Duration::from_millis(300);

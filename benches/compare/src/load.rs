@@ -37,7 +37,8 @@ pub enum Pace {
     FlatOut,
 }
 
-/// The unmeasured lead-in and the measured period of one measurement. The load does not pause between them.
+/// The durations of the two phases of a measurement: an unmeasured lead-in, and the measured period. The load does not
+/// pause between them.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     pub lead_in: Duration,
@@ -49,12 +50,13 @@ pub trait Producer: Send {
     fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()>;
 }
 
-/// A record's due time, in nanoseconds since the tally was created. It is pointer-sized to fit librdkafka's opaque
-/// value.
+/// The time at which a record is scheduled to be sent, in nanoseconds since the `Tally` was created. It is
+/// pointer-sized so that librdkafka can carry it as a message's opaque value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Due(pub usize);
 
-/// Counters of in-flight and acknowledged records. The sender blocks here while its window is full.
+/// Counters of in-flight and acknowledged records. The sender blocks on them while the maximum number of records is in
+/// flight.
 pub struct Tally {
     origin: Instant,
     counts: Mutex<Counts>,
@@ -66,7 +68,8 @@ struct Counts {
     /// The sender is woken when at most this many records are in flight.
     wake_at: usize,
     acknowledged: u64,
-    /// The due times for which latency is recorded, however late the acknowledgement arrives.
+    /// The range of scheduled send times that is measured. A record scheduled in this range has its latency recorded,
+    /// however late its acknowledgement arrives.
     measured: Range<Due>,
     latencies_us: Histogram<u64>,
     failure: Option<String>,
@@ -85,8 +88,8 @@ impl Tally {
         Self { origin: clock::now(), counts: Mutex::new(counts), room: Condvar::new() }
     }
 
-    /// Records the outcome of one record. A failure ends the load, because omitting failed records would skew the
-    /// result.
+    /// Counts one record as acknowledged or failed. A failure ends the load, because omitting failed records would skew
+    /// the result.
     pub fn settle<T>(&self, due: Due, outcome: Result<T, impl Display>) {
         let now = self.due(clock::now());
         let mut counts = self.counts.lock();
@@ -174,9 +177,9 @@ impl<'a> Sender<'a> {
         self.tally.wait_until_under_way(0)
     }
 
-    /// Sends from `start` to the end of `measured`, and waits for all acknowledgements. Returns the number of due
-    /// records that were never sent because the system was too far behind. Their waiting time so far counts as their
-    /// latency.
+    /// Sends records from `start` to the end of `measured`, and waits for all acknowledgements. Returns the number of
+    /// scheduled records that were never sent because the system was too far behind. For each of those, the time since
+    /// it was scheduled counts as its latency.
     pub fn run(&mut self, start: Instant, measured: Range<Instant>) -> anyhow::Result<u64> {
         // With the default timer slack, each sleep ends 50 µs late, which would count as latency.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;

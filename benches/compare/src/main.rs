@@ -1,8 +1,9 @@
-//! Applies the same load to Raftline and to other systems in turn, and compares the results with the machine's limits
-//! and with Raftline's targets (bars). README.md explains how to run it and how to read the report.
+//! Applies the same load to Raftline and to other systems, one after another. Compares the results with the machine's
+//! raw performance and with Raftline's performance targets (called bars). README.md explains how to run it and how to
+//! read the report.
 //!
 //! In reading order: `options`, `systems`, `cases` (the workloads); `run` (their order), `warm_up`, `turn` (one
-//! measurement), `load` (the open loop), `clients`; `clusters`, `processes`, `usage`; `limits`; `results`, `bars`,
+//! measurement), `load` (the load generator), `clients`; `clusters`, `processes`, `usage`; `limits`; `results`, `bars`,
 //! `report`.
 
 mod bars;

@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A child whose whole process group is killed on drop.
+/// A child process. Dropping this value kills the child's whole process group.
 pub struct Process {
     pub id: u32,
     log: PathBuf,
@@ -45,7 +45,7 @@ impl Process {
         Ok(Self { id, log })
     }
 
-    /// Fails, with the end of the process's log, if the process has exited.
+    /// Returns an error if the process has exited. The error quotes the end of the process's log.
     pub fn check_alive(&self) -> anyhow::Result<()> {
         let mut children = CHILDREN.lock();
         let child = children.iter_mut().find(|child| child.id() == self.id).context("a broker is gone")?;

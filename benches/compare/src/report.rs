@@ -1,4 +1,5 @@
-//! Writes the results as JSON, Markdown and HTML. The last two are rendered from the same blocks.
+//! Writes the results as JSON, Markdown and HTML. The Markdown and the HTML are rendered from one list of headings,
+//! tables and charts.
 
 mod charts;
 mod render;
@@ -34,7 +35,7 @@ pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
 enum Block {
     Heading(String),
     Text(String),
-    /// The first row is the header.
+    /// A table, whose first row is the header.
     Table(Vec<Vec<String>>),
     /// A chart, which appears only in the HTML report.
     Chart(Chart),
@@ -73,7 +74,8 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
     blocks
 }
 
-/// Formats `value` with at most three decimals: three significant digits, or all digits before the point.
+/// Formats `value` with three significant digits and at most three decimals. Digits before the decimal point are never
+/// dropped.
 fn number(value: f64) -> String {
     let decimals = [100.0, 10.0, 1.0].into_iter().filter(|step| value < *step).count();
     format!("{value:.decimals$}")

@@ -1,4 +1,4 @@
-//! The data that a run collects. report.json contains it together with the bars.
+//! The data that a benchmark run collects. report.json contains this data and the verdicts on the performance targets.
 
 use crate::cases::{Case, Work};
 use crate::limits::Limits;
@@ -8,7 +8,7 @@ use crate::warm_up::WarmUp;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// The measurements of a run, extended after each case.
+/// All measurements of a benchmark run. Each workload adds its results when it finishes.
 #[derive(Default, Serialize)]
 pub struct Results {
     pub command: String,
@@ -18,7 +18,7 @@ pub struct Results {
     pub turn_seconds: f64,
     pub run_seconds: f64,
     pub warm_ups: Vec<WarmUp>,
-    /// The machine's limits, measured again before each case.
+    /// The machine's raw disk, network and memory performance, which is measured again before each workload.
     pub limits: Vec<Limits>,
     pub cases: Vec<Comparison>,
     /// The skipped cases, with the reasons.
@@ -26,7 +26,7 @@ pub struct Results {
     pub failures: Vec<String>,
 }
 
-/// The results of all systems in one case.
+/// The results of all systems under one workload.
 #[derive(Serialize)]
 pub struct Comparison {
     pub case: Case,
@@ -43,18 +43,20 @@ pub struct Row {
     pub turns: Vec<Turn>,
 }
 
-/// The figures from one measurement (a turn) of one system.
+/// The figures from one measurement of one system.
 #[derive(Serialize)]
 pub struct Turn {
     pub seconds: f64,
     /// The number of records acknowledged or consumed.
     pub records: u64,
-    /// Due records that were never sent because the system was too far behind. If any, latencies are lower bounds.
+    /// The number of scheduled records that were never sent because the system was too far behind. If it is not zero,
+    /// the true latencies are higher than the reported ones.
     pub unsent: u64,
     pub records_a_batch: Option<f64>,
     pub cores: Cores,
     pub latency: Option<Latency>,
-    /// Pairs of seconds since the start and records per second since the previous sample.
+    /// The throughput over time. Each pair holds the seconds since the start, and the records per second since the
+    /// previous sample.
     pub rates: Vec<(f64, f64)>,
 }
 
@@ -62,12 +64,12 @@ pub struct Turn {
 #[derive(Serialize)]
 pub struct Cores {
     pub brokers: f64,
-    /// The part of `brokers` spent on JIT compilation.
+    /// The CPU usage of the brokers' JIT compilers, which is included in `brokers`.
     pub compiling: f64,
     pub load: f64,
-    /// The brokers of the systems that were not being measured.
+    /// The CPU usage of the brokers of the systems that were not being measured.
     pub idle_systems: f64,
-    /// Kernel threads, other programs and steal time.
+    /// The CPU usage of kernel threads and other programs, plus steal time.
     pub rest: f64,
     /// Steal time: CPU taken by the hypervisor, which increases latency.
     pub stolen: f64,
@@ -90,7 +92,7 @@ impl Results {
         comparison.rows.iter().find(|row| row.system == system)
     }
 
-    /// Returns the median of this run's measurements of one machine limit.
+    /// Returns the median of this run's measurements of one figure of the machine's raw performance.
     pub fn limit(&self, of: fn(&Limits) -> f64) -> Option<f64> {
         median(self.limits.iter().map(of))
     }
@@ -145,7 +147,7 @@ impl Latency {
         Self { p50: at(0.5), p99: at(0.99), p999: at(0.999), p9999: at(0.9999), curve }
     }
 
-    /// Returns the curve's percentiles as numbers of nines: 1 is p90, 2 is p99, and so on.
+    /// Returns the percentiles of the latency curve, each as a number of nines: 1 is p90, 2 is p99, and so on.
     pub fn curve_nines() -> impl Iterator<Item = f64> {
         (1..=40).map(|tenths| f64::from(tenths) / 10.0)
     }

@@ -17,8 +17,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Runs the comparison. A missed performance target is not an error. A failed measurement is, but only after all others
-/// are reported.
+/// Runs the comparison. A missed performance target is not an error. A failed measurement is an error, which is
+/// returned after all other measurements have been reported.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let start = clock::now();
     let cases = Case::all_of(&options.scenarios(), &options.partitions);
@@ -122,7 +122,7 @@ fn fail(results: &mut Results, failure: String) {
     results.failures.push(failure);
 }
 
-/// Returns empty results that describe the command, the machine and the versions.
+/// Creates results that have no measurements yet, only the command line, the machine and the software versions.
 fn heading(options: &Options, testbed: &Testbed) -> anyhow::Result<Results> {
     let field = |file: &str, name: &str| {
         let text = fs::read_to_string(file).unwrap_or_default();

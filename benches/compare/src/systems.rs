@@ -3,7 +3,8 @@
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// Brokers, their settings and a client: one row of a table.
+/// A system under test: a combination of brokers, their settings and a client. Each system is one row of a report
+/// table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum System {
@@ -26,7 +27,7 @@ pub enum System {
     ClientAlone,
 }
 
-/// A set of broker processes. Systems that differ only in their client or topic settings share one.
+/// A set of broker processes. Systems that differ only in their client or topic settings share one such set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterKind {
@@ -54,8 +55,8 @@ impl System {
         matches!(self, Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::ClientAlone)
     }
 
-    /// Returns the Raftline variant to compare with: librdkafka against Kafka, and the native client against the
-    /// others.
+    /// Returns the Raftline setup with which this system is compared. Kafka is compared with Raftline through
+    /// librdkafka, and NATS and RabbitMQ with Raftline through its own client.
     pub fn counterpart(self) -> Option<Self> {
         match self {
             Self::Kafka | Self::KafkaFlush | Self::ClientAlone => Some(Self::Raftline),

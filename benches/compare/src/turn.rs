@@ -17,19 +17,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// All clusters of a run. They keep running so that they stay warm, and each measurement reports the CPU usage of the
-/// idle clusters.
+/// All clusters of a benchmark run. They keep running between measurements so that they stay warmed up. Each
+/// measurement therefore also reports the CPU usage of the idle clusters.
 pub struct Testbed<'a> {
     pub clusters: Vec<Cluster>,
     pub runtime: &'a Runtime,
-    /// The longest wait for a cluster to become idle after it was measured. Any remaining work shows in the next
-    /// measurement's figures.
+    /// The longest wait for a cluster to become idle after it was measured. If the cluster is still busy then, its CPU
+    /// usage appears in the next measurement's figures.
     pub quiet_wait_max: Duration,
     pub topics_made: Cell<u32>,
 }
 
 impl Testbed<'_> {
-    /// Makes `kind` the active cluster. Pass `None` to measure something other than a cluster.
+    /// Tells every cluster that `kind` is measured next, so that Kafka is paused unless it is that cluster. Pass `None`
+    /// if no cluster is measured.
     pub fn give_turn_to(&self, kind: Option<ClusterKind>) {
         self.clusters.iter().for_each(|cluster| cluster.note_turn_of(kind));
     }
@@ -100,7 +101,7 @@ impl Testbed<'_> {
         Ok(Turn { latency, unsent, ..turn_of(&samples, compiling())? })
     }
 
-    /// Measures whole passes over the topic, so that every fetched record is counted.
+    /// Measures consumption. The topic is always read to its end, so that no fetched record goes uncounted.
     fn consume(&self, topic: &Topic, batch_records: u32, timing: Timing) -> anyhow::Result<Turn> {
         let load = Load { partitions: topic.partitions, pace: Pace::FlatOut, linger_ms: 1000 };
         let (mut config, tally) =
@@ -129,8 +130,8 @@ impl Testbed<'_> {
         turn_of(&samples, compiling())
     }
 
-    /// Returns a function that reports the cores used for JIT compilation since this call. It reads one file for each
-    /// of hundreds of threads, which is too slow for a sample.
+    /// Returns a function that reports the mean number of cores used for JIT compilation since this call. This is
+    /// separate from the periodic CPU samples, because it reads a file for each of hundreds of threads, which is slow.
     fn watch_compilers(&self, system: System) -> impl Fn() -> f64 {
         let cluster = self.cluster(system);
         let used = move || cluster.map_or(0.0, Cluster::compiler_seconds);
@@ -163,7 +164,7 @@ impl Testbed<'_> {
     }
 
     /// Waits until dirty pages are written and deleted files are freed, so that this work does not affect the next
-    /// turn.
+    /// measurement.
     fn wait_until_quiet(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let folder = File::open(&cluster.folder)?;
         let look = || anyhow::Ok((cluster.cpu_seconds()?, rustix::fs::fstatvfs(&folder)?.f_bfree));
@@ -187,7 +188,7 @@ impl Testbed<'_> {
     }
 }
 
-/// The counters at one instant. Times are in CPU-seconds.
+/// A reading of the record count and the CPU times at one instant. Times are in CPU-seconds.
 struct Sample {
     moment: Instant,
     records: u64,
@@ -223,7 +224,8 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     })
 }
 
-/// 128 MiB of records: more than CPU caches hold, and a whole number of batches per partition.
+/// The number of records that the consume benchmark reads. They total 128 MiB, which is more than CPU caches hold, and
+/// form a whole number of batches per partition.
 pub const CONSUMED_RECORDS: u32 = 128 << 10;
 const QUIET_SPAN: Duration = Duration::from_millis(400);
 const QUIET_CORES: f64 = 0.15;

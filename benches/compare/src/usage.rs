@@ -4,14 +4,14 @@ use anyhow::Context as _;
 use rustix::time::{ClockId, clock_gettime};
 use std::fs;
 
-/// Returns the user and system time of a process, including threads that have exited.
+/// Returns the user and system CPU time of a process, including threads that have exited.
 pub fn of_process(id: u32) -> anyhow::Result<f64> {
     let stat =
         fs::read_to_string(format!("/proc/{id}/stat")).with_context(|| format!("process {id} is gone"))?;
     Ok(name_and_seconds(&stat).with_context(|| format!("/proc/{id}/stat cannot be understood"))?.1)
 }
 
-/// Returns the time of a JVM's JIT compiler threads, or zero for any other process.
+/// Returns the CPU time of a JVM's JIT compiler threads, or zero if the process is not a JVM.
 pub fn of_compilers(id: u32) -> f64 {
     let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
     let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
@@ -21,12 +21,12 @@ pub fn of_compilers(id: u32) -> f64 {
     stats.filter_map(compiling).fold(0.0, |sum, seconds| sum + seconds)
 }
 
-/// Returns the time of this process, which contains the load generator and the client libraries.
+/// Returns the CPU time of this process, which contains the load generator and the client libraries.
 pub fn of_kit() -> f64 {
     read(ClockId::ProcessCPUTime)
 }
 
-/// Returns the time of the calling thread, with nanosecond resolution.
+/// Returns the CPU time of the calling thread, with nanosecond resolution.
 pub fn of_thread() -> f64 {
     read(ClockId::ThreadCPUTime)
 }

@@ -1,5 +1,5 @@
-//! Loads a cluster in rounds until its efficiency stops improving. All systems use one rule, but a JVM's rounds are
-//! longer.
+//! Warms up a cluster by applying load in rounds, until its records per CPU-second stop improving. The stopping rule is
+//! the same for all systems, but rounds are longer for a JVM.
 
 use crate::cases::{CONSUME_SMALL, Case, FLAT, PACED};
 use crate::clock;
@@ -16,11 +16,13 @@ use std::time::Duration;
 pub struct WarmUp {
     pub cluster: ClusterKind,
     pub rounds: Vec<Round>,
-    /// True if the cluster satisfied [`RULE`]. Otherwise the warm-up was cut short or disabled.
+    /// True if the warm-up ended because the cluster met the criterion in [`RULE`]. False if the warm-up was cut short
+    /// or disabled.
     pub is_level: bool,
 }
 
-/// One warm-up round. Efficiency is in records per broker CPU-second, over all systems that the cluster serves.
+/// The figures of one warm-up round. Efficiency is the records per CPU-second of the brokers, over all client and topic
+/// setups that use the cluster.
 #[derive(Clone, Copy, Serialize)]
 pub struct Round {
     /// The time from the start of the warm-up to the end of this round.
@@ -32,7 +34,7 @@ pub struct Round {
 }
 
 impl WarmUp {
-    /// Warms up `cluster` through the `systems` that it serves, for the `cases` of this run.
+    /// Warms up `cluster` for the workloads in `cases`, using the client of each of the `systems` that run on it.
     pub fn run(
         testbed: &Testbed,
         cluster: ClusterKind,

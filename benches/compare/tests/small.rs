@@ -43,7 +43,8 @@ fn ctrl_c_leaves_nothing_behind() {
     check_nothing_is_left(folder.path());
 }
 
-/// Runs a comparison. Expects `rows` systems in each case, and `bars` bars that have a value.
+/// Runs a comparison. Asserts that each workload has as many results as `rows` gives for it, and that `bars`
+/// performance targets were evaluated.
 fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
     let _alone = MACHINE.lock();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the test");

@@ -89,8 +89,8 @@ impl Admin {
         .map(drop)
     }
 
-    /// Checks whether the ACLs allow an operation for a principal (`User:NAME`), and returns the deciding ACL. Without a
-    /// host, the check assumes a host that no ACL names.
+    /// Checks whether the ACLs allow an operation for a principal (`User:NAME`), and returns the ACL that decides it.
+    /// If no client host is given, host-specific ACLs do not match.
     ///
     /// # Errors
     /// The client lacks permission to describe the cluster.
@@ -136,7 +136,7 @@ impl Admin {
         reply.quotas.iter().map(read).collect::<Result<_, String>>().map_err(too_new)
     }
 
-    /// Sets the quotas that have a rate, and removes those that have none.
+    /// Sets each of the given quotas to its rate. A quota whose rate is `None` is removed.
     ///
     /// # Errors
     /// The client lacks permission to alter the cluster's configs, or a quota key is invalid for its entity type.

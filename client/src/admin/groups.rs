@@ -21,7 +21,8 @@ pub struct GroupDescription {
     pub group: ConsumerGroupInfo,
     /// The name of the partition assignor.
     pub assignor: String,
-    /// Increases with every change of members or subscriptions. Always 0 for a classic group.
+    /// The group epoch, which increases whenever members or subscriptions change. Always 0 for a group that uses the
+    /// classic protocol.
     pub group_epoch: i32,
     /// The members, sorted by member id.
     pub members: Vec<ConsumerGroupMember>,
@@ -175,8 +176,8 @@ impl Admin {
         .await
     }
 
-    /// Long-polls the group coordinator until it has a change for this member, which the next heartbeat then fetches.
-    /// Never returns if the request fails.
+    /// Long-polls the group coordinator, and returns when the coordinator has a change for this member. The member then
+    /// fetches the change with its next heartbeat. If the request fails, the future stays pending forever.
     pub(crate) async fn hold_heartbeat(&self, request: &api::HoldHeartbeatRequest) {
         loop {
             let held =
@@ -191,11 +192,11 @@ impl Admin {
         }
     }
 
-    /// Deletes a group without members, with all its offsets.
+    /// Deletes a consumer group that has no members, together with its committed offsets.
     ///
     /// # Errors
     /// [`crate::ErrorCode::GroupNotEmpty`] if the group has members. [`crate::ErrorCode::GroupNotFound`] if it does not
-    /// exist, which includes a deletion by an earlier attempt whose response was lost.
+    /// exist. That also happens if an earlier attempt deleted the group and its response was lost.
     pub async fn delete_group(&self, group: &str) -> Result<(), AdminError> {
         let question = format!("delete group `{group}`");
         self.request(&question, Recipient::AnyBroker, |mut stub| {

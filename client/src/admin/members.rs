@@ -12,7 +12,8 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 /// Options for a partition reassignment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MoveOptions {
-    /// An additional broker that votes, but stores no records and never leads.
+    /// An additional broker to use as a witness: it votes in the partition's Raft group, but stores no records and
+    /// never leads.
     pub witness: Option<NodeId>,
     /// Whether the first replica stays the preferred leader (the default), or the controller may choose another.
     pub pinning: Pinning,
@@ -23,11 +24,13 @@ setters!(MoveOptions { witness: impl Into<Option<NodeId>>, pinning: Pinning });
 /// Why a broker is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// The broker has no replicas left. Its process exits.
+    /// The broker is running, and all its replicas have been moved to other brokers. Its process exits after the
+    /// removal.
     Drained,
     /// The broker is down and its disk is lost. Its replicas are rebuilt when it returns with an empty data directory.
     Lost,
-    /// Like `Lost`, but partitions whose only replica was on this broker **lose all their records**.
+    /// The broker is down and its disk is lost, and the removal proceeds even if it held the only replica of some
+    /// partitions. Those partitions **lose all their records**.
     LostWithRecords,
 }
 
@@ -47,7 +50,8 @@ impl Admin {
         self.move_with(topic, partition, replicas, MoveOptions::default()).await
     }
 
-    /// Like [`Admin::move_partition`], but can add a witness or leave the preferred leader unpinned.
+    /// Reassigns a partition as [`Admin::move_partition`] does, with options. They can add a witness (a voter that
+    /// stores no records), or let the controller choose the preferred leader.
     ///
     /// # Errors
     /// As [`Admin::move_partition`].
@@ -91,7 +95,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Sets the number of voters in the metadata group. It must be odd and at most the number of brokers.
+    /// Sets the number of brokers that vote in the Raft group that stores the cluster's metadata. The number must be
+    /// odd and at most the number of brokers.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if the number is invalid.
@@ -131,7 +136,8 @@ impl Admin {
         .map(drop)
     }
 
-    /// **Can lose data.** Recovers a partition from one replica. Records that only other replicas hold are lost.
+    /// **Can lose data.** Restarts a partition that has lost its majority, using the log of one surviving replica.
+    /// Records that only other replicas hold are lost.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if a precondition fails.
@@ -144,8 +150,9 @@ impl Admin {
         .map(drop)
     }
 
-    /// **Can lose data.** Recovers the metadata from `node`, which must have the most complete copy among the reachable
-    /// brokers. The data directories of the `lost` brokers can never be used again.
+    /// **Can lose data.** Recovers the cluster's metadata from the copy on `node`, after a majority of the metadata
+    /// voters was lost. That copy must be the most complete one among the reachable brokers. The data directories of
+    /// the `lost` brokers can never be used again.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if a precondition fails.

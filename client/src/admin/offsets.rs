@@ -66,7 +66,8 @@ impl Admin {
         self.commit_as(patience, group, None, offsets, &BTreeMap::new()).await
     }
 
-    /// Commits offsets as `member` (its id and epoch), or without membership if that is `None`.
+    /// Commits offsets on behalf of `member`, which is a member id and epoch. With `None`, commits as a client outside
+    /// the group.
     pub(crate) async fn commit_as(
         &self,
         patience: Duration,
@@ -160,8 +161,8 @@ impl Admin {
         Ok(resets.collect())
     }
 
-    /// Returns `asked` once per partition. Fails unless it lies between every partition's start and end offsets,
-    /// inclusive.
+    /// Returns a list that repeats the offset `asked` once per partition. Fails if the offset is below the start or
+    /// beyond the end of any of the partitions.
     pub(crate) async fn check_offset_in_range(
         &self,
         partitions: &[TopicPartition],
@@ -206,7 +207,7 @@ impl Admin {
     }
 }
 
-/// Waits for one lookup and stores its result in `offsets`.
+/// Waits for one of the running offset lookups to finish, and stores its result in `offsets`.
 async fn collect_offset(
     asked: &mut JoinSet<Result<(usize, Offset), AdminError>>,
     offsets: &mut [Offset],

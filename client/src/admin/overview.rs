@@ -1,5 +1,5 @@
-//! Merges the metadata of all brokers into one overview. A single broker's view is not enough, because it may be
-//! partitioned from brokers that clients can still reach.
+//! Merges the metadata responses of all brokers into one overview. One broker's response is not enough, because the
+//! network may have cut that broker off from other brokers that clients can still reach.
 
 use super::Admin;
 use crate::descriptions::{ClusterMetadata, PartitionInfo};
@@ -39,7 +39,8 @@ impl Admin {
     }
 }
 
-/// Returns true if the controller and every partition's leader have themselves confirmed their leadership.
+/// Returns true if `answers` include a response from the controller and from every partition's leader, each confirming
+/// that it leads.
 fn all_leaders_confirmed(answers: &[ClusterMetadata]) -> bool {
     let base = base(answers);
     let known = best_reports(answers);
@@ -77,7 +78,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
     base
 }
 
-/// Returns the controller's response, or else the first one.
+/// Returns the controller's metadata response, or the first response if the controller did not answer.
 fn base(answers: &[ClusterMetadata]) -> &ClusterMetadata {
     answers.iter().find(|answer| is_from_controller(answer)).unwrap_or(&answers[0])
 }
@@ -92,8 +93,8 @@ struct BestReport<'a> {
     by_leader: bool,
 }
 
-/// Picks the most reliable of the brokers' responses about each Raft group: the highest term, then the leader's own
-/// response, then one that names a leader.
+/// Picks the most reliable response about each Raft group. The response with the highest term wins. Among equal terms,
+/// the leader's own response is preferred, and then any response that names a leader.
 fn best_reports(answers: &[ClusterMetadata]) -> BTreeMap<u64, BestReport<'_>> {
     let mut best: BTreeMap<u64, BestReport<'_>> = BTreeMap::new();
     for answer in answers {

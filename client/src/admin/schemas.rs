@@ -111,8 +111,8 @@ impl Admin {
         Ok(reply.subjects.convert())
     }
 
-    /// Soft-deletes one or all versions of a subject, and returns the affected versions. They remain readable by id. With
-    /// `permanent`, removes versions that are already soft-deleted.
+    /// Soft-deletes one or all versions of a subject, and returns the affected versions. Soft-deleted schemas remain
+    /// readable by id. With `permanent`, permanently removes versions that are already soft-deleted.
     ///
     /// # Errors
     /// [`ErrorCode::SchemaRefused`](crate::ErrorCode::SchemaRefused) if another schema references the version, or a

@@ -82,7 +82,7 @@ impl Admin {
     /// Sets some configs of a topic and resets others to their defaults.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidConfig`] names the entry and its range.
+    /// [`ErrorCode::InvalidConfig`] if a config is invalid. The message names the config and its valid range.
     pub async fn alter_topic(
         &self,
         name: &str,
@@ -99,10 +99,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Adds partitions to a topic until it has `total`. Keys map to other partitions from then on.
+    /// Increases a topic's partition count to `total`. This changes the partition to which a key maps.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidPartitions`] if it has that many already.
+    /// [`ErrorCode::InvalidPartitions`] if the topic already has that many partitions.
     pub async fn add_partitions(&self, name: &str, total: u32) -> Result<(), AdminError> {
         let question = format!("add partitions to topic `{name}`");
         self.request(&question, Recipient::Controller, |mut stub| {
@@ -147,7 +147,8 @@ impl Admin {
     /// Permanently deletes the records below `up_to` on every replica, and returns the new log start offset.
     ///
     /// # Errors
-    /// [`ErrorCode::OffsetOutOfRange`] beyond the end; [`ErrorCode::InvalidRequest`] if the topic is only compacted.
+    /// [`ErrorCode::OffsetOutOfRange`] if `up_to` is beyond the end of the log. [`ErrorCode::InvalidRequest`] if the
+    /// topic's `cleanup.policy` is only `compact`.
     pub async fn delete_records(&self, of: &TopicPartition, up_to: Offset) -> Result<Offset, AdminError> {
         let (topic, partition) = (&*of.topic, of.partition);
         let request =

@@ -23,9 +23,11 @@ pub(crate) struct Subscription {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: PartitionIndex,
     pub(crate) generation: u64,
-    /// Where to resume. Becomes an offset as soon as one is known.
+    /// Where reading resumes after a reconnect. It begins as the requested starting point, and becomes an exact offset
+    /// as soon as a broker reports one.
     pub(crate) next: StartAt,
-    /// The Raft group whose log `next` refers to, once a broker has reported it.
+    /// The id of the partition's Raft group, once a broker has reported it. A different id shows that the topic was
+    /// recreated, so that the offset in `next` is no longer valid.
     pub(crate) raft_group: Option<u64>,
     pub(crate) messages: mpsc::Sender<Message>,
     pub(crate) budget: Arc<Semaphore>,
@@ -39,7 +41,7 @@ enum StreamEnd {
     Refresh(String),
     /// Retry after a backoff.
     Pause(String),
-    /// Retry immediately from a new position.
+    /// The position has changed, so subscribe again immediately.
     Moved,
     /// The consumer was dropped.
     Dropped,
@@ -80,8 +82,8 @@ impl Subscription {
         tracing::debug!(topic = %self.topic, partition = %self.partition, reason, "subscription interrupted");
     }
 
-    /// Connects to the partition's leader. Refreshes the metadata first, unless the cached metadata is newer than
-    /// version `stale` and names a leader.
+    /// Connects to the partition's leader. `stale` is a version of the cached metadata that turned out to be wrong. The
+    /// metadata is refreshed first, unless the cache is newer than that version and names a leader.
     async fn find_leader(&mut self, stale: Option<u64>) -> Result<(Stub, SubscriptionSlot), StreamEnd> {
         let mut view = self.cluster.view();
         let fresh = stale.is_none_or(|stale| view.version > stale);
@@ -124,7 +126,8 @@ impl Subscription {
         StreamEnd::Failed(ConsumeError::UnknownPartition { topic, partition: self.partition, waited })
     }
 
-    /// Resolves `StartAt::End` to an offset once. Otherwise a reconnect before the first record would skip records.
+    /// Replaces `StartAt::End` with the partition's current end offset. If the end were looked up again after a
+    /// reconnect, the records written in between would be skipped.
     async fn resolve_end_offset(&mut self, stub: &mut Stub) -> Result<(), StreamEnd> {
         if self.next != StartAt::End {
             return Ok(());
@@ -144,8 +147,8 @@ impl Subscription {
         Ok(())
     }
 
-    /// Decides whether to retry a failed call. Only an authorisation failure is final. Even an unimplemented call is
-    /// retried, because another program may be using the broker's address only briefly.
+    /// Decides whether to retry a failed gRPC call. Every failure is retried except an authorisation failure. That
+    /// includes `UNIMPLEMENTED`, which may come from another program that is briefly using the broker's address.
     fn handle_call_failure(&self, status: &tonic::Status) -> StreamEnd {
         match final_refusal(status) {
             Some(refusal) if refusal.code == ErrorCode::NotAuthorized => {

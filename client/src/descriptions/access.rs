@@ -7,7 +7,7 @@ received! {
     /// A SCRAM user.
     UserInfo = UserInfo {
         name: String,
-        /// The iteration count for each mechanism.
+        /// The PBKDF2 iteration count of the user's password, by SCRAM mechanism.
         iterations: BTreeMap<String, u32>,
     }
 }
@@ -21,7 +21,7 @@ pub struct AclListing {
     pub enforced: bool,
 }
 
-/// What a broker would decide if it enforced ACLs.
+/// The result of testing an operation against the ACLs. It is computed even if the broker does not enforce ACLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AclVerdict {
@@ -34,7 +34,7 @@ pub struct AclVerdict {
     pub enforced: bool,
 }
 
-/// A rate limit that each broker applies separately.
+/// A client quota: a rate limit that each broker applies separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quota {
     pub entity: QuotaEntity,

@@ -11,11 +11,12 @@ received! {
         cluster_name: String,
         brokers: Vec<BrokerInfo>,
         topics: Vec<TopicInfo>,
-        /// The controller, if known.
+        /// The node id of the controller, if the responding broker knows it.
         coordinator_node: Option<u32>,
         /// The broker that responded.
         answering_node: u32,
-        /// The topics reflect the metadata log at least up to this index.
+        /// The index in the metadata log that the responding broker has applied. The listed topics include all changes
+        /// up to this index.
         applied: u64,
     }
 
@@ -37,32 +38,35 @@ received! {
         partition: u32,
         /// The id of the partition's Raft group.
         group: u64,
-        /// The replicas' node ids, with the preferred leader first. Brokers that lost their replica and await a rebuild come
-        /// last.
+        /// The replicas' node ids, with the preferred leader first. Brokers that lost their replica and are waiting for
+        /// a new copy come last.
         replicas: Vec<u32>,
         /// The leader, as known to the responding broker.
         leader_node: Option<u32>,
-        /// The Raft term of this information. Of two responses, the one with the higher term is newer.
+        /// The Raft term to which the reported leader belongs. If two responses differ, the one with the higher term is
+        /// newer.
         term: u64,
         /// The replicas that are online and caught up, as last seen by the leader.
         in_sync: Vec<u32>,
-        /// The replicas that a reassignment is adding. `removing` lists the replicas that it will then remove.
+        /// The replicas that a reassignment in progress is adding.
         adding: Vec<u32>,
+        /// The replicas that a reassignment in progress will remove once the new ones have caught up.
         removing: Vec<u32>,
-        /// The assignment epoch, which counts replica changes. 0 if there was none.
+        /// The number of times that the partition's replica assignment has changed, or 0 if it never has.
         change: u64,
         /// The brokers that are witnesses: they vote but store no records.
         witnesses: Vec<u32>,
         /// True if an operator chose the preferred leader, so the controller does not change it.
         pinned: bool,
-        /// The replicas that the partition should end up with, including any that are being rebuilt. Older brokers
-        /// leave it empty.
+        /// The replicas that the partition will have once any reassignment is complete, including lost replicas that
+        /// are being copied again. Brokers of older versions leave this empty.
         destination: Vec<u32>,
-        /// The brokers that lost their replica and get a new one when they return. Older brokers leave it empty.
+        /// The brokers that lost their replica of this partition, and will get a new copy when they return. Brokers of
+        /// older versions leave this empty.
         awaited: Vec<u32>,
     }
 
-    /// A topic with every config, set or not.
+    /// A topic with all its configs, including those that have their default value.
     TopicDescription = DescribeTopicReply {
         topic: Option<TopicInfo>,
         configs: Vec<ConfigEntry>,
@@ -82,23 +86,25 @@ exchanged! {
     /// A broker's registration and liveness.
     BrokerInfo = BrokerInfo {
         node: u32,
-        /// The host:port of its gRPC listener.
+        /// The host:port of the broker's gRPC listener.
         grpc_address: String,
-        /// The id of the data directory that the broker registered with, in hex.
+        /// The random id of the broker's data directory, in hex. It changes when the directory is replaced.
         incarnation: String,
-        /// Whether the responding broker receives its heartbeats.
+        /// Whether the broker that sent this response receives heartbeats from the described broker.
         alive: bool,
-        /// The host:port of its Kafka listener, if any. With several listeners: PLAINTEXT, or else the first by name.
+        /// The host:port of the broker's Kafka listener, if it has one. If it has several, this is the listener named
+        /// PLAINTEXT, or else the first by name.
         kafka_address: Option<String>,
-        /// All its Kafka listeners by their names.
+        /// The addresses of all the broker's Kafka listeners, by listener name.
         kafka_listeners: BTreeMap<String, String>,
         /// The broker's failure domain (--rack).
         rack: Option<String>,
         /// True if the broker receives no new replicas.
         cordoned: bool,
-        /// The priority set with `set_leader_priority`, if any.
+        /// The broker's priority for leading partitions, if one was set with `set_leader_priority`.
         leader_priority: Option<u32>,
-        /// Whether the broker is designated as a voter of the metadata group. NodeStatus reports the actual voters.
+        /// Whether the broker has been chosen as a voter of the Raft group that stores the metadata. It may not be
+        /// voting yet; `NodeStatus` lists the current voters.
         voter: bool,
     }
 
@@ -106,9 +112,10 @@ exchanged! {
     PartitionRecovery = RecoverPartitionRequest {
         topic: String,
         partition: u32,
-        /// The broker whose replica to recover from. `term` is that replica's term from NodeStatus. With term 0 the
-        /// broker needs no replica, and the partition restarts there empty.
+        /// The broker whose replica the partition is recovered from.
         node: u32,
+        /// The term of the replica on `node`, from `NodeStatus`. With 0, that broker needs no replica, and the
+        /// partition restarts there empty.
         term: u64,
         /// The partition's count of replica changes (`PartitionInfo::change`). The request is rejected if the count has
         /// changed since.

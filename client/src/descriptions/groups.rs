@@ -7,8 +7,8 @@ received! {
         /// Kafka's state name: "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning" or
         /// "Reconciling".
         state: String,
-        /// "consumer" if the brokers assign partitions (KIP-848). "classic" if the members do, or the group never had
-        /// members.
+        /// The group's protocol: "consumer" if the brokers assign partitions (KIP-848), or "classic" if the members
+        /// assign them. A group that never had members is also "classic".
         r#type: String,
         /// The members' protocol type, such as "consumer" or "connect". Empty if the group never had members.
         protocol_type: String,
@@ -21,7 +21,8 @@ received! {
         group: Option<ConsumerGroupInfo>,
         /// The assignor: "uniform", "range", or the one that the members of a classic group agreed on.
         assignor: String,
-        /// Increases with every change of members or subscriptions. Always 0 for a classic group.
+        /// The group epoch, which increases whenever members or subscriptions change. Always 0 for a group that uses
+        /// the classic protocol.
         group_epoch: i32,
         members: Vec<ConsumerGroupMember>,
     }
@@ -46,7 +47,7 @@ received! {
         subscribed_regex: Option<String>,
     }
 
-    /// Some partitions of one topic, by number.
+    /// A topic and a list of its partition numbers.
     TopicPartitions = TopicPartitions {
         topic: String,
         partitions: Vec<u32>,

@@ -4,11 +4,11 @@ received! {
     /// A broker's process, disk, replicas and peers.
     NodeStatus = NodeStatusReply {
         node: u32,
-        /// The id of the data directory, in hex.
+        /// The random id of the broker's data directory, in hex.
         incarnation: String,
         /// The program's version.
         version: String,
-        /// Milliseconds since its process started.
+        /// The milliseconds since the broker's process started.
         uptime_ms: u64,
         /// The free space on the data directory's disk.
         disk_free_bytes: u64,
@@ -16,44 +16,48 @@ received! {
         disk_reserve_bytes: u64,
         replicas: Vec<ReplicaStatus>,
         peers: Vec<PeerStatus>,
-        /// The broker's own report of its condition.
+        /// The broker's own report of stalled threads, a full or slow disk, and a wrong clock.
         condition: Option<Condition>,
-        /// The number of invariant violations since startup. They indicate a bug, or a faulty peer or disk. `alarms`
-        /// has the most recent ones.
+        /// The number of internal checks that have failed since the broker started. Such a failure indicates a bug, or
+        /// a faulty peer or disk.
         alarm_count: u64,
+        /// The most recent failures of internal checks.
         alarms: Vec<AlarmStatus>,
-        /// The number of open file descriptors. `descriptors_max` is the limit.
+        /// The number of file descriptors that the broker has open.
         descriptors_open: u64,
+        /// The most file descriptors that the broker may have open.
         descriptors_max: u64,
         /// The longest fsync of the last minute in milliseconds, or 0 if none took over a second.
         slow_sync_ms: u64,
         /// True if the connection limit closed or delayed a connection within the last minute.
         connections_refused: bool,
-        /// The free and total inodes of the disk. Both are zero if the file system does not report them.
+        /// The number of free inodes on the data directory's disk, or zero if the file system does not report inodes.
         files_free: u64,
+        /// The total number of inodes on the data directory's disk, or zero if the file system does not report inodes.
         files_max: u64,
-        /// True if a log had to wait for a file descriptor within the last minute.
+        /// True if, within the last minute, the broker had to delay opening a log file because no file descriptor was
+        /// available.
         descriptors_short: bool,
-        /// The cluster's feature level as known to this broker. `feature_level_max` is the highest level that the
-        /// broker supports. Brokers that support only level 1 report neither.
+        /// The cluster's feature level, as known to this broker. Brokers that support only level 1 do not report it.
         feature_level: u32,
+        /// The highest feature level that this broker supports. Brokers that support only level 1 do not report it.
         feature_level_max: u32,
         dropped: Option<Dropped>,
-        /// The results of the health checks. Absent from older brokers.
+        /// The results of the broker's health checks. Brokers of older versions do not report them.
         health: Option<NodeHealth>,
-        /// The resource usage. Absent from older brokers.
+        /// The broker's resource usage since it started. Brokers of older versions do not report it.
         spent: Option<Spent>,
     }
 
     /// A broker's resource usage since it started.
     Spent = Spent {
-        /// An id that changes with every restart.
+        /// An id of the broker's process, which changes with every restart.
         boot: u64,
         /// The CPU time of all threads, in microseconds.
         cpu_us: u64,
         sync_rounds: u64,
         synced_files: u64,
-        /// The bytes appended to the logs of its replicas.
+        /// The bytes appended to the logs of the broker's replicas.
         appended_bytes: u64,
     }
 
@@ -70,11 +74,12 @@ received! {
         warnings: Vec<String>,
     }
 
-    /// Counts of the messages dropped since startup. Senders retry the ones that matter.
+    /// Counts of the broker-to-broker messages that were dropped since startup. A sender retransmits a dropped message
+    /// if it is still needed.
     Dropped = Dropped {
         /// Messages for partitions that this broker does not host.
         to_unknown_groups: u64,
-        /// Messages for partitions that are not open.
+        /// Messages for partitions whose replica on this broker is offline or still starting.
         to_closed_groups: u64,
         /// Messages to peers whose send queue was full.
         to_busy_peers: u64,
@@ -87,11 +92,12 @@ received! {
         /// The shards (sets of partitions that one thread processes) that make no progress because their thread or disk
         /// hangs.
         stuck_shards: Vec<u32>,
-        /// The disk is full, so produce requests are rejected.
+        /// True if the disk is full, so that produce requests are rejected.
         disk_full: bool,
-        /// The wall clock jumped or differs from the other brokers'. Time-based retention is paused.
+        /// True if the broker's wall clock has jumped, or differs from the other brokers' clocks. Time-based retention
+        /// is then paused.
         clock_off: bool,
-        /// Fsyncs have been slow for a while, so leadership moves to other brokers.
+        /// True if fsyncs have been slow for a while. The broker then hands its partition leaderships to other brokers.
         disk_slow: bool,
     }
 
@@ -110,39 +116,43 @@ received! {
         /// The replica's topic. Empty for the metadata group.
         topic: String,
         partition: u32,
-        /// One of "leader", "follower", "candidate" and "pre-candidate", or a special state. With "stuck" (the shard hangs),
-        /// "opening" and "busy", the fields below are zero. A "voteless" replica is closed until its peers report their
-        /// terms, and reports only its log bounds. A "joining" follower lost its vote state and does not count toward a
-        /// majority yet.
+        /// The replica's Raft role ("leader", "follower", "candidate" or "pre-candidate"), or one of these states:
+        /// - "opening", "busy" or "stuck" (the replica's thread or disk hangs): the fields below are zero.
+        /// - "voteless": the replica lost its stored term and vote. It stays offline until its peers report their
+        ///   terms, and reports only the start and end of its log.
+        /// - "joining": a follower that lost its stored term and vote, and does not count toward a majority yet.
         role: String,
         term: u64,
         /// The leader known to this replica.
         leader_node: Option<u32>,
-        /// The voters of the current Raft membership. `learners` lists the non-voting replicas.
+        /// The voting replicas in the current Raft membership.
         voters: Vec<u32>,
+        /// The replicas that receive the log but do not vote.
         learners: Vec<u32>,
-        /// The index of the last log entry. `commit_index` is the last entry known to be committed, and `durable_index`
-        /// the last one fsynced on this broker.
+        /// The index of the last entry in this replica's log.
         last_index: u64,
+        /// The index of the last entry that this replica knows to be committed.
         commit_index: u64,
+        /// The index of the last entry that this broker has fsynced.
         durable_index: u64,
-        /// The first record's offset. `high_watermark` follows the last committed record, and `end_offset` the last
-        /// appended one.
+        /// The offset of the first record in this replica's log.
         start_offset: u64,
+        /// The offset after the last committed record.
         high_watermark: u64,
+        /// The offset after the last appended record, whether or not it is committed.
         end_offset: u64,
         /// The followers' progress. Empty unless this replica is the leader.
         followers: Vec<FollowerStatus>,
-        /// Why the replica is closed, if it failed.
+        /// The error that took the replica offline, or an empty string if there was none.
         failure: String,
         /// The term of the last entry.
         last_term: u64,
-        /// The previous voters, until this replica knows that a membership change is committed. Their majority may still be
-        /// required.
+        /// The voters before the latest membership change. They are listed until this replica knows that the change is
+        /// committed, because until then a majority of them may still be required.
         voters_before: Vec<u32>,
-        /// The milliseconds since this replica last knew a leader. `last_leader_node` is the last leader that it has
-        /// seen since startup.
+        /// The milliseconds since this replica last knew of a leader.
         leaderless_ms: Option<u64>,
+        /// The last leader that this replica has seen since its broker started.
         last_leader_node: Option<u32>,
     }
 
@@ -153,7 +163,7 @@ received! {
         matched_index: u64,
         /// Whether the follower's broker is up.
         alive: bool,
-        /// The follower's approximate lag in bytes.
+        /// The approximate number of bytes by which the follower's log lags behind the leader's.
         bytes_behind: u64,
         /// The recent catch-up rate, or zero if the follower is not catching up.
         bytes_per_second: u64,
@@ -173,18 +183,21 @@ received! {
         trace_id: String,
         leader_node: u32,
         base_offset: u64,
-        /// The request's stages, sorted by start time. Fsyncs overlap each other and the commit.
+        /// The stages of the produce request, sorted by start time. Stages can overlap: the replicas' fsyncs run in
+        /// parallel with each other and with the wait for the commit.
         stages: Vec<TraceStage>,
     }
 
     /// One stage of a produce request. See docs/tracing.md for the stages.
     TraceStage = TraceStage {
         name: String,
-        /// The follower that performed the fsync, if this is a follower's fsync stage ("sync there").
+        /// The follower that performed the fsync. Set only for the stage named "sync there", which is an fsync on a
+        /// follower.
         node: Option<u32>,
-        /// The start, in microseconds since the request was admitted.
+        /// The start of the stage, in microseconds since the broker accepted the request.
         from_us: u64,
-        /// The end, or `None` if the stage was still running a second after the response.
+        /// The end of the stage, in microseconds since the broker accepted the request. `None` if the stage was still
+        /// running a second after the response.
         up_to_us: Option<u64>,
     }
 
@@ -199,7 +212,7 @@ received! {
         alive: bool,
         /// Why the last connection was refused or broke.
         last_error: String,
-        /// The condition that the peer last reported.
+        /// The peer's last report of stalled threads, a full or slow disk, and a wrong clock.
         condition: Option<Condition>,
     }
 }

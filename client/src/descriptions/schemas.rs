@@ -26,10 +26,10 @@ exchanged! {
         compatibility: String,
         /// The new mode, or empty to keep it.
         mode: String,
-        /// Removes the subject's override, so that the global default applies.
+        /// If true, removes the subject's own compatibility level, so that the global default applies.
         reset_compatibility: bool,
         reset_mode: bool,
-        /// Allows IMPORT mode even if schemas exist.
+        /// If true, the mode can be set to IMPORT even if schemas exist.
         force: bool,
     }
 }
@@ -54,11 +54,11 @@ received! {
 
     /// A subject's compatibility level and mode.
     SubjectSettings = DescribeSubjectReply {
-        /// The level, by Confluent's name, such as BACKWARD or FULL_TRANSITIVE.
+        /// The compatibility level under Confluent's name for it, such as BACKWARD or FULL_TRANSITIVE.
         compatibility: String,
-        /// True if the subject overrides the global level.
+        /// True if the subject has its own compatibility level, and does not use the global one.
         own_compatibility: bool,
-        /// READWRITE, READONLY, READONLY_OVERRIDE or IMPORT.
+        /// The subject's mode: READWRITE, READONLY, READONLY_OVERRIDE or IMPORT.
         mode: String,
         own_mode: bool,
     }

@@ -1,4 +1,4 @@
-//! Tracks the records that are still being processed, so that no commit passes one of them.
+//! Tracks the records that the application is still processing, so that no committed offset skips one of them.
 
 use crate::record::{ConsumedRecord, TopicPartition};
 use raftline_proto::ids::Offset;
@@ -20,9 +20,9 @@ struct Unacknowledged {
 }
 
 impl Acknowledger {
-    /// Marks a record as processed. Its offset can be committed once all earlier records are processed too. Does nothing if
-    /// repeated, or after the partition was revoked. If a record was returned twice, as after a seek, either copy
-    /// acknowledges it.
+    /// Marks a record as processed. Its offset can be committed once all earlier records are processed too. Does
+    /// nothing if the record is already acknowledged, or if its partition was revoked. If a record was returned twice,
+    /// for example after a seek, acknowledging either copy is enough.
     pub fn acknowledge(&self, record: &ConsumedRecord) {
         self.0.send_if_modified(|open| {
             let offsets = open.offsets.get_mut(&record.topic_partition());

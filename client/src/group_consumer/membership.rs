@@ -1,5 +1,5 @@
-//! The task that keeps a consumer in its group. It sends heartbeats and commits one at a time, so that no commit is in
-//! flight while a heartbeat changes the member's epoch.
+//! The task that keeps a consumer in its group. It has only one heartbeat or offset commit in flight at a time, because
+//! a heartbeat can change the member epoch that a commit carries.
 
 use super::Positions;
 use crate::admin::{Admin, by_topic, flatten_partitions};
@@ -17,10 +17,11 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// The Raft group from whose log each committed offset was read, if known.
+/// For each partition, the id of its Raft group when the offset to commit was read, if known. The id changes if the
+/// topic is recreated.
 type RaftGroups = BTreeMap<TopicPartition, u64>;
 
-/// An update from the heartbeat task to the group consumer. Updates are numbered from 1, in `round`.
+/// An update from the heartbeat task to the group consumer. The `round` field numbers the updates, starting at 1.
 #[derive(Clone, Debug)]
 pub(super) enum MembershipUpdate {
     /// No update has arrived yet.
@@ -29,7 +30,7 @@ pub(super) enum MembershipUpdate {
     Assigned { round: u64, partitions: Arc<BTreeSet<TopicPartition>> },
     /// The member was removed from the group. The consumer must drop all partitions without committing.
     Lost { round: u64 },
-    /// The join timeout expired. The task keeps trying.
+    /// The member could not join the group within the join timeout. The heartbeat task keeps trying.
     NotJoined { round: u64, waited: Duration, last_failure: String },
     /// The group rejected the member. No update follows this one.
     Refused(Refusal),
@@ -51,8 +52,8 @@ enum MemberState {
     Joining,
     /// A current member of the group.
     Joined { epoch: i32 },
-    /// Removed from the group. The member rejoins once the consumer has applied the update numbered `round` and dropped
-    /// its partitions.
+    /// The member was removed from the group. It rejoins once the consumer has applied the update numbered `round`, and
+    /// has thereby dropped its partitions.
     Lost { round: u64 },
     /// Permanently rejected by the group.
     Refused,
@@ -74,7 +75,8 @@ pub(super) struct Membership {
     session_timeout: Option<Duration>,
     /// When the last successful heartbeat was sent.
     last_heartbeat: Instant,
-    /// How long joining may fail before the consumer gets an error. With `None`, it never does.
+    /// How long joining the group may keep failing before the consumer gets an error. With `None`, no such error is
+    /// reported.
     join_timeout: Option<Duration>,
     /// When joining began, or when the consumer was last told that joining is failing.
     joining_since: Instant,
@@ -159,8 +161,8 @@ impl Membership {
         }
     }
 
-    /// Returns a future that resolves when the coordinator has a change for this member. It is read-only, so commits
-    /// can run concurrently.
+    /// Returns a future that resolves when the group coordinator has a change for this member. The long poll behind it
+    /// does not change the member's epoch, so offsets can be committed while it is pending.
     fn wait_for_change(&self) -> impl Future<Output = ()> + use<> {
         let (admin, state, group, member_id) =
             (self.admin.clone(), self.state, self.group.clone(), self.member_id.clone());
@@ -181,7 +183,8 @@ impl Membership {
         }
     }
 
-    /// Records the partitions that the handle owns. Returns true if a heartbeat should be sent immediately.
+    /// Stores the partitions that the consumer reports as owned. Returns true if a heartbeat should be sent
+    /// immediately.
     fn record_owned(&mut self, round: u64, partitions: BTreeSet<TopicPartition>) -> bool {
         match self.state {
             MemberState::Lost { round: lost } if lost == round => {
@@ -374,7 +377,8 @@ mod tests {
         numbers.iter().map(|number| TopicPartition::new("t", PartitionIndex(*number))).collect()
     }
 
-    /// Creates a member to which the test feeds responses. Its lazy connections need a runtime, but are never opened.
+    /// Creates a group member to which the test feeds heartbeat responses. It needs a Tokio runtime to construct its
+    /// connections, but never opens them.
     fn member() -> (Membership, watch::Receiver<MembershipUpdate>) {
         let cluster = Cluster::new(vec!["127.0.0.1:1".to_owned()], ClientConfig::default());
         let admin = Admin::new(Arc::new(cluster.expect("an address")));

@@ -16,10 +16,10 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct PendingRebalance {
     pub(super) kind: RebalanceKind,
     pub(super) partitions: BTreeSet<TopicPartition>,
-    /// The positions that the hook has set.
+    /// The offsets that the application's rebalance hook has set for its partitions.
     pub(super) positions: watch::Sender<Positions>,
     deadline: Instant,
-    /// The hook's task, if there is a hook. Dropping the set aborts it.
+    /// The task that runs the application's rebalance hook, if there is a hook. Dropping the `JoinSet` aborts the task.
     hook: JoinSet<()>,
 }
 

@@ -7,13 +7,13 @@ use raftline_proto::ids::NodeId;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-/// The number of unanswered requests at one broker up to which batches get no extra linger.
+/// The number of unanswered produce requests that a broker may have before batches for it linger longer.
 const BACKLOG_THRESHOLD: u32 = 128;
 
 /// The extra linger for each unanswered request above `BACKLOG_THRESHOLD`.
 const WAIT_PER_REQUEST: Duration = Duration::from_micros(200);
 
-/// The limit on the extra linger.
+/// The longest extra time that a batch lingers because its broker has many unanswered requests.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The interval at which a partition with a lingering batch checks whether the broker's backlog has cleared.
@@ -24,7 +24,7 @@ pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) struct Request {
     pub(super) node: NodeId,
     pub(super) lane: usize,
-    /// The batch's number among the batches of its partition.
+    /// The sequential number of the request's batch within its partition.
     pub(super) number: u64,
 }
 
@@ -32,9 +32,9 @@ pub(super) struct Request {
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     requests: HashMap<u64, Request>,
-    /// Invariant: the number of `requests` at each node.
+    /// The number of requests in flight to each broker. Invariant: it matches the entries of `requests`.
     counts: HashMap<NodeId, u32>,
-    /// The lane (partition) and correlation id of every entry in `requests`, for lookups by partition.
+    /// An index into `requests` by partition. It holds each request's partition (as its lane index) and correlation id.
     by_lane: BTreeSet<(usize, u64)>,
 }
 
@@ -53,8 +53,8 @@ impl Backlog {
         Some(request)
     }
 
-    /// Removes the requests of one lane (partition) without scanning the others, since thousands of partitions may
-    /// change leader at once.
+    /// Removes the requests of the partition with lane index `lane`. It avoids scanning all requests, since thousands
+    /// of partitions may change leader at once.
     pub(super) fn remove_lane(&mut self, lane: usize) {
         while let Some(&(_, id)) = self.by_lane.range((lane, 0)..=(lane, u64::MAX)).next() {
             self.remove(id);
@@ -69,8 +69,8 @@ impl Backlog {
         }
     }
 
-    /// Returns the extra linger for a partial batch to this broker. A slow broker does not delay batches for other
-    /// brokers.
+    /// Returns how much longer than the configured linger a batch for `node` should wait to fill. It depends only on
+    /// that broker's backlog, so a slow broker does not delay batches for other brokers.
     pub(super) fn wait(&self, node: NodeId) -> Duration {
         let count = self.counts.get(&node).copied().unwrap_or(0);
         (WAIT_PER_REQUEST * count.saturating_sub(BACKLOG_THRESHOLD)).min(WAIT_MAX)

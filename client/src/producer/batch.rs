@@ -1,5 +1,5 @@
-//! Open batches, which accept records, and sealed batches, which are stamped with a producer id and sequence number
-//! when first sent.
+//! The producer's record batches. An open batch still accepts records. A sealed batch accepts no more, and gets a
+//! producer id and sequence number when it is first sent.
 
 use crate::config::Compression;
 use crate::record::Record;

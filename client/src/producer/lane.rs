@@ -1,17 +1,18 @@
-//! A lane orders and retries one partition's batches: it decides what to send next and interprets the responses. It
-//! uses no I/O and no clock, so that each rule can be tested alone.
+//! The per-partition state machine, called a lane, that orders and retries a producer's batches. It decides what to
+//! send next and interprets the responses. It uses no I/O and no clock, so that each rule can be tested alone.
 //!
 //! These rules store records once and in order, although batches are pipelined and retried:
 //!
-//! 1. A batch gets the partition's next sequence number when it is first sent, and keeps it across retries.
-//!    Brokers reject gaps and recognise the last five batches (KIP-98).
-//! 2. A broker accepts any sequence number from an unknown producer (KIP-360), so the first batch is sent alone.
-//!    Up to five can be in flight after it is acknowledged.
-//! 3. After a failure, nothing is sent until every batch in flight has a response or has lost its stream.
-//!    Then all unacknowledged batches are sent again, in order.
-//! 4. A batch that fails permanently leaves a gap in the sequence. Later batches that are certainly not in the log are
-//!    restamped with a new producer id. A batch that may be in the log (an attempt got no response) keeps its stamp,
-//!    and fails with an unknown outcome if the broker rejects it. It is never sent under a second producer id.
+//! 1. A batch gets the partition's next sequence number when it is first sent, and keeps it across retries. Brokers
+//!    reject gaps, and recognise duplicates of the last five batches (KIP-98).
+//! 2. A broker accepts any sequence number from an unknown producer (KIP-360), so it could not detect that the first
+//!    batch was overtaken. That batch is therefore sent alone. Afterwards, up to five can be in flight.
+//! 3. After a failure, nothing is sent until every batch in flight has a response or its stream has broken. Then all
+//!    unacknowledged batches are sent again, in order.
+//! 4. A batch that fails permanently leaves a gap in the sequence. Later batches that are certainly not in the log get
+//!    a new producer id and sequence number. A batch that may be in the log (an attempt got no response) keeps its id
+//!    and number, and fails with an unknown outcome if the broker rejects it. It is never sent under a second producer
+//!    id, which could store it twice.
 
 use super::batch::{ProducerIdentity, SealedBatch};
 use super::ticket::{BatchDelivery, Settler};
@@ -23,10 +24,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A sealed batch that has not yet been acknowledged or failed.
+/// A complete batch that has not yet been acknowledged and has not failed.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    /// The batch's number among the batches of its partition, from 0.
+    /// The batch's sequential number within its partition, from 0. This is not its Kafka sequence number.
     number: u64,
     sealed: SealedBatch,
     settler: Settler,
@@ -86,12 +87,13 @@ pub(crate) struct Lane {
     /// The pending batches, in submission order. Invariant: their numbers ascend.
     unsettled: VecDeque<Batch>,
     next_number: u64,
-    /// The producer id in use. `None` before the first one arrives, and after a sequence gap has invalidated it.
+    /// The producer id in use. It is `None` until a broker grants the first id, and again after a failed batch has left
+    /// a gap in that id's sequence numbers.
     identity: Option<ProducerIdentity>,
     next_sequence: u32,
     /// True once a batch was acknowledged under the current producer id. Only then may several batches be in flight.
     established: bool,
-    /// True after a failure. Nothing is sent until no batch is in flight.
+    /// True after a failed attempt. The partition then sends nothing until all its batches in flight have finished.
     recovering: bool,
     /// The end of the current backoff.
     resume_at: Option<Instant>,
@@ -132,7 +134,8 @@ impl Lane {
         });
     }
 
-    /// Returns true if another batch could be sent soon. Otherwise, records should accumulate into a larger batch.
+    /// Returns true if the partition could send another batch soon. If not, the caller should let records accumulate
+    /// into a larger batch.
     pub(crate) fn can_accept(&self) -> bool {
         self.unsettled.is_empty() || self.unsettled.len() < self.in_flight_allowed() && !self.recovering
     }
@@ -141,8 +144,8 @@ impl Lane {
         self.unsettled.is_empty()
     }
 
-    /// Returns true if the partition needs a new producer id for its pending batches. Batches in flight must finish
-    /// first, since only a batch that was certainly not stored may be resent under a new id.
+    /// Returns true if the partition needs a new producer id for its pending batches. It waits until no batch is in
+    /// flight, because a batch that may have been stored would be duplicated if it were resent under a new id.
     pub(crate) fn wants_identity(&self) -> bool {
         self.config.idempotent
             && self.identity.is_none()
@@ -163,13 +166,13 @@ impl Lane {
         }
     }
 
-    /// Returns one delivery future per pending batch, which a flush waits for.
+    /// Returns one future per pending batch, which resolves with that batch's result. A flush waits for these futures.
     pub(crate) fn watch(&self) -> impl Iterator<Item = super::Ticket> + '_ {
         self.unsettled.iter().map(|batch| batch.settler.watch())
     }
 
-    /// Returns the stream of the batches in flight. Later batches must use the same stream, or they could overtake
-    /// them.
+    /// Returns the gRPC stream that carries this partition's batches in flight. Later batches must use the same stream,
+    /// so that they cannot overtake the earlier ones.
     pub(crate) fn stream(&self) -> Option<StreamId> {
         self.unsettled.iter().find_map(|batch| match batch.state {
             SendState::InFlight { stream, .. } => Some(stream),
@@ -187,8 +190,8 @@ impl Lane {
         window_open && under_way < self.unsettled.len()
     }
 
-    /// Assigns the next batch its producer id and sequence number, marks it as in flight and returns it, if one may be
-    /// sent now.
+    /// Returns the next batch if one may be sent now. Gives it a producer id and sequence number, and marks it as in
+    /// flight.
     pub(crate) fn send_next(&mut self, stream: StreamId, now: Instant) -> Option<Outgoing> {
         if !self.may_send(now) {
             return None;
@@ -210,7 +213,7 @@ impl Lane {
         })
     }
 
-    /// Resolves a batch that the broker acknowledged.
+    /// Removes a batch that the broker acknowledged, and reports the success to its records' futures.
     pub(crate) fn acknowledged(&mut self, number: u64, delivery: BatchDelivery) {
         let Some(batch) = self.take(number) else { return };
         if batch.sealed.identity() == self.identity {
@@ -304,15 +307,15 @@ impl Lane {
         }
     }
 
-    /// Restarts the delivery timeouts at the broker's last throttled acknowledgement. Waiting behind a quota is not a
-    /// failure.
+    /// Restarts the delivery timeout of each pending batch from `throttled_at`, when the broker last acknowledged a
+    /// throttled batch. This keeps batches from timing out merely because a quota delays them.
     pub(crate) fn restart_timeouts(&mut self, throttled_at: Instant) {
         for batch in &mut self.unsettled {
             batch.deadline = batch.deadline.max(throttled_at + self.config.delivery_timeout);
         }
     }
 
-    /// Fails the batches that wait for a producer id, after the request for one was denied.
+    /// Fails the batches that are waiting for a producer id, because the broker refused to grant one.
     pub(crate) fn deny_identity(&mut self, refusal: &Refusal) {
         while self.wants_identity() && !self.is_empty() {
             self.fail_as_rejected(0, refusal.clone());
@@ -371,7 +374,8 @@ impl Lane {
         Lost::Dropped
     }
 
-    /// Handles a sequence gap that the broker reported before this batch.
+    /// Handles an out-of-order sequence error for the pending batch at `position`, which means that the broker is
+    /// missing an earlier batch.
     fn out_of_order(&mut self, position: usize) -> RetryAction {
         self.unsettled[position].state = SendState::Waiting;
         if position > 0 {

@@ -1,4 +1,5 @@
-//! Tests each of the lane's rules. Every batch holds one record, whose value is a letter.
+//! Tests the rules for ordering and retrying one partition's batches. Every batch holds one record, whose value is a
+//! letter.
 
 use super::*;
 use crate::clock;

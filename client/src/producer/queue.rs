@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// A batch that still takes records, or is closed and waits for the sender.
+/// A batch in a partition's queue. It either still accepts records, or is full and waits for the sender task.
 #[derive(Debug)]
 pub(crate) struct QueuedBatch {
     pub(crate) batch: OpenBatch,
@@ -28,7 +28,7 @@ pub(crate) struct QueuedBatch {
     pub(crate) since: Instant,
 }
 
-/// The records of one partition that the sender has not yet taken.
+/// The records of one partition that the sender task has not yet taken for sending.
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(crate) topic: Arc<str>,
@@ -48,7 +48,7 @@ struct QueueState {
     noticed: bool,
 }
 
-/// The parameters of [`Queue::push`], apart from the record.
+/// The size limits and other inputs that [`Queue::push`] needs in order to add a record.
 #[derive(Debug)]
 pub(crate) struct PushParams<'a> {
     pub(crate) durability: Durability,
@@ -63,7 +63,7 @@ pub(crate) struct PushParams<'a> {
     pub(crate) timestamp: Timestamp,
 }
 
-/// Whether the sender has to be woken.
+/// Whether adding a record requires waking the sender task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wake {
     Sender,
@@ -111,8 +111,8 @@ impl Queue {
         (ticket, wake)
     }
 
-    /// Takes the closed batches, and the open one if `take_open` accepts its start time. Also returns the start time of
-    /// an open batch that remains.
+    /// Removes and returns the batches that accept no more records. Also removes the batch that is still filling, if
+    /// `take_open` returns true for the time of its first record. If that batch stays, its time is returned too.
     pub(crate) fn take(
         &self,
         take_open: impl FnOnce(Instant) -> bool,
@@ -127,7 +127,7 @@ impl Queue {
         (taken, left)
     }
 
-    /// Closes the open batch, so that a flush does not wait for the linger.
+    /// Ends the batch that is still accepting records, so that a flush does not have to wait for the linger time.
     pub(crate) fn close_open(&self) {
         let mut state = self.state.lock();
         let open = state.open.take();

@@ -1,5 +1,5 @@
-//! The producer's background task. It drains the queues, finds leaders, manages the streams, and passes responses to
-//! the lanes, which own the rules for ordering and retries.
+//! The producer's background task. It drains the record queues, finds leaders, and manages the gRPC streams. It passes
+//! each response to the partition's `Lane`, which implements the rules for ordering and retries.
 
 use super::Shared;
 use super::backlog::{Backlog, RECHECK_INTERVAL, Request};
@@ -45,16 +45,16 @@ pub(crate) enum Event {
     Identified(ProducerIdentity),
     /// The producer id was denied, because this client may not write to any topic.
     IdentityDenied(crate::error::Refusal),
-    /// Close the open batches, and return a delivery future for every pending batch.
+    /// A flush: stop filling the current batches, and return a future for the result of every pending batch.
     Flush(oneshot::Sender<Vec<Ticket>>),
-    /// The last handle was dropped. The task ends once no batch is pending.
+    /// The last clone of the `Producer` was dropped. The task ends once no batch is pending.
     Close,
 }
 
 /// The interval of routine metadata refreshes, which discover added partitions.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// The maximum number of additional events handled between two rounds of sending.
+/// The maximum number of further events that the woken sender task handles before it sends batches again.
 const EVENTS_PER_ROUND: usize = 256;
 
 struct LaneEntry {
@@ -63,12 +63,13 @@ struct LaneEntry {
     backoff: Backoff,
     /// The last producer id and epoch that this partition used.
     identity: Option<ProducerIdentity>,
-    /// Cached metadata up to this version names a wrong leader for this partition.
+    /// The latest version of the cached metadata that is known to name a wrong leader for this partition. Sending waits
+    /// for a newer version.
     stale_view: Option<u64>,
     /// The broker that received this partition's last batch.
     sent_to: Option<NodeId>,
     stall_check_at: Option<Instant>,
-    /// This partition's deadline in `Sender::timers`.
+    /// The time at which this partition is scheduled in `Sender::timers`, if it is.
     timer: Option<Instant>,
     dirty: bool,
 }
@@ -91,7 +92,7 @@ pub(crate) struct Sender {
     streams: HashMap<NodeId, Stream>,
     in_flight: Backlog,
     stalls: Stalls,
-    /// The counter for correlation ids and stream ids.
+    /// The next value to use as a request's correlation id or as a stream's id.
     next_id: u64,
     identity: Option<ProducerIdentity>,
     identifying: bool,
@@ -362,8 +363,8 @@ impl Sender {
         }
     }
 
-    /// Advances one partition: takes its queued batches, expires old ones, sends those that may be sent, and sets its
-    /// timer.
+    /// Does the pending work of one partition: takes its queued batches, fails those that have timed out, sends those
+    /// that may be sent, and sets its timer.
     fn advance(&mut self, index: usize, now: Instant) {
         let gathering_since = self.take_queued(index, now);
         let LaneEntry { lane, queue, .. } = &mut self.lanes[index];
@@ -391,8 +392,8 @@ impl Sender {
         self.set_timer(index, gathering_since, now);
     }
 
-    /// Moves a partition's ready batches from its queue to its pending batches. Returns the start time of the batch
-    /// that stays open, if any.
+    /// Moves a partition's ready batches from its queue to its send state. If a batch is still collecting records,
+    /// returns the time of its first record.
     fn take_queued(&mut self, index: usize, now: Instant) -> Option<Instant> {
         let linger = self.linger(index);
         let entry = &mut self.lanes[index];
@@ -411,7 +412,8 @@ impl Sender {
         left_since
     }
 
-    /// Returns how long a partial batch waits for more records, or `None` if it waits until a response arrives.
+    /// Returns how long a batch that is not full waits for more records. `None` means that it waits until the broker
+    /// answers one of the partition's batches in flight.
     fn linger(&self, index: usize) -> Option<Duration> {
         let (config, LaneEntry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
         let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.in_flight.wait(node));
@@ -526,7 +528,8 @@ impl Sender {
         }
     }
 
-    /// Returns the broker on whose response or connection this partition waits, and since when.
+    /// Returns the broker that this partition is waiting for, either to respond or to accept a connection, and the time
+    /// since which it has waited.
     fn silent_since(&self, index: usize) -> Option<(NodeId, Instant)> {
         let entry = &self.lanes[index];
         if self.shared.config.idempotence == Idempotence::Off || entry.lane.is_empty() {
@@ -586,7 +589,7 @@ impl Sender {
     }
 }
 
-/// The longest that a broker is asked to wait for the quorum in one attempt.
+/// The largest timeout that a produce request gives the broker for replicating the batch to a majority.
 const BROKER_TIMEOUT_MS_MAX: u32 = 30_000;
 
 async fn sleep_until(at: Option<Instant>) {

@@ -1,19 +1,19 @@
-//! Limits the metadata refreshes that unanswered produce requests trigger.
+//! Limits how often unanswered produce requests trigger a metadata refresh.
 //!
-//! One refresh covers all partitions, and its cost grows with their number. With a timer per lane, thousands of lanes
-//! would refresh continuously, just when the brokers are overloaded.
+//! One refresh covers all partitions, and its cost grows with their number. If each partition had its own timer,
+//! thousands of partitions would refresh continuously, just when the brokers are overloaded.
 
 use raftline_proto::ids::NodeId;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time without a response after which the sender checks whether the broker still leads. It rechecks at half this
-/// interval.
+/// How long a produce request may go unanswered before the sender checks whether its broker still leads the partition.
+/// The check then repeats at half this interval.
 pub(super) const STALL: Duration = Duration::from_millis(500);
 
-/// The interval between leadership checks while a broker answers other requests. It is long because a responsive broker
-/// reports lost leadership itself.
+/// The interval between leadership checks for an unanswered request while its broker is answering other requests. It
+/// can be long, because a responsive broker returns an error when it loses leadership.
 const BUSY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The times of the last broker responses and metadata refreshes, shared by all partitions of a producer.
@@ -30,7 +30,8 @@ impl Stalls {
         self.answered_at.insert(node, now);
     }
 
-    /// Returns true if a stalled request at `node` warrants a refresh now, and records that refresh.
+    /// Returns true if an unanswered request to `node` justifies a metadata refresh now. If so, notes the time, so that
+    /// other unanswered requests do not trigger another refresh too soon.
     pub(super) fn take_refresh(&mut self, node: NodeId, now: Instant) -> bool {
         let is_busy = self.answered_at.get(&node).is_some_and(|at| now < *at + STALL);
         let interval = if is_busy { BUSY_INTERVAL } else { STALL / 2 };

@@ -8,10 +8,10 @@ use raftline_proto::ids::NodeId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
-/// Opens the stream and reads responses until it ends. The sender submits requests only after [`Event::StreamUp`], so
-/// an unreachable broker has certainly received none.
+/// Opens a produce stream and reads responses until it ends. The sender task submits requests only after
+/// [`Event::StreamUp`]. If the stream never opens, it is therefore certain that the broker received no batch.
 ///
-/// The request channel is unbounded, because the producer's in-flight budget already limits it.
+/// The request channel is unbounded, because the producer's limit on in-flight bytes already bounds its contents.
 pub(crate) async fn run(
     mut stub: Stub,
     node: NodeId,

@@ -20,7 +20,7 @@ pub struct Ticket {
     settlement: Arc<Settlement>,
     /// The record's index in its batch.
     index: u32,
-    /// The index of this future's waker in the result that its batch shares.
+    /// The index of this future's waker in the list of wakers that all records of its batch share.
     waker: Option<usize>,
 }
 
@@ -100,9 +100,11 @@ pub(crate) struct BatchDelivery {
 pub(crate) struct Settler {
     settlement: Arc<Settlement>,
     budget: Arc<Semaphore>,
-    /// The bytes to return to the in-flight budget when the batch is resolved.
+    /// The bytes that the batch counts against the producer's limit on in-flight bytes. They are released when it is
+    /// acknowledged or fails.
     charged_bytes: usize,
-    /// The outcome to report if this handle is dropped.
+    /// Whether the batch may have been stored. This is reported to its records if the producer stops before the batch
+    /// has a result.
     outcome: Outcome,
     settled: bool,
     records: u32,

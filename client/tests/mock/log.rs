@@ -79,7 +79,7 @@ pub fn error(code: api::ErrorCode, message: &str) -> api::Error {
 }
 
 impl Partition {
-    /// Appends a batch after a broker's checks for validity, sequence gaps and duplicates.
+    /// Appends a batch, after checking it as a broker would: for validity, sequence gaps and duplicates.
     pub fn append(&mut self, bytes: &Bytes) -> Result<api::Produced, api::Error> {
         let info = batch::validate(bytes).map_err(|_| error(api::ErrorCode::CorruptBatch, "damaged"))?;
         if let Some(producer) = info.producer {

@@ -29,18 +29,19 @@ pub struct Mock {
 
 pub struct Shared {
     pub state: Mutex<State>,
-    /// Notified after an append, a leader change or a heartbeat.
+    /// Notified after an append, a leader change or a consumer group heartbeat, to wake tasks that wait for one.
     pub changed: Notify,
     /// The frozen nodes, which keep their connections open but never respond.
     pub paused: tokio::sync::watch::Sender<BTreeSet<u32>>,
     /// Releases the responses held by [`Fault::Hold`].
     pub release: Notify,
-    /// The arrival times of group heartbeats. The first succeeds, and all later ones are denied permission.
+    /// The arrival times of consumer group heartbeats. The mock accepts the first heartbeat, and answers all later ones
+    /// with a permission error.
     pub heartbeats: Mutex<Vec<Instant>>,
 }
 
 impl Mock {
-    /// Starts `nodes` brokers, with a topic `t` whose `partitions` partitions node 1 leads.
+    /// Starts `nodes` brokers and a topic `t` with `partitions` partitions. Node 1 leads all of them.
     pub async fn start(nodes: u32, partitions: u32) -> Self {
         let mut state = State::default();
         state.create("t", partitions, 1);

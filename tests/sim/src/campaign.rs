@@ -1,4 +1,5 @@
-//! Runs many seeds, sums up their outcomes, and decides whether the campaign as a whole passes.
+//! Runs a campaign: a series of simulations, one per seed. Sums up their outcomes, and decides whether the campaign as
+//! a whole passes.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -10,7 +11,7 @@ use super::run::{self, Outcome, TraceDetail, Verdict};
 use super::trace::mix;
 use super::world::Counts;
 
-/// The totals of a campaign.
+/// The totals over all simulations of a campaign (a series of seeds).
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// The number of seeds that passed, and had enough activity for the pass to be meaningful.
@@ -21,7 +22,7 @@ pub struct Summary {
     pub bad: Vec<(u64, String)>,
     /// The activity counters, summed over all runs.
     pub counts: Counts,
-    /// How often the runs reached each situation that a campaign must cover.
+    /// How often the simulations reached each of the situations that the simulator is required to cover.
     pub marks: Marks,
     /// The number of trace events in all runs.
     pub events: u64,
@@ -29,13 +30,14 @@ pub struct Summary {
     pub facts: u64,
     /// The total virtual time.
     pub elapsed: Duration,
-    /// The part of `elapsed` in runs that combine corruption with reassignments or joining brokers.
+    /// The total virtual time of the simulations that combine log corruption with reassignments or joining brokers.
     pub elapsed_moving_corrupt: Duration,
     /// The longest time that a cluster took to recover after the faults stopped.
     pub recovery_max: Duration,
     /// The seed with the longest recovery.
     pub slowest: u64,
-    /// A combined hash of all traces. It stays the same if a code change alters no run.
+    /// A hash over the event traces of all simulations. If a code change leaves it the same, no simulation behaved
+    /// differently.
     pub hash: u64,
 }
 
@@ -151,7 +153,7 @@ impl fmt::Display for Summary {
 /// The action to take after a seed violates a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnBad {
-    /// End the campaign.
+    /// Stop without running the remaining seeds.
     Stop,
     /// Run the remaining seeds.
     Continue,
@@ -186,7 +188,7 @@ pub fn campaign(
     summary.into_inner().expect("no holder of this lock panics")
 }
 
-/// Runs a plan, and reports a panic in the code under test as a violation.
+/// Runs the simulation that `plan` describes. A panic in the code under test is reported as a violated property.
 #[must_use]
 pub fn run_catching_panics(plan: Plan) -> Outcome {
     let seed = plan.seed;

@@ -1,5 +1,5 @@
-//! The checkers, one per property and file. They see only observations of the cluster (`Fact`), so each is tested with
-//! small invalid histories.
+//! The simulator's checkers, each of which verifies one property and has its own file. A checker sees only observations
+//! of the cluster (`Fact`), so it can be unit-tested with short, invented histories that violate its property.
 
 mod acked;
 mod append_durable;
@@ -39,7 +39,8 @@ pub trait Check: fmt::Debug {
     /// Returns the property's name for failure reports.
     fn name(&self) -> &'static str;
 
-    /// Checks the next fact. `ledger` holds the entries that were committed before it.
+    /// Checks the next observation of the cluster. `ledger` holds the entries that were committed before that
+    /// observation.
     ///
     /// # Errors
     /// Describes the violation, including both of the conflicting observations.

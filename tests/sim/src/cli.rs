@@ -41,10 +41,11 @@ pub struct SimArgs {
     lines: usize,
 }
 
-/// The size of the default campaign, which is enough to catch every simulator mutant and to reach every coverage mark.
+/// The default number of seeds. It is enough to catch every deliberate bug (mutant) that the simulator must detect, and
+/// to reach every situation that it must cover.
 const DEFAULT_SEEDS: u64 = 1000;
 
-/// Runs one seed or a campaign, and prints the result.
+/// Simulates one seed or a series of seeds, and prints the result.
 #[must_use]
 pub fn run(sim: &SimArgs) -> ExitCode {
     match sim.seed {
@@ -54,7 +55,8 @@ pub fn run(sim: &SimArgs) -> ExitCode {
     }
 }
 
-/// Returns the smallest plan found that violates the same property as `seed`.
+/// Simplifies the simulation plan of a failing `seed`, and returns the smallest plan found that violates the same
+/// property.
 fn shrunk_plan(seed: u64) -> Plan {
     let broken = |plan: &Plan| match campaign::run_catching_panics(plan.clone()).verdict {
         Verdict::Bad(violation) => Some(violation.check),
@@ -146,7 +148,8 @@ fn progress(
     }
 }
 
-/// Makes a panic print the command that replays it. A release build aborts on panic, so there is no later chance.
+/// Installs a panic hook that prints the command to replay `seed`. It has to be a hook, because a release build aborts
+/// on panic and so cannot catch it.
 fn name_seed_on_panic(seed: u64) {
     let earlier = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {

@@ -41,7 +41,7 @@ pub enum Request {
         from: Offset,
         /// The latest leader epoch that the client knows.
         known_term: Option<Term>,
-        /// The amount of data that completes the fetch early.
+        /// The number of bytes at which the broker answers the fetch without waiting longer.
         bytes_min: u64,
         /// The size limit of the response.
         bytes_max: u64,
@@ -54,7 +54,7 @@ pub enum Request {
     Controller(ControllerCommand),
     /// Delete the oldest records of a partition.
     Delete { group: GroupId, up_to: DeleteUpTo },
-    /// Transfer the leadership of a group.
+    /// Transfer the leadership of a Raft group.
     Transfer(GroupId),
     /// Send a request to a consumer group's coordinator.
     Group(Box<GroupRequest>),
@@ -72,7 +72,7 @@ pub struct Call {
 /// A node's reply to a client.
 #[derive(Clone, Debug)]
 pub enum Response {
-    /// A reply about a partition or the metadata, from the broker's state machine (its shard).
+    /// A reply to a request about a partition or the cluster's metadata.
     Shard(OutReply),
     /// A reply from a group coordinator.
     Group(Answer),
@@ -95,7 +95,7 @@ impl ClientOutput {
     }
 }
 
-/// The inputs that all clients share, such as the time, the random generator and the node list.
+/// The inputs that all simulated clients share, such as the time, the random generator and the node list.
 #[derive(Debug)]
 pub struct ClientEnv<'a> {
     /// The current virtual time.
@@ -108,7 +108,7 @@ pub struct ClientEnv<'a> {
     pub timeout: Duration,
     /// True once the faults have stopped, so that clients finish their work.
     pub faults_ended: bool,
-    /// The latest schemas that any node has published.
+    /// The newest contents of the schema registry that any node has seen.
     pub schemas: Schemas,
 }
 
@@ -118,7 +118,7 @@ impl ClientEnv<'_> {
         *self.rng.pick(self.nodes).expect("a cluster has nodes")
     }
 
-    /// Returns `named`, or a random node if it is `None`.
+    /// Returns the node in `named`, such as a leader named in a response, or a random node if it is `None`.
     pub fn node_or_any(&mut self, named: Option<NodeId>) -> NodeId {
         named.unwrap_or_else(|| self.any_node())
     }
@@ -155,7 +155,7 @@ pub enum Client {
 }
 
 impl Client {
-    /// Runs the client when its timer fires.
+    /// Lets the client act because its timer has fired. The client adds its requests to `wishes`.
     pub fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         match self {
             Self::Producer(producer) => producer.wake(around, wishes),
@@ -171,7 +171,7 @@ impl Client {
         }
     }
 
-    /// Delivers a response, or `None` if the connection broke.
+    /// Passes a response to the client. `None` stands for a broken connection.
     pub fn on_response(
         &mut self,
         tag: u64,

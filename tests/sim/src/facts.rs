@@ -14,7 +14,7 @@ use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{Durability, RequestId, ServedBy};
 
-/// One run of a node's process, from a start to the next crash.
+/// The identity of one process of a node, which lasts from a start to the next crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
     pub node: NodeId,
@@ -28,7 +28,7 @@ impl fmt::Display for Life {
     }
 }
 
-/// A summary of an entry, computed from the bytes that a replica actually holds.
+/// A summary of a log entry, computed from the bytes that a replica actually holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
     /// The header as stored in the log.
@@ -41,18 +41,18 @@ pub struct Digest {
     pub producer: Option<ProducerBatch>,
     /// The number of records present, which is below `header.record_count` if compaction removed some.
     pub records: u32,
-    /// The command's parameters, if the entry is a compaction command.
+    /// The last index to compact and the tombstones to remove, if the entry is a compaction command.
     pub rule: Option<Rule>,
-    /// The entry's meaning, if it is a record deletion or a producer state snapshot.
+    /// The command in the entry, if it deletes records or is a snapshot of the producers' state.
     pub told: Option<CommandFact>,
 }
 
-/// A command that affects how far a log may be trimmed.
+/// A command in a log that affects how many of the oldest entries may be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandFact {
     /// The records below this offset are deleted.
     DeleteBelow(Offset),
-    /// A snapshot of producer state, which no longer depends on earlier entries.
+    /// A snapshot of the idempotent producers' state. Earlier entries are then no longer needed to rebuild that state.
     Producers,
 }
 
@@ -83,7 +83,8 @@ impl Digest {
     }
 }
 
-/// Returns a producer's initial sequence number. Producers with even ids start just before the wraparound.
+/// Returns the sequence number of a simulated producer's first batch. Producers with even ids start just below the
+/// maximum, so that runs exercise the wraparound to 0.
 #[must_use]
 pub fn first_sequence(id: ProducerId) -> u32 {
     if id.0.is_multiple_of(2) { SEQUENCE_MAX - 20 } else { 0 }
@@ -104,9 +105,9 @@ pub struct ServedBatch {
     pub base_offset: Offset,
     /// The number of offsets that the batch spans.
     pub offset_count: u32,
-    /// The number of records present, which is lower if compaction removed some.
+    /// The number of records in the batch. It is lower than the number of offsets if compaction removed some.
     pub record_count: u32,
-    /// The same hash as [`Digest::content`].
+    /// A hash of the batch without the fields that the leader sets, as in [`Digest::content`].
     pub content: u64,
 }
 
@@ -128,7 +129,7 @@ pub enum QueryResult {
     Start(Offset),
     /// The high watermark.
     End(Offset),
-    /// The end offset of a term, or of the latest earlier term that wrote an entry.
+    /// A term and its end offset. If the requested term wrote no entry, this is the latest earlier term that did.
     EndOfTerm(Term, Offset),
 }
 
@@ -144,7 +145,7 @@ pub struct RecordFact {
 /// The parameters of a [`raftline_proto::command::Command::Compact`], which all replicas of a group apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// The compaction point: the last index to compact.
+    /// The index of the last entry to compact.
     pub through: Index,
     /// The offset below which tombstones are removed.
     pub tombstones_before: Offset,
@@ -160,10 +161,10 @@ pub enum Fact<'a> {
         term: Term,
         /// The replica's whole log at that moment.
         log: &'a [Digest],
-        /// The entry before the first of `log`.
+        /// The id of the entry that precedes the first entry of `log`.
         log_start: EntryId,
-        /// The memberships before and after the batch of events in which the replica was elected. A majority of either
-        /// one suffices.
+        /// The Raft memberships before and after the shard processed the events that elected this replica. The election
+        /// is valid with a majority of either membership.
         memberships: &'a [Membership],
     },
     /// A replica appended an entry, which is not yet durable.
@@ -183,21 +184,23 @@ pub enum Fact<'a> {
         /// The replica's commit index at that moment.
         commit: Index,
     },
-    /// A node published a new metadata image.
+    /// A node applied metadata log entries, and published the resulting metadata.
     Published { life: Life, image: &'a Arc<MetadataImage> },
-    /// A replica was deleted or lost, so its earlier acknowledgements no longer need to be on disk.
+    /// A replica was deleted or its files were lost. Its node's disk no longer has to hold the entries that it
+    /// acknowledged.
     Left { node: NodeId, group: GroupId },
-    /// A node that lost its Raft terms and votes rejoined without hearing from every replica, so its term may be lower
-    /// than before.
+    /// A node lost its stored Raft term and vote, and rejoined without learning every other replica's term. Its term
+    /// may therefore be lower than before.
     TermForgotten { node: NodeId, group: GroupId },
     /// A replica discarded its log and restarted at the start of its leader's log.
     Reset {
         life: Life,
         group: GroupId,
-        /// The entry before the new first entry.
+        /// The id of the entry that precedes the log's new first entry.
         start: EntryId,
     },
-    /// A replica's commit index advanced. After a restart, the first such fact begins at the log's start.
+    /// A replica's commit index advanced. The first such observation after a restart lists all committed entries from
+    /// the start of the log.
     Committed {
         life: Life,
         group: GroupId,
@@ -211,24 +214,25 @@ pub enum Fact<'a> {
         group: GroupId,
         /// The term of the leader that committed the entries.
         term: Term,
-        /// Whether the last of these entries is at the leader's commit index. That may be false if the leader has since
-        /// seen another term, or if the simulator has not read its log that far.
+        /// Whether the last of the reported entries is known to be at the leader's commit index. It may be false if the
+        /// leader has since moved to another term, or if the simulator has not yet read the leader's log that far.
         is_commit_index: bool,
         /// The newly committed entries, in order.
         entries: &'a [Digest],
-        /// The memberships before and after the batch of events in which the entries were committed. A majority of
-        /// either one suffices.
+        /// The Raft memberships before and after the shard processed the events that committed these entries. The
+        /// commit is valid with a majority of either membership.
         memberships: &'a [Membership],
         /// For each entry, the voters that have exactly this entry on disk now.
         holders: &'a [Vec<NodeId>],
     },
-    /// A replica sent a message that requires durable state.
+    /// A replica sent a Raft message, such as a vote or an acknowledgement, that is valid only if the state it reports
+    /// is on disk.
     Sent {
         life: Life,
         group: GroupId,
         to: NodeId,
         message: &'a Message,
-        /// The hard state and log end that a power cut at that moment would leave.
+        /// The term, vote and last entry that the sender would still have after a power cut at the moment of sending.
         disk: &'a OnDisk,
     },
     /// A replica's high watermark was observed.
@@ -240,7 +244,7 @@ pub enum Fact<'a> {
     },
     /// A fetch was answered.
     Served {
-        /// The replicas that the fetch allowed to respond.
+        /// The kind of replica that the fetch request allowed to answer it, such as only the leader.
         served_by: ServedBy,
         life: Life,
         group: GroupId,
@@ -270,7 +274,7 @@ pub enum Fact<'a> {
     Acked {
         group: GroupId,
         base_offset: Offset,
-        /// The same hash as [`Digest::content`].
+        /// A hash of the batch without the fields that the leader sets, as in [`Digest::content`].
         content: u64,
         record_count: u32,
         /// The durability that the acknowledgement promises.
@@ -280,13 +284,14 @@ pub enum Fact<'a> {
     SequenceRefused {
         life: Life,
         group: GroupId,
-        /// The term in which the replica was leader when it last processed events.
+        /// The replica's term as leader, as of the last time that it processed events.
         term: Term,
         producer: ProducerBatch,
         /// The sequence number that the leader expects next.
         expected: u32,
     },
-    /// A replica's producer state, observed at its election and at the end of the run.
+    /// A replica's record of its idempotent producers. It is observed when the replica is elected, and at the end of
+    /// the run.
     Producers {
         life: Life,
         group: GroupId,
@@ -294,7 +299,7 @@ pub enum Fact<'a> {
         /// For each known producer, the epoch and the next expected sequence.
         next: &'a [ProducerBatch],
     },
-    /// A node opened a group's log and recovered it.
+    /// A node opened the log of one of its replicas, and ran crash recovery on it.
     Reopened {
         life: Life,
         group: GroupId,
@@ -303,7 +308,8 @@ pub enum Fact<'a> {
         /// The recovered term and vote.
         hard_state: HardState,
     },
-    /// A power cut corrupted the last entry of a log. All other replicas have that entry.
+    /// The simulator corrupted the last entry of a replica's log during a power cut. All other replicas have that
+    /// entry.
     TailCorrupted { node: NodeId, group: GroupId, last: Index },
     /// A log could not be opened, or failed later, and no injected fault explains it.
     Failed {
@@ -335,14 +341,14 @@ pub enum Fact<'a> {
         /// The next offset to read.
         offset: i64,
     },
-    /// The state that a group coordinator considers committed.
+    /// The consumer groups and offsets that a group coordinator considers committed.
     Groups {
         life: Life,
-        /// The coordinator's partition of the internal topic.
+        /// The Raft group of the partition in which this group coordinator stores its state.
         of: GroupId,
-        /// The term in which the coordinator leads.
+        /// The Raft term in which the group coordinator leads its partition.
         term: Term,
-        /// The latest record of each key.
+        /// The latest record for each key in the group coordinator's log.
         records: &'a [GroupRecord],
     },
     /// The size of a bounded queue or resource was measured.
@@ -363,12 +369,12 @@ pub enum Fact<'a> {
         term: Term,
         commit: Index,
         log: &'a [Digest],
-        /// The entry before the first of `log`.
+        /// The id of the entry that precedes the first entry of `log`.
         log_start: EntryId,
     },
     /// A producer is about to send a batch.
     Batch {
-        /// The same hash as [`Digest::content`].
+        /// A hash of the batch without the fields that the leader sets, as in [`Digest::content`].
         content: u64,
         /// The batch's records, in order.
         records: &'a [RecordFact],
@@ -394,27 +400,28 @@ pub enum Fact<'a> {
         /// The new log start offset.
         start_offset: Offset,
     },
-    /// A partition's retention settings, reported once if its topic has any.
+    /// A partition's retention settings. They are reported once, and only if the topic sets any.
     RetentionSet {
         group: GroupId,
         /// The topic's `retention.bytes`: a segment is deleted only if at least this many bytes remain.
         bytes: Option<u64>,
-        /// The `retention.ms`: older records are deleted.
+        /// The topic's `retention.ms`: records older than this are deleted.
         age_ms: Option<i64>,
     },
-    /// A leader proposed to trim the log for retention.
+    /// A leader proposed to delete the oldest entries of its log, because of the topic's retention settings.
     TrimProposed {
         life: Life,
         group: GroupId,
-        /// The proposed start offset.
+        /// The proposed log start offset, below which records would be deleted.
         below: Offset,
         reason: TrimReason,
-        /// The size of the leader's log after the trim.
+        /// The size that the leader's log would have after the deletion.
         left_bytes: u64,
-        /// The true age of the newest record to be deleted, or `None` if there is none.
+        /// The age of the newest record to be deleted, by the simulator's clock and not the node's. `None` if no record
+        /// is deleted.
         newest_age_ms: Option<i64>,
     },
-    /// A replica trimmed the start of its log.
+    /// A replica deleted the oldest entries of its log.
     Trimmed {
         life: Life,
         group: GroupId,
@@ -423,7 +430,7 @@ pub enum Fact<'a> {
         /// The new log start offset.
         start_offset: Offset,
     },
-    /// The start of a log that was just reopened.
+    /// A replica reopened its log, and found that it starts at this entry and offset.
     OpenedAt {
         life: Life,
         group: GroupId,
@@ -444,11 +451,12 @@ pub enum Fact<'a> {
         life: Life,
         group: GroupId,
         bytes: u64,
-        /// The log must exceed `retention.bytes` by less than this after retention has run.
+        /// The tolerance for the log's size: after retention has run, the log must be smaller than `retention.bytes`
+        /// plus this many bytes.
         unsettled_bytes_max: u64,
     },
-    /// The records left in a replica at the end of the run. Nothing was written for a long time, so a topic with
-    /// `retention.ms` must be empty.
+    /// The number of offsets left in a replica at the end of the run. Nothing has been written for a long time by then,
+    /// so a topic with `retention.ms` must be empty.
     FinalAge {
         life: Life,
         group: GroupId,

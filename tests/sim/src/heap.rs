@@ -26,7 +26,7 @@ struct Due<T> {
 }
 
 impl<T> EventHeap<T> {
-    /// Creates an empty heap at time zero.
+    /// Creates an empty event queue at time zero. `ties` orders the events that are due at the same time.
     #[must_use]
     pub fn new(ties: Random) -> Self {
         Self { heap: BinaryHeap::new(), scheduled: 0, now: Monotonic::ZERO, ties }

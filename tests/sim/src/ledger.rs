@@ -6,7 +6,7 @@ use raftline_proto::ids::{GroupId, Index, Offset, Term};
 
 use super::facts::{Digest, Fact, RecordFact, Rule};
 
-/// Every entry that any replica has committed, by group and index.
+/// Every entry that any replica has committed, by Raft group and index.
 #[derive(Debug, Default)]
 pub struct Ledger {
     groups: BTreeMap<GroupId, Vec<LedgerEntry>>,
@@ -18,12 +18,12 @@ pub struct Ledger {
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerEntry {
     pub digest: Digest,
-    /// The term of the commit, which is the entry's own term or a later one.
+    /// The term of the leader that committed the entry. It is the entry's own term or a later one.
     pub committed_in: Term,
 }
 
 impl Ledger {
-    /// Returns a group's committed entries. Index `n` is at position `n - 1`.
+    /// Returns a Raft group's committed entries. Index `n` is at position `n - 1`.
     #[must_use]
     pub fn entries(&self, group: GroupId) -> &[LedgerEntry] {
         self.groups.get(&group).map_or(&[], Vec::as_slice)
@@ -36,7 +36,7 @@ impl Ledger {
         self.entries(group).get(position)
     }
 
-    /// Returns a group's highest committed index.
+    /// Returns a Raft group's highest committed index.
     #[must_use]
     pub fn last(&self, group: GroupId) -> Index {
         Index(self.entries(group).len() as u64)
@@ -60,7 +60,7 @@ impl Ledger {
             .find(|entry| entry.digest.is_data())
     }
 
-    /// Returns the groups that have at least one committed entry.
+    /// Returns the Raft groups that have at least one committed entry.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.groups.keys().copied()
     }
@@ -71,7 +71,7 @@ impl Ledger {
         self.batches.get(&content).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether the group's latest compaction command covers all records below `offset`.
+    /// Returns whether the Raft group's latest compaction command covers all records below `offset`.
     #[must_use]
     pub fn is_compacted_before(&self, group: GroupId, offset: Offset) -> bool {
         let through = self.rule(group).through;
@@ -79,7 +79,7 @@ impl Ledger {
             && self.get(group, through).is_some_and(|entry| entry.digest.header.next_offset() >= offset)
     }
 
-    /// Returns the parameters of the latest compaction command that a group has committed.
+    /// Returns the parameters of the latest compaction command that a Raft group has committed.
     #[must_use]
     pub fn rule(&self, group: GroupId) -> Rule {
         self.rules.get(&group).copied().unwrap_or_default()

@@ -1,4 +1,5 @@
-//! Coverage marks: situations that a campaign must reach at least once in order to pass.
+//! Coverage marks: counters of the situations that the simulator must exercise. A series of seeds passes only if each
+//! situation occurs at least once.
 
 use std::fmt;
 
@@ -31,7 +32,7 @@ pub enum Mark {
     SteppedDown,
     /// Leadership was transferred on request.
     Transferred,
-    /// A node died after performing only some of the effects of a batch of events.
+    /// A node died after performing only some of the writes and sends that one batch of events caused.
     CrashInTurn,
     /// A node lost power with unsynced writes.
     PowerLossWithUnsynced,
@@ -47,13 +48,13 @@ pub enum Mark {
     Duplicated,
     /// A message overtook another one.
     Reordered,
-    /// A message of an old connection arrived after a reset.
+    /// A message from an earlier connection arrived after the nodes had reconnected.
     StaleDelivered,
     /// A node or shard was paused and later resumed.
     Paused,
     /// A shard's thread or disk hung long enough for its node to report it.
     ShardStuck,
-    /// A produce failed because the replica lost its leadership.
+    /// A produce request failed because the replica lost its leadership.
     LeadershipLostAnswered,
     /// A log rolled over to a new segment.
     SegmentRolled,
@@ -79,39 +80,40 @@ pub enum Mark {
     Outlived,
     /// A topic was deleted during the workload.
     TopicDeleted,
-    /// One clock jumped by up to several days, in a run with `retention.ms`.
+    /// One node's wall clock jumped by up to several days, in a run where a topic sets `retention.ms`.
     ClockOff,
-    /// All clocks jumped by the same amount, in a run with `retention.ms`.
+    /// All nodes' wall clocks jumped by the same amount, in a run where a topic sets `retention.ms`.
     ClocksOffTogether,
-    /// A partition's replica lagged so far that it was reset to the start of its leader's log.
+    /// A partition's replica lagged so far that it discarded its log, and restarted at the start of its leader's log.
     BegunAnew,
-    /// A replica of the metadata group lagged so far that it was reset to the start of its leader's log.
+    /// A replica of the metadata group lagged so far that it discarded its log, and restarted at the start of its
+    /// leader's log.
     MetadataBegunAnew,
-    /// The metadata group's log started with a snapshot when it was opened.
+    /// A node opened a metadata log whose first entry was a snapshot.
     SnapshotFirst,
-    /// A replica was closed because its log was corrupt.
+    /// A replica went offline because its log was corrupt.
     RotFound,
     /// A replica lost its last acknowledged entry, and asked its leader to resend it.
     TornTailTold,
-    /// A node with a rolled-back disk was rejected by its peers.
+    /// A node whose disk was restored to an earlier state was rejected by its peers.
     OldDiskRefused,
-    /// A node refused to start, or closed a replica, because part of its data directory was missing.
+    /// A node refused to start, or took a replica offline, because part of its data directory was missing.
     LostPartRefused,
     /// A process ran out of file descriptors.
     DescriptorsShort,
-    /// Resource usage was checked during a long run.
+    /// A node's queues, open files and disk usage were checked for leaks during a long run.
     GrowthWatched,
-    /// A new group coordinator found groups in its log.
+    /// A new group coordinator loaded existing consumer groups from its log.
     GroupsTakenOver,
     /// A new group coordinator started from a snapshot.
     GroupsRestored,
-    /// A group coordinator's append was rejected.
+    /// A group coordinator tried to append to its log, and was rejected.
     GroupsRefused,
     /// A member's offset commit was acknowledged.
     GroupCommitted,
     /// A node that joined the cluster later received the metadata.
     Joined,
-    /// A node rejoined with an empty disk after losing its own.
+    /// A node lost its disk, and rejoined the cluster with an empty one.
     DiskReplaced,
     /// A running node was drained and removed.
     BrokerRetired,
@@ -119,29 +121,33 @@ pub enum Mark {
     VotersCounted,
     /// A corrupt replica was replaced by a new one.
     RotReplaced,
-    /// A replica was repaired while another replica of its group was corrupt.
+    /// A replica was repaired while another replica of the same Raft group was also corrupt.
     RepairedBesideRot,
     /// Data directories for a new cluster were restored from a backup.
     Restored,
-    /// The cluster was recovered from one node, and the others rejoined with empty disks.
+    /// All nodes but one lost their disks. The cluster was recovered from that node, and the others rejoined with empty
+    /// disks.
     MetadataRecovered,
-    /// A node that lost its Raft terms and votes rejoined, although one replica of a partition did not report its term.
+    /// A node that had lost its stored Raft terms and votes rejoined, although another replica of one of its partitions
+    /// had not told it the current term.
     ReadmittedByFewer,
-    /// The one replica from which an unsafe recovery continued had lost its stored term and vote.
+    /// A partition that had lost its majority was recovered from one replica, which had itself lost its stored term and
+    /// vote.
     SurvivorWithoutVotes,
     /// A partition's original sole replica lost its log after a second replica was added.
     FounderLost,
-    /// A node that had lost its Raft terms received the missing ones from its peers while already running.
+    /// A node that had lost its stored Raft terms restarted before it knew all of them again, and learned the rest from
+    /// its peers while running.
     ReadmittedLater,
     /// A partition was recovered from one replica after losing its majority, and one of its old replicas was replaced.
     Recovered,
     /// A node rejoined after losing a state file, which holds Raft terms and votes.
     Readmitted,
-    /// The metadata group's log was replaced by the leader's sealed segments.
+    /// A node replaced its metadata log with whole segment files that it copied from the leader.
     MetadataShipped,
-    /// A partition's log was replaced by the leader's sealed segments.
+    /// A replica replaced its partition's log with whole segment files that it copied from the leader.
     SegmentsShipped,
-    /// An entry was committed in a group that has a witness, a voter that stores no records.
+    /// An entry was committed in a Raft group that has a witness, a voter that stores no records.
     Witnessed,
     /// A corrupt log of the metadata group was repaired or discarded.
     MetadataHealed,
@@ -153,7 +159,7 @@ pub enum Mark {
     LeaseRead,
     /// A consumer fetched records from a follower.
     FollowerServed,
-    /// Entries for a follower were not in memory, and a reader thread loaded them.
+    /// Entries that a follower needed were not in the leader's memory, so a background thread read them from disk.
     ReplicatedCold,
     /// One fsync of the write-ahead journal made appends to several logs durable.
     Journaled,
@@ -161,7 +167,7 @@ pub enum Mark {
     OnlyInJournal,
 }
 
-/// Every mark in declaration order, which [`Marks`] uses as its index.
+/// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
 pub const ALL: [Mark; 77] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
@@ -242,7 +248,7 @@ pub const ALL: [Mark; 77] = [
     Mark::OnlyInJournal,
 ];
 
-/// The number of occurrences of each situation that a campaign must cover.
+/// How often each situation occurred that the simulator must cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks([u64; ALL.len()]);
 

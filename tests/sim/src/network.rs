@@ -1,5 +1,6 @@
-//! The simulated network. Each ordered pair of nodes has a connection with two streams, which preserve order unless a
-//! fault applies. This module decides whether and when a message arrives, and the world delivers it.
+//! The simulated network. Each ordered pair of nodes has a connection with two streams, one for control messages and
+//! one for log entries. A stream preserves order unless a fault applies. This module decides whether and when a message
+//! arrives, and `World` delivers it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use raftline_proto::time::Monotonic;
 
 use super::random::{Odds, Random};
 
-/// One of the two streams of a connection.
+/// The stream of a peer connection on which a message travels: control messages or bulk data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamClass {
     /// Votes, heartbeats and replies.
@@ -23,9 +24,10 @@ pub enum StreamClass {
 pub struct Rules {
     /// The minimum latency of a message.
     pub delay_min: Duration,
-    /// The maximum latency, except for spikes.
+    /// The maximum latency of a message, except during a latency spike.
     pub delay_max: Duration,
-    /// The chance that a message takes up to [`Rules::spike_max`], which also delays later messages in its stream.
+    /// The chance of a latency spike, in which a message takes up to [`Rules::spike_max`]. A spike also delays the
+    /// later messages in the same stream.
     pub spike: Odds,
     /// The maximum latency of a spike.
     pub spike_max: Duration,
@@ -42,7 +44,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Returns these rules without any faults, for the end of a run.
+    /// Returns these network settings with all faults turned off, for the final phase of a run.
     #[must_use]
     pub fn quiet(self) -> Self {
         Self {
@@ -92,15 +94,15 @@ pub struct Transit {
 /// The outcome of sending a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// Rejected, because there is no connection or the stream is full.
+    /// The message was rejected, because there is no connection or the stream's buffer is full.
     Busy,
-    /// Accepted, but never delivered.
+    /// The message was accepted, but is never delivered.
     Lost,
-    /// Accepted and scheduled for delivery.
+    /// The message was accepted and is scheduled for delivery.
     Arrives {
         /// The arrival times. A second one means that the message is duplicated.
         at: Vec<Monotonic>,
-        /// The value to pass to `Network::arrive` at each of those times.
+        /// The description of the message to pass to `Network::arrive` at each arrival time.
         flight: Transit,
         /// Whether the message may overtake earlier ones.
         overtakes: bool,
@@ -110,11 +112,11 @@ pub enum Delivery {
 /// The outcome of a message that reaches its destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// Delivered normally.
+    /// The message is delivered normally.
     Good,
-    /// Delivered although its connection has closed.
+    /// The message is delivered although its connection has closed.
     Stale,
-    /// Dropped, because its connection closed or the network is partitioned.
+    /// The message is dropped, because its connection closed or the network is partitioned.
     Dropped,
 }
 
@@ -176,7 +178,8 @@ impl Network {
         }
     }
 
-    /// Removes one copy of a message from its stream, and decides whether it is delivered.
+    /// Handles the arrival of a message: frees its bytes in the stream's buffer, and decides whether it is delivered. A
+    /// duplicated message arrives twice.
     pub fn arrive(&mut self, flight: Transit) -> Arrival {
         let Some(link) = self.links.get_mut(&(flight.from, flight.to)) else {
             return Arrival::Dropped;
@@ -194,7 +197,7 @@ impl Network {
         if self.rng.hit(self.rules.stale) { Arrival::Stale } else { Arrival::Dropped }
     }
 
-    /// Returns the generation of the connection from `from` to `to`, or `None` if it is down.
+    /// Returns the reconnection count of the connection from `from` to `to`, or `None` if the connection is down.
     #[must_use]
     pub fn connection(&self, from: NodeId, to: NodeId) -> Option<u64> {
         self.links.get(&(from, to)).filter(|link| link.connected).map(|link| link.generation)
@@ -226,7 +229,8 @@ impl Network {
         }
     }
 
-    /// Blocks the given directions. Overlapping cuts must each be undone.
+    /// Blocks traffic from the first to the second node of each pair. If a pair is blocked several times, it must be
+    /// healed as many times.
     pub fn cut(&mut self, directions: &[(NodeId, NodeId)]) {
         for pair in directions {
             if let Some(link) = self.links.get_mut(pair) {
@@ -235,7 +239,7 @@ impl Network {
         }
     }
 
-    /// Undoes one [`Network::cut`].
+    /// Unblocks the node pairs that one call of [`Network::cut`] blocked.
     pub fn heal(&mut self, directions: &[(NodeId, NodeId)]) {
         for pair in directions {
             if let Some(link) = self.links.get_mut(pair) {

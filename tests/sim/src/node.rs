@@ -1,5 +1,5 @@
-//! A simulated node: a persistent disk, and a process that can crash and restart. The process consists of the
-//! production shard and executor, and the world provides their environment.
+//! A simulated node: a persistent disk, and a process that can crash and restart. The process runs the broker's real
+//! `Shard` (state machine) and `Executor` (I/O), and `World` simulates their environment.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -44,9 +44,10 @@ pub struct Node {
     pub hangs_until: Monotonic,
     /// Whether the disk is currently full.
     pub is_full: bool,
-    /// Whether an fsync is set to fail, or has just failed.
+    /// Whether an injected fsync failure is pending on this disk, or has just occurred.
     pub sync_fails: bool,
-    /// A scheduled crash: the number of effects (writes, messages, replies) to perform first, and the kind of crash.
+    /// A scheduled crash, if any: the number of writes, messages and replies that the process performs before it dies,
+    /// and the kind of crash.
     pub dies_after: Option<(usize, CrashKind)>,
     /// The current limit on open file descriptors, if any. It applies only to the process, not to the checkers that
     /// read its logs.
@@ -55,13 +56,13 @@ pub struct Node {
     pub identity: IdentityFile,
     /// An earlier state of the disk, to which it can be rolled back.
     pub snapshot: Option<Snapshot>,
-    /// Whether the next start uses a rolled-back or incomplete disk.
+    /// Whether the node's next start will use a disk that was rolled back or has directories missing.
     pub is_due_a_wrong_disk: bool,
-    /// The defect of the current disk, if it is not the correct one.
+    /// The injected defect of the node's current disk (rolled back, or directories missing), if any.
     pub wrong: Option<WrongDisk>,
-    /// The durable state of the correct disk, while a wrong one is in use.
+    /// The durable contents of the node's intact disk, kept while the node runs on a rolled-back or incomplete one.
     pub right_image: Option<SimDisk>,
-    /// The durable state of the previous disk, if that was lost.
+    /// The durable contents of the node's disk just before a fault destroyed data on it, if one did.
     pub former_image: Option<SimDisk>,
     /// The cluster's state when this node rejoined with an empty disk, if it did.
     pub joined: Option<Joined>,
@@ -74,12 +75,15 @@ pub struct Node {
 pub struct IdentityFile {
     /// The number of times that a broker started on this directory.
     pub starts: u64,
-    /// For each shard, the generation number of its Raft state file when it was last opened.
+    /// For each shard, the generation number that its file of Raft terms and votes had when it was last opened. A file
+    /// with a lower number is outdated.
     pub promised: Vec<u64>,
-    /// The number of Raft state changes on disk at this node's first start since a peer last accepted it. Peers use it
-    /// to detect a rolled-back disk.
+    /// The number of Raft term and vote changes that were on disk when this node started. It is kept across restarts
+    /// until a peer accepts the node. Peers compare it with the number that they last saw, to detect a rolled-back
+    /// disk.
     pub recorded_at_start: Option<u64>,
-    /// The latest start of each peer that this node has seen, used to detect a rolled-back disk.
+    /// For each peer, the latest process start that this node has seen. A peer that later presents an older start has a
+    /// rolled-back disk.
     pub peers: BTreeMap<NodeId, StartStamp>,
 }
 
@@ -90,13 +94,13 @@ pub struct Snapshot {
     pub identity: IdentityFile,
 }
 
-/// The defect of a disk, with the data needed to undo it.
+/// An injected defect of a disk, with the data needed to undo it.
 pub enum WrongDisk {
     /// The disk was rolled back to a snapshot.
     RolledBack {
-        /// The correct disk, to be put back later.
+        /// The disk as it was before the rollback, which is put back later.
         right: SimDisk,
-        /// The correct disk's identity file.
+        /// The identity file as it was before the rollback.
         identity: IdentityFile,
     },
     /// These directories are missing.
@@ -133,10 +137,10 @@ pub struct Process {
     pub heartbeat: HeartbeatMonitor,
     /// The time of the next scheduled heartbeat tick.
     pub heartbeat_at: Option<Monotonic>,
-    /// Whether this node's replica of the metadata group is closed.
+    /// Whether this node's replica of the metadata group is offline after a storage error.
     pub metadata_closed: bool,
     pub shards: Vec<ShardRunner>,
-    /// For each peer, the highest count of Raft state changes on disk that it has reported.
+    /// For each peer, the highest number of Raft term and vote changes that it has reported as stored on its disk.
     pub heard: BTreeMap<NodeId, u64>,
     /// The time at which an fsync last completed.
     pub synced: Option<Monotonic>,
@@ -151,7 +155,8 @@ pub struct ShardRunner {
     pub shard: Shard,
     /// The component that performs the disk and network I/O that the shard requests.
     pub executor: Executor<SimDisk>,
-    /// The results of the I/O requested by the last batch of events. They are processed before the inbox.
+    /// The results of the I/O that the shard requested while processing its last batch of events. The shard processes
+    /// them before the events in `inbox`.
     pub answers: Vec<Event<Payload>>,
     /// The events that the shard has not processed yet.
     pub inbox: VecDeque<Event<Payload>>,
@@ -167,17 +172,18 @@ pub struct ShardRunner {
     pub round: Option<SyncInFlight>,
     /// The number of fsync batches started.
     pub rounds: u64,
-    /// The groups that this shard has opened.
+    /// The Raft groups whose logs this shard has opened.
     pub groups: BTreeMap<GroupId, ()>,
 }
 
-/// The number of records at which a Raft state file is rewritten. It is small enough to be reached within a few
-/// seconds.
+/// The number of records after which a shard's file of Raft terms and votes is rewritten. It is small, so that a run
+/// reaches it within a few seconds.
 const STATE_RECORDS: u64 = 32;
 
-/// The minimum bytes written, and the minimum time, between two checkpoints of the write-ahead journal. Runs use up to
-/// 16 times these values.
+/// The minimum number of bytes written between two checkpoints of the write-ahead journal. A run uses up to 16 times
+/// this value.
 const LAP_BYTES: u64 = 1024;
+/// The minimum time between two checkpoints of the write-ahead journal. A run uses up to 16 times this value.
 const LAP_MILLIS: u64 = 200;
 
 /// A batch of fsyncs, some of which have not completed.
@@ -228,8 +234,8 @@ impl Node {
         PathBuf::from("/data")
     }
 
-    /// Starts a process as production does: it checks the directory, then opens each shard's state file and creates the
-    /// shard. Returns each shard's initial effects.
+    /// Starts a process as a real broker does. It checks the data directory, then opens each shard's file of Raft terms
+    /// and votes and creates the shard. Returns the I/O that each shard requests at startup.
     ///
     /// # Errors
     /// Returns a description if the directory cannot be used.
@@ -315,8 +321,8 @@ impl Node {
         matches!(self.wrong, Some(WrongDisk::RolledBack { .. }))
     }
 
-    /// Returns the description of its own start that the running process sends to peers, which use it to detect a
-    /// rolled-back disk.
+    /// Returns the start count, boot id and count of Raft state changes that the running process presents to its peers.
+    /// They use these to detect a rolled-back disk.
     #[must_use]
     pub fn start_record(&self) -> Option<StartStamp> {
         let process = self.process.as_ref()?;
@@ -324,8 +330,8 @@ impl Node {
         Some(StartStamp { number: self.identity.starts, boot: process.boot, recorded })
     }
 
-    /// Saves in the identity file how many Raft state changes a peer has reported, so that a later rollback of its disk
-    /// is detected.
+    /// Saves in the identity file how many Raft term and vote changes `peer` has reported. If the peer later reports
+    /// fewer, its disk was rolled back.
     pub fn save_peer_record(&mut self, peer: NodeId) {
         let heard = self.process.as_ref().and_then(|process| process.heard.get(&peer)).copied();
         if let Some(start) = self.identity.peers.get_mut(&peer) {
@@ -339,7 +345,7 @@ impl Node {
         self.clocks_since(self.process.as_ref().map_or(Monotonic::ZERO, |process| process.born), now)
     }
 
-    /// Returns both clocks of a process that started at `born`.
+    /// Returns the monotonic and wall clocks, at virtual time `now`, of a process that started at `born`.
     fn clocks_since(&self, born: Monotonic, now: Monotonic) -> Now {
         let millis = i64::try_from(now.0 / 1000).expect("virtual time is short");
         let wall = Timestamp(WALL_START + millis + self.wall_skew);
@@ -366,7 +372,8 @@ impl Node {
 }
 
 impl Process {
-    /// Returns the number of Raft state changes that all shards have written to their state files.
+    /// Returns the total number of Raft state changes, such as new terms and votes, that this node's shards have
+    /// written to disk.
     #[must_use]
     pub fn recorded(&self) -> u64 {
         self.shards.iter().map(|unit| unit.executor.recorded()).sum()
@@ -374,8 +381,9 @@ impl Process {
 }
 
 impl ShardRunner {
-    /// Returns the shard's health for the heartbeat monitor, with times converted by `local`. Processing takes no
-    /// simulated time, so a thread can hang only between two batches of events.
+    /// Returns the shard's progress, from which the heartbeat monitor detects a hung shard. `local` converts virtual
+    /// time to the process's clock. A simulated thread can hang only between two batches of events, because processing
+    /// takes no virtual time.
     #[must_use]
     pub fn vitals(&self, local: impl Fn(Monotonic) -> Monotonic) -> ShardVitals {
         ShardVitals {

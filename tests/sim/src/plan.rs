@@ -23,14 +23,14 @@ pub struct Plan {
     pub founders: u32,
     /// Shards per node.
     pub shards: u32,
-    /// The shards' timeouts and intervals.
+    /// The timeouts and intervals that the brokers use.
     pub timings: Timings,
-    /// The limit on unacknowledged replication bytes per follower and group. With a tiny limit, entries are sent one by
-    /// one.
+    /// The limit on the unacknowledged bytes that a Raft leader sends to each follower. With a tiny limit, entries are
+    /// sent one by one.
     pub in_flight_bytes_max: u64,
     /// The number of metadata changes between two snapshots.
     pub snapshot_after: usize,
-    /// The approximate limit on log files that a shard keeps open between batches of events.
+    /// The approximate limit on the log files that each shard keeps open while it is not processing events.
     pub files_open_max: usize,
     /// The `segment.bytes` of all topics.
     pub segment_bytes: u64,
@@ -51,7 +51,7 @@ pub struct Plan {
     pub short_reigns: Odds,
     /// The initial period without faults.
     pub grace: Duration,
-    /// The time at which the faults stop.
+    /// The virtual time at which the simulator stops injecting faults.
     pub safety: Duration,
     /// True for a long run that checks for unbounded growth.
     pub is_watched: bool,
@@ -71,11 +71,11 @@ pub enum Family {
 pub struct Disks {
     /// The minimum duration of an fsync.
     pub sync_min: Duration,
-    /// The maximum duration, except for stalls.
+    /// The maximum duration of an fsync that does not stall.
     pub sync_max: Duration,
     /// The chance that an fsync takes up to [`Disks::stall_max`].
     pub stall: Odds,
-    /// The maximum duration of a stall.
+    /// The maximum duration of a stalled fsync.
     pub stall_max: Duration,
 }
 
@@ -88,7 +88,7 @@ pub enum Fault {
     PowerLoss,
     /// All nodes lose power at once.
     PowerLossOfAll,
-    /// A process dies after performing only some of the effects of a batch of events.
+    /// A process dies after performing only some of the writes and sends that one batch of events caused.
     CrashInTurn,
     /// The network splits into two parts.
     Partition,
@@ -114,7 +114,7 @@ pub enum Fault {
     Transfer,
     /// A log on a running node is corrupted: a flipped bit, a lost or misdirected sector, or a shortened file.
     Rot,
-    /// A node restarts with a rolled-back or incomplete disk, and gets the correct one later.
+    /// A node restarts with a rolled-back or incomplete disk, and gets its intact disk back later.
     WrongDisk,
     /// A node loses its disk, and rejoins with an empty one.
     LostDisk,
@@ -126,8 +126,8 @@ pub enum Fault {
     /// All nodes but one lose their disks; an operator recovers the metadata and partitions, and the others rejoin
     /// empty.
     LostBrokers,
-    /// A partition grows from one replica to two. The original replica then loses its votes and log, and an operator
-    /// recovers the partition.
+    /// A partition grows from one replica to two. The first replica then loses its log and its stored term and vote,
+    /// and an operator recovers the partition from the second.
     LostFounder,
     /// A process can open few or no more files for a while.
     FewDescriptors,
@@ -167,7 +167,7 @@ pub struct Upkeep {
     pub configs: Vec<Vec<(&'static str, String)>>,
     /// The number of distinct keys in a compacted topic.
     pub keys: u64,
-    /// The mean pause between requests to delete records of an uncompacted topic, if enabled.
+    /// The mean pause between requests that delete records of an uncompacted topic, or `None` for no such requests.
     pub erasures: Option<Duration>,
     /// The settings of the client that creates and alters extra topics, if enabled.
     pub meddling: Option<Meddling>,
@@ -188,7 +188,7 @@ pub struct Grouping {
     pub session: Duration,
     /// The mean pause between two requests of a member.
     pub heartbeats: Duration,
-    /// The number of records between two snapshots of a coordinator.
+    /// The number of records that a group coordinator writes between two snapshots of its state.
     pub snapshot_after: u64,
 }
 
@@ -197,7 +197,7 @@ pub struct Grouping {
 pub struct Meddling {
     /// The mean pause between two changes.
     pub pause: Duration,
-    /// Whether each topic is finally deleted.
+    /// Whether each topic is deleted after its last change.
     pub deletes: bool,
 }
 
@@ -269,9 +269,9 @@ impl Plan {
         plan
     }
 
-    /// Tunes the plan to provoke the loss of an old term's entry that a majority holds (Figure 8 of the Raft paper).
-    /// That takes several short terms that each leave entries on a minority, so leaders fail right after their
-    /// election, entries are sent one by one, and other faults are few.
+    /// Tunes the plan to provoke the scenario of Figure 8 in the Raft paper: an old term's entry is lost although a
+    /// majority holds it. The scenario needs several short terms that each leave entries on a minority. Leaders
+    /// therefore fail right after their election, entries are sent one by one, and other faults are rare.
     fn shorten_terms(&mut self, rng: &mut Random) {
         self.short_reigns = Odds::percent(u32::try_from(rng.between(30, 80)).expect("small"));
         self.in_flight_bytes_max = rng.between(1, 400);
@@ -400,7 +400,7 @@ impl Plan {
         }
     }
 
-    /// Limits some uncompacted topics to a few segments.
+    /// Gives some uncompacted topics a `retention.bytes` of a few segments.
     fn draw_retention(&mut self, rng: &mut Random) {
         let segment_bytes = self.segment_bytes;
         for configs in self.upkeep.configs.iter_mut().filter(|configs| configs.is_empty()) {
@@ -413,8 +413,8 @@ impl Plan {
         }
     }
 
-    /// Gives some uncompacted topics a retention of a few seconds. In those runs, brokers distrust a clock that is off
-    /// by more than a fraction of that time.
+    /// Gives some uncompacted topics a `retention.ms` of a few seconds. To match, such runs make brokers pause
+    /// retention when their clock is off by more than 300 ms.
     fn draw_age(&mut self, rng: &mut Random) {
         let compacts = |configs: &[(&str, String)]| configs.iter().any(|(name, _)| *name == "cleanup.policy");
         for configs in self.upkeep.configs.iter_mut().filter(|configs| !compacts(configs)) {
@@ -528,7 +528,7 @@ impl Plan {
         *self = plan;
     }
 
-    /// In some runs, enables descriptor shortages or a low limit on open files.
+    /// In some runs, makes processes run out of file descriptors, or keep only a few log files open.
     fn draw_descriptors(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(15)) {
             let mean = rng.span(self.safety / 20, self.safety / 6);
@@ -559,7 +559,7 @@ impl Plan {
     }
 }
 
-/// The common recurring faults. The others have their own `draw_*` methods.
+/// The common recurring faults. Each of the other faults is enabled by its own `draw_*` method.
 const FAULTS: [Fault; 15] = [
     Fault::Kill,
     Fault::PowerLoss,

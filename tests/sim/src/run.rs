@@ -17,7 +17,7 @@ pub struct Outcome {
     pub verdict: Verdict,
     /// The activity counters, which decide whether the run did enough for a pass to be meaningful.
     pub counts: Counts,
-    /// How often the run reached each situation that a campaign must cover.
+    /// How often the run reached each of the situations that the simulator must cover.
     pub marks: Marks,
     /// The hash of the whole trace.
     pub hash: u64,
@@ -36,9 +36,9 @@ pub struct Outcome {
 /// The pass or fail result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Every property held, and the run had enough activity to count.
+    /// Every property held, and the run had enough activity for that to be meaningful.
     Good,
-    /// Every property held, but the run had too little activity to count.
+    /// Every property held, but the run had too little activity for that to be meaningful.
     Void,
     /// A property was violated.
     Bad(Violation),
@@ -47,9 +47,9 @@ pub enum Verdict {
 /// The amount of detail to keep about a run's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TraceDetail {
-    /// Only the trace's hash.
+    /// Keep only a hash of the event trace.
     Hash,
-    /// The hash, and this many lines from the end.
+    /// Keep a hash of the event trace, and this many of its last lines as text.
     Lines(usize),
 }
 
@@ -59,7 +59,7 @@ pub fn run(seed: u64, story: TraceDetail) -> Outcome {
     run_plan(Plan::draw(seed), story)
 }
 
-/// Simulates `plan`. The result does not depend on `story`.
+/// Simulates `plan`. `story` sets how much of the event trace is kept, and does not affect the simulation.
 #[must_use]
 pub fn run_plan(plan: Plan, story: TraceDetail) -> Outcome {
     let seed = plan.seed;
@@ -95,8 +95,8 @@ pub fn run_plan(plan: Plan, story: TraceDetail) -> Outcome {
     }
 }
 
-/// Returns the time allowed for recovery. A leader must be elected within five election timeouts. The remainder covers
-/// client timeouts and retransmissions.
+/// Returns the time that the cluster may take to recover after the faults stop. It allows five election timeouts for
+/// electing a leader, plus time for client timeouts and retransmissions.
 fn recovery_limit(plan: &Plan) -> Duration {
     let elections = plan.timings.heartbeat_timeout + plan.timings.election_max * 5;
     let rest = match plan.family {

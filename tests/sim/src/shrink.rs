@@ -3,7 +3,8 @@
 use super::plan::Plan;
 use super::random::Odds;
 
-/// Repeatedly removes one element from `plan`, keeping each change after which `fails` still holds.
+/// Simplifies `plan` step by step. Each step removes one element, and is kept only if `fails` is still true for the
+/// result.
 pub fn shrink(mut plan: Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
     // Start over after each change: it alters the whole run, so an element that was needed may no longer be.
     while let Some(smaller) = smaller(&plan).find(&fails) {

@@ -1,4 +1,5 @@
-//! The trace of a run's events. It is always kept as a hash, which proves determinism, and optionally as text.
+//! The trace of a run's events. A hash of the trace is always kept, so that two runs can be compared to verify
+//! determinism. The text is kept only on request.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -21,7 +22,7 @@ enum Lines {
     Last { lines: VecDeque<String>, bound: usize },
 }
 
-/// The node and group that an event concerns.
+/// The node and Raft group that a traced event concerns.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Place {
     /// The node, or `None` for an event of a client or of the whole simulation.
@@ -30,16 +31,16 @@ pub struct Place {
 }
 
 impl Place {
-    /// The place of an event that concerns no particular node.
+    /// The value for a traced event that concerns no particular node or Raft group.
     pub const WORLD: Self = Self { node: None, group: None };
 
-    /// Returns the place of an event that concerns a whole node.
+    /// Returns the value for a traced event that concerns a whole node.
     #[must_use]
     pub const fn on(node: NodeId) -> Self {
         Self { node: Some(node), group: None }
     }
 
-    /// Returns the place of an event that concerns one replica.
+    /// Returns the value for a traced event that concerns one replica.
     #[must_use]
     pub const fn at(node: NodeId, group: GroupId) -> Self {
         Self { node: Some(node), group: Some(group) }
@@ -47,7 +48,7 @@ impl Place {
 }
 
 impl Trace {
-    /// Creates a trace that keeps no text, as campaigns need.
+    /// Creates a trace that keeps only a hash and no text, which is enough when many seeds are run.
     #[must_use]
     pub fn hash_only() -> Self {
         Self { hash: 0xcbf2_9ce4_8422_2325, events: 0, lines: Lines::Off }
@@ -59,7 +60,8 @@ impl Trace {
         Self { lines: Lines::Last { lines: VecDeque::new(), bound }, ..Self::hash_only() }
     }
 
-    /// Records an event. The hash covers `what` and `digest`, but not `detail`, which is called only if lines are kept.
+    /// Records an event. `what` and `digest` enter the trace's hash. `detail` builds the event's text, and is called
+    /// only if the trace keeps text.
     pub fn event(
         &mut self,
         at: Monotonic,

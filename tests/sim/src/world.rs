@@ -1,8 +1,8 @@
-//! The state of one run (nodes, network and clients) and its event loop.
+//! The state of one simulation run (nodes, network and clients) and its event loop.
 //!
 //! This file defines the state and the events. Read `turn` next, which runs a shard and handles its output, and then
 //! `faults` and `disks`. Each of the other modules extends `World` with one subject: peer or client traffic, a
-//! multi-step fault and its repair, a source of facts for the checkers, or the end of the run.
+//! multi-step fault and its repair, observations for the checkers, or the end of the run.
 
 mod backup_restore;
 mod broker_removal;
@@ -70,7 +70,7 @@ pub struct World {
     durable: DurableLogs,
     /// For each log whose last entry was corrupted in a power cut, the most recent such entry.
     torn: BTreeMap<(NodeId, GroupId), EntryId>,
-    /// The replicas whose logs are currently corrupt. Usually a group has at most one.
+    /// The replicas whose logs are currently corrupt. Usually a Raft group has at most one.
     corrupt: BTreeSet<(GroupId, NodeId)>,
     /// The time of the most recent power loss.
     power_lost: Option<Monotonic>,
@@ -80,11 +80,11 @@ pub struct World {
     retiring: Option<NodeId>,
     /// The node whose file of Raft terms and votes is corrupt, until it has rejoined.
     voteless: Option<(NodeId, readmission::Loss)>,
-    /// A partition's original sole replica, which lost its log, and the partition's other replica. Set until the
-    /// operator starts the recovery.
+    /// The two nodes of the `LostFounder` fault: the node whose replica was once a partition's only one and has lost
+    /// its log, and the node with the other replica. Cleared when the operator starts the recovery.
     lost_founder: Option<(NodeId, NodeId)>,
-    /// The node and shard that lost their Raft terms and have restarted, but may still be waiting for peers to report
-    /// some terms.
+    /// The node and shard that restarted after losing their stored Raft terms. They may still be waiting to learn some
+    /// partitions' terms from their peers.
     awaiting_terms: Option<(NodeId, u32)>,
     recovering: Option<unsafe_recovery::UnsafeRecovery>,
     survivor: Option<metadata_recovery::Survivor>,
@@ -96,7 +96,7 @@ pub struct World {
     rng: Random,
 }
 
-/// The observers of a run: the checkers, the trace and the coverage marks.
+/// The components that observe a run: the property checkers, the event trace and the coverage counters.
 pub struct Judge {
     pub checks: Checks,
     pub trace: Trace,
@@ -131,7 +131,7 @@ pub struct Counts {
     pub served: u64,
     /// Raft messages between nodes, which excludes heartbeats.
     pub messages: u64,
-    /// Logs closed because of a full disk or a failed fsync.
+    /// The number of logs that went offline because of a full disk or a failed fsync.
     pub closed_by_disk: u64,
 }
 
@@ -139,9 +139,10 @@ pub struct Counts {
 pub(super) enum Step {
     /// A shard processes a batch of events.
     Turn(Life, usize),
-    /// A shard's timer fires. The time identifies the timer, so that outdated ones are ignored.
+    /// A shard's timer fires. The event carries its scheduled time, so that it can be ignored if the timer has been
+    /// rescheduled.
     Wake(Life, usize, Monotonic),
-    /// One fsync of a batch completes.
+    /// One fsync completes, out of a batch of fsyncs that a shard started together.
     SyncPart { life: Life, shard: usize, round: u64, part: usize, early: bool },
     /// A background thread preallocates a file.
     Allocate { life: Life, shard: usize, group: GroupId, allocation: Box<Allocation<SimDisk>> },
@@ -151,11 +152,12 @@ pub(super) enum Step {
     Free(Life, Trash<SimDisk>),
     /// A background thread performs a read.
     Read { life: Life, shard: usize, job: ReadJob<SimDisk> },
-    /// A compaction job runs, or its result is installed.
+    /// A compaction job runs, or its output files replace the log's segments.
     Compact { life: Life, shard: usize, work: Box<CompactionWork> },
-    /// A node's heartbeat timer fires. The time identifies the timer.
+    /// A node's heartbeat timer fires. The event carries its scheduled time, so that it can be ignored if the timer has
+    /// been rescheduled.
     HeartbeatTick(Life, Monotonic),
-    /// An input reaches a node's heartbeat monitor after a pause.
+    /// A heartbeat or connection event reaches a node's heartbeat monitor, after waiting while the process was paused.
     HeartbeatInput(Life, Box<HeartbeatInput>),
     /// A peer message arrives.
     Arrive { flight: Transit, boot: BootId, message: Box<PeerMessage>, nth: usize },
@@ -169,32 +171,32 @@ pub(super) enum Step {
     Response { client: usize, tag: u64, reply: Option<Box<Response>> },
     /// An input reaches a group coordinator.
     CoordinatorInput { life: Life, group: GroupId, number: u64, brought: CoordinatorInput },
-    /// A node starts or stops group coordinators to match its leaderships.
+    /// A node starts or stops consumer group coordinators, to match the partitions that it now leads.
     UpdateCoordinators(Life),
     /// A client's timer fires.
     Client { client: usize, at: Monotonic },
-    /// The plan's fault with this index is injected.
+    /// The fault at this index in the plan's list of faults is injected.
     Fault(usize),
     /// A newly elected leader is isolated or killed.
     FailLeader(Life, GroupId),
     /// A network partition ends.
     HealPartition(Vec<(NodeId, NodeId)>),
-    /// A node's scrubber makes a full pass.
+    /// A node verifies the checksums of all its logs, as its background scrubber does.
     Scrub(NodeId),
-    /// A full disk is freed.
+    /// A full disk gets free space again.
     FreeDisk(NodeId),
-    /// A node's file descriptor limit is lifted. The number is how often the node had run out of descriptors before the
-    /// limit was set.
+    /// A node's injected limit on file descriptors is lifted. The number is the node's count of descriptor shortages
+    /// before the limit was set, which shows whether the limit caused any.
     Descriptors(NodeId, u64),
-    /// Resource usage is checked against its bounds.
+    /// Each node's queues, open files and disk usage are checked for leaks.
     Growth,
-    /// An operator puts a node's correct disk back.
+    /// An operator replaces a node's rolled-back or incomplete disk with its intact one.
     RestoreDisk(NodeId),
     /// An operator checks on the replacement of a lost disk.
     Replace,
     /// An operator checks on the removal of a running node.
     Retire,
-    /// An operator checks on an unsafe recovery.
+    /// An operator checks the progress of recovering a partition that lost its majority.
     Recover,
     /// An operator takes the next step in rebuilding the cluster from one node.
     RecoverCluster,
@@ -206,7 +208,7 @@ pub(super) enum Step {
     Start(NodeId),
 }
 
-/// A compaction that is waiting to be run or to be installed.
+/// A compaction job that is waiting to run, or its output files that are waiting to replace the log's segments.
 pub(super) enum CompactionWork {
     Begun(CompactionJob<SimDisk>),
     Done(CompactionDone<SimDisk>),

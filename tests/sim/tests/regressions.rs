@@ -34,8 +34,9 @@ fn sync(log: &mut Log<SimDisk>) -> EntryId {
     log.durable_through(ticket.through())
 }
 
-/// Found by simulator seed 619. A segment is orphaned when a power cut loses the entry before it. If that entry is
-/// written again, the segment must not reappear after the next power cut, since it would replace acknowledged entries.
+/// Regression test for simulator seed 619. A power cut can lose the entry that precedes a segment, which leaves that
+/// segment orphaned. If the entry is then written again, the orphan must not reappear after the next power cut, since
+/// it would replace acknowledged entries.
 #[test]
 fn an_orphaned_segment_does_not_reappear_after_the_next_power_cut() {
     let mut tried = 0;

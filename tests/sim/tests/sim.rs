@@ -1,4 +1,4 @@
-//! A short simulator campaign, and a check that the simulator is deterministic.
+//! Runs the simulator on a small number of seeds, and checks that it is deterministic.
 
 use std::num::NonZero;
 

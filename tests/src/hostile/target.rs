@@ -64,8 +64,8 @@ impl HostileTarget {
         Ok(connection)
     }
 
-    /// Opens a connection that may misbehave. With SASL, half skip or corrupt the login, from other loopback addresses.
-    /// A few write plain bytes on a TLS connection.
+    /// Opens a connection that may misbehave. With SASL, half of the connections skip or corrupt the login, and those
+    /// use other loopback source addresses. With TLS, a few connections write unencrypted bytes.
     pub(super) fn connect_misbehaving(&self, rng: &mut Random) -> io::Result<TargetConnection> {
         let logs_in = !self.has_sasl || rng.one_in(2);
         let mut connection = if logs_in { self.connect()? } else { self.dial(rng.bytes::<1>()[0] | 0xf0)? };

@@ -89,8 +89,8 @@ fn find(text: &str, edit: &Edit) -> Result<Range<usize>> {
     Ok(start..start + edit.old.len())
 }
 
-/// Returns `range` of `text`, with a run-time switch to the mutant's code at each of `places`. The places must be
-/// sorted, with outer ranges before inner ones.
+/// Returns the part `range` of the source `text`, in which each of `places` is replaced by code that chooses between
+/// the original and the mutant at run time. The places must be sorted, with outer ranges before inner ones.
 fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -> Result<String> {
     let mut planted = String::new();
     let mut at = range.start;

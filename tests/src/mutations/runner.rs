@@ -23,8 +23,9 @@ pub enum Selection<'n> {
     Essential,
 }
 
-/// Runs each selected mutant, and prints the test or seed that caught it. `root` is a checkout, whose git-ignored files
-/// are not copied. The copy stays in `target/planted`, so that the next build is incremental.
+/// Runs each selected mutant, and prints the test or seed that caught it. The mutants are compiled into a copy of the
+/// checkout at `root`, without its git-ignored files. The copy is kept in `target/planted`, so that the next build is
+/// incremental.
 ///
 /// # Errors
 /// Fails if a mutant survives or cannot be run.
@@ -213,7 +214,7 @@ const TIMED_OUT: i32 = 124;
 /// The time limit for a mutant's tests, which some mutants cause to hang. The slowest take 20 s.
 const TEST_SECONDS: u32 = 90;
 
-/// The time limit for a simulator campaign. A thousand seeds take three minutes on two cores.
+/// The time limit for running the simulator against one mutant. A thousand seeds take three minutes on two cores.
 const CAMPAIGN_SECONDS: u32 = 1800;
 
 /// Wraps `command` in `timeout`, which ends it and its children after `seconds`.

@@ -1,5 +1,5 @@
-//! Corrupts the files of real brokers. The corrupt bytes are never served, only the affected replica is closed and
-//! rebuilt, and other partitions are unaffected.
+//! Corrupts the files of real brokers. Checks that the corrupt bytes are never served, that only the affected replica
+//! goes offline and is copied again, and that other partitions are unaffected.
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -76,8 +76,8 @@ impl Fixture {
         dir.join("0000000000000001.segment")
     }
 
-    /// Asserts that the corrupt replica is closed with a logged path, is rebuilt, and can form a majority with one
-    /// other. Its broker must keep running.
+    /// Asserts that the broker takes the corrupt replica offline, logs the damaged file's path, and keeps running. The
+    /// replica must then be restored, and form a majority with one other replica.
     async fn assert_recovers(mut self) {
         let damaged = self.leader;
         let heals =
@@ -102,7 +102,8 @@ impl Fixture {
         assert!(self.cluster.process_id(damaged).is_some(), "the broker keeps running:\n{log}");
     }
 
-    /// Applies `damage` to a segment while its broker is down, then asserts the same recovery.
+    /// Applies `damage` to a segment while its broker is down. Then asserts that the restarted broker detects the
+    /// damage and restores the replica.
     async fn assert_recovers_after(mut self, damage: impl FnOnce(PathBuf) -> std::io::Result<()>) {
         self.cluster.kill(self.leader);
         damage(self.segment()).expect("it is there");
@@ -147,8 +148,8 @@ async fn a_truncated_segment_does_not_crash_a_running_leader() {
     story.assert_recovers().await;
 }
 
-/// A follower's last acknowledged entry is corrupted, and a power cut loses the record that the entry was fsynced (the
-/// durable floor). The entry then looks like a torn write.
+/// A follower's last acknowledged entry is corrupted. A power cut also loses the follower's note that this entry was
+/// fsynced, so the damage looks like a torn write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
     let mut story = Fixture::begin("torn").await;
@@ -207,7 +208,8 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
     assert!(log.contains("is being sent again"), "{log}");
 }
 
-/// A restarted follower needs the corrupt part of the metadata log, which makes the controller close its replica.
+/// The controller's metadata log is corrupt. A restarted follower needs the corrupt part, so the controller finds the
+/// damage and takes its metadata replica offline.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     let mut cluster = Cluster::start(PROGRAM, "metadata", 3);
@@ -229,8 +231,8 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     assert_reports_new_topics(&cluster, &client, coordinator).await;
 }
 
-/// The corrupt range cannot be fetched from a peer, and the broker requests a full copy only after an election timeout,
-/// here two minutes. Its metadata replica therefore stays closed.
+/// The broker's metadata replica is corrupt and stays offline. The damaged range cannot be fetched from a peer, and the
+/// broker requests a full copy only after an election timeout, which this test sets to two minutes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     let mut cluster = Cluster::start(PROGRAM, "closed", 3);
@@ -251,7 +253,7 @@ fn topic(name: &str) -> NewTopic {
     NewTopic::new(name).partitions(2).replication(1)
 }
 
-/// Asserts that the broker `closed`, whose metadata replica is closed, still reports current topics to its clients.
+/// Asserts that the broker `closed`, whose metadata replica is offline, still reports current topics to its clients.
 async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
     // The controller avoids a broker that cannot open partitions once it learns of that. A repair may finish sooner.
     let mut made = 0;

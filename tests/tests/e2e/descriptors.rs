@@ -1,5 +1,5 @@
-//! Brokers with a low file descriptor limit reject topics that exceed it, state the limit, and serve the topics that
-//! fit.
+//! Tests brokers with a low file descriptor limit. They reject topics that would need more descriptors, state the limit
+//! in the error, and serve the topics that fit.
 
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;

@@ -60,7 +60,8 @@ async fn a_directory_without_its_logs_and_votes_is_rejected() {
     produce(&client, 50).await;
 }
 
-/// Only the `floors` file records how far each log was last fsynced, so without it the missing logs could go unnoticed.
+/// Only the `floors` file records how far each log was fsynced. If it is deleted together with the logs, the broker
+/// must still notice that data is missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_without_its_logs_and_floors_is_rejected() {
     let (mut cluster, _client) = begin("without-floors").await;
@@ -91,7 +92,8 @@ async fn a_partly_restored_directory_is_rejected() {
     assert_start_fails(&mut cluster, node, &["shard-0/floors is a copy", "--adopt-copy"]).await;
 }
 
-/// Copying over existing files keeps their inodes and creation times, so they do not look like copies.
+/// Copying a backup over existing files keeps their inodes and creation times. The broker therefore cannot recognise
+/// the files as copies, and must detect the old state in another way.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let (mut cluster, client) = begin("older-in-place").await;
@@ -150,14 +152,15 @@ async fn an_old_copy_of_a_directory_is_rejected() {
     produce(&client, 50).await;
 }
 
-/// A point-in-time copy of a running broker's disk. Like a block device snapshot, it preserves the inodes that matter.
+/// A point-in-time copy of a running broker's disk. It imitates a block device snapshot by preserving the inodes of the
+/// files that the broker uses to detect copies.
 struct Snapshot {
     files: PathBuf,
     /// Hard links to the files in `SELF_IDENTIFYING_FILES`, which are never modified in place.
     links: PathBuf,
 }
 
-/// The files that record their own identity, and so would be recognised as copies.
+/// The files that store their own inode and creation time, by which a broker would recognise a copy of them.
 const SELF_IDENTIFYING_FILES: [&str; 2] = ["identity", "recorded"];
 
 impl Snapshot {

@@ -69,7 +69,7 @@ enum Half {
     Second,
 }
 
-/// Sends one half of every file, interleaving the files.
+/// Sends the first or the second half of the lines of every file, interleaving the files.
 async fn send(producer: &Producer, inputs: &[Input], half: Half) -> Vec<Ticket> {
     let longest = inputs.iter().map(|input| input.lines.len()).max().unwrap_or(0);
     let topics: Vec<Arc<str>> = inputs.iter().map(|input| Arc::from(input.name.as_str())).collect();

@@ -100,7 +100,8 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
     assert_eq!(read(&client).await.last().map(String::as_str), Some("after"));
 }
 
-/// The log file may be on the full disk, just when a broker has the most to log.
+/// A broker's diagnostic log may be on the full disk. Writes to it then fail just when the broker has the most to
+/// report.
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
     let dir = TempDir::with_prefix("raftline-unheard-").expect("a temporary directory");
@@ -119,7 +120,8 @@ async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
     }
 }
 
-/// One broker's disk is full when a second restarts and the third dies. The remaining two must form a majority.
+/// One broker has a full disk, a second broker restarts, and the third is killed. The first two must still form a
+/// majority.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     let dir = TempDir::with_prefix("raftline-one-full-").expect("a temporary directory");
@@ -263,8 +265,8 @@ async fn assert_reads(consumer: &mut GroupConsumer, numbers: std::ops::Range<u64
     }
 }
 
-/// Returns the members, epochs and assignments. The coordinator may move, as brokers notice a full disk at different
-/// times.
+/// Returns the consumer group's members with their epochs and assignments. The coordinator's id is left out, because it
+/// may change as brokers notice the full disk at different times.
 async fn members_now(client: &Client) -> Vec<ConsumerGroupMember> {
     client.admin().group_members("readers").await.expect("a group").members
 }
@@ -278,8 +280,8 @@ async fn committed(client: &Client) -> Option<Offset> {
 
 const RECORDS: u64 = 40;
 
-/// The free space left on a filled disk: a quarter of the brokers' reserve. That is below half of the reserve, where
-/// group coordinators stop writing too.
+/// The free space that the test leaves on a filled disk. It is a quarter of the free space that brokers reserve.
+/// Produce requests stop at the reserve and group coordinators stop writing at half of it, so both are affected.
 const LEFT_BYTES: u64 = 4 << 20;
 
 /// Produces until a write is rejected, and returns the error. Brokers check their free space about once a second. A
@@ -356,7 +358,8 @@ impl SmallDisk {
         &self.path
     }
 
-    /// Fills the disk to below the brokers' reserve, and returns the path of the filler file.
+    /// Fills the disk until its free space is below the amount that brokers reserve. Returns the path of the filler
+    /// file.
     fn fill(&self) -> PathBuf {
         let filler = self.path.join("filler");
         let room = self.free_bytes().saturating_sub(LEFT_BYTES);

@@ -1,4 +1,4 @@
-//! When the disk of a broker with several shards hangs, its partitions get new leaders while it is still hung.
+//! Tests a broker with several shards whose disk hangs. Its partitions must get new leaders before the disk recovers.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

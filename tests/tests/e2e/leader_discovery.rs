@@ -1,4 +1,5 @@
-//! Every broker knows every partition's leader, even without a replica, so clients can ask any of them.
+//! Tests that every broker knows the leader of every partition, even one that it does not host, so that clients can ask
+//! any broker.
 
 use raftline_client::{Client, ClientConfig, NewTopic};
 use raftline_proto::ids::NodeId;

@@ -42,7 +42,7 @@ pub struct ConsumeBenchArgs {
 
 /// The number of records to read, and the totals across all consumers.
 struct ReadTotals {
-    /// Each partition's end offset at the start. Later records are not counted.
+    /// Each partition's end offset when the benchmark started. Records written later are not counted.
     ends: Vec<Offset>,
     /// The number of records that each group must read.
     wanted: u64,
@@ -64,7 +64,7 @@ impl ReadTotals {
         Arc::new(GroupProgress { next, records: AtomicU64::new(0), is_done: watch::Sender::new(false) })
     }
 
-    /// Counts a record, and returns true if the group has more to read.
+    /// Counts a consumed record, and returns true if its consumer group has more to read.
     fn count(&self, group: &GroupProgress, record: &ConsumedRecord) -> bool {
         let (partition, offset) = (record.partition.get() as usize, record.offset.get());
         let is_new = self.ends.get(partition).is_some_and(|end| record.offset < *end)

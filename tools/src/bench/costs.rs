@@ -14,7 +14,8 @@ use std::time::Duration;
 pub struct Costs {
     /// The CPU time of this process.
     pub load_cpu_seconds: f64,
-    /// `None` unless every broker reported its usage and none restarted.
+    /// The brokers' resource usage. It is `None` if a broker did not report its usage, or restarted during the
+    /// measurement.
     pub brokers: Option<BrokerCosts>,
 }
 

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The default records per second, low enough to measure latency rather than queueing.
+/// The default rate in records per second. It is low, so that records do not queue and inflate the latency.
 const RATE_DEFAULT: f64 = 1000.0;
 
 /// The size of each value's header: the run's id, and the scheduled time in nanoseconds since the run started.

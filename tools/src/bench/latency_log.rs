@@ -33,7 +33,8 @@ impl LatencyLog {
         log.flush().map(|()| log)
     }
 
-    /// Logs a record that was just `acknowledged` or `consumed`, as given by `until`.
+    /// Writes a line with the scheduled time and latency of a record. `until` names the event that ended the
+    /// measurement: `acknowledged` or `consumed`.
     pub fn note(&self, until: &str, latency: Duration) {
         self.write(|lines| {
             let due = clock::wall().saturating_sub(latency);

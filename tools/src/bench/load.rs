@@ -23,17 +23,18 @@ pub struct Schedule {
     pub start: Instant,
     /// The end of the warmup and the start of the measurement.
     pub measure_from: Instant,
-    /// The last record is due before this.
+    /// The end of the load. No record is scheduled at or after this time.
     pub end: Instant,
     /// This producer's records per second, or `None` for no limit.
     pub rate: Option<f64>,
 }
 
-/// The number of intervals into which the timeline divides the measurement.
+/// The number of equal intervals into which the measurement is divided, to show throughput and latency over time.
 const SPANS: u32 = 40;
 
 impl Schedule {
-    /// Returns the length of one interval, rounded up so that there are at most `SPANS`.
+    /// Returns the length of one interval of the timeline. It is rounded up, so that the measurement has at most
+    /// `SPANS` intervals.
     fn span(&self) -> Duration {
         (self.end - self.measure_from) / SPANS + Duration::from_nanos(1)
     }
@@ -59,17 +60,17 @@ pub struct Targets {
 pub struct LoadResult {
     /// Latencies of the measured records.
     pub latencies: Latencies,
-    /// Measured records.
+    /// The number of records in the measured period, which excludes the warmup.
     pub records: u64,
-    /// The bytes of their values.
+    /// The total size of the measured records' values, in bytes.
     pub bytes: u64,
     /// For each interval of the timeline: the number of records acknowledged in it, and the latencies of the records
     /// scheduled in it.
     spans: Vec<(u64, Latencies)>,
     /// The number of failed records, including during the warmup.
     pub failed: u64,
-    /// The number of records scheduled during the measurement but never sent. Their wait until the end counts as their
-    /// latency.
+    /// The number of records scheduled during the measurement but never sent. For each, the time from its schedule to
+    /// the end of the load counts as its latency.
     pub unsent: u64,
     /// The first failure.
     pub failure: Option<DeliveryError>,
@@ -107,7 +108,8 @@ impl LoadResult {
         &mut self.spans[nth]
     }
 
-    /// Accounts for the unsent records of a producer that stops at `now`, behind schedule, after `sent` records.
+    /// Counts the records that a producer had no time to send, and records their latencies. The producer stops at
+    /// `now`, behind schedule, after sending `sent` records.
     fn count_unsent(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
         let Some(rate) = schedule.rate else { return };
         let due_before = |at: Instant| rounded(((at - schedule.start).as_secs_f64() * rate).ceil());
@@ -179,8 +181,8 @@ impl Values {
     }
 }
 
-/// Sends records until the schedule ends, and waits for their results. `value` builds each value from its scheduled
-/// time. `acknowledged` feeds the progress bar.
+/// Sends records until the schedule ends, and waits for their results. `value` builds each record's value from its
+/// scheduled time. `acknowledged` counts the acknowledgements for the progress bar.
 ///
 /// # Errors
 /// The producer rejected a record before sending it.
@@ -235,8 +237,8 @@ pub async fn run(
     Ok(std::mem::take(&mut settled.lock().unwrap_or_else(PoisonError::into_inner)))
 }
 
-/// The task that awaits the delivery results of one partition's records. Each comes with its record's scheduled time
-/// and value size.
+/// The task that awaits the delivery results of one partition's records. It receives each record's future together with
+/// the record's scheduled time and value size.
 struct TicketCollector {
     tickets: mpsc::UnboundedSender<(Instant, usize, Ticket)>,
     task: JoinHandle<()>,

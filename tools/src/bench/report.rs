@@ -81,7 +81,7 @@ pub struct LatencySummary {
     pub max: u64,
 }
 
-/// One interval of the measurement.
+/// The throughput and latency during one interval of the benchmark's timeline.
 #[derive(Clone, Debug, Serialize)]
 pub struct Span {
     pub from_second: f64,
@@ -94,9 +94,9 @@ pub struct Span {
 /// The result of a benchmark.
 #[derive(Clone, Debug, Default)]
 pub struct BenchResult {
-    /// Records within the measured time.
+    /// The number of records in the measured period.
     pub records: u64,
-    /// Bytes of their values.
+    /// The total size of the measured records' values, in bytes.
     pub bytes: u64,
     /// The duration of the measurement.
     pub time: Duration,
@@ -108,11 +108,11 @@ pub struct BenchResult {
     pub failure: Option<String>,
     /// The latencies, if this benchmark measures them.
     pub latencies: Option<Latencies>,
-    /// The disk baseline, measured just before the run.
+    /// The disk's own fsync latency, if it was measured just before the benchmark.
     pub disk: Option<DiskRate>,
     /// The resource usage, if this benchmark measures it.
     pub(super) costs: Option<Costs>,
-    /// The figures per interval. Empty if nothing was produced.
+    /// The throughput and latency of each interval of the measurement. Empty if the benchmark produced no records.
     pub timeline: Vec<Span>,
     /// The path of the HTML report, if requested.
     pub html: Option<PathBuf>,

@@ -10,7 +10,7 @@ use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The backlog of each replica that is up but not in sync, by Raft group and node.
+/// The bytes left to copy and the copy rate of each replica that is online but not in sync, by Raft group and node.
 #[derive(Debug, Default)]
 pub struct Backlogs(BTreeMap<(u64, u32), Backlog>);
 
@@ -22,7 +22,8 @@ pub struct Backlog {
 }
 
 impl Backlogs {
-    /// Queries the brokers, but only if a live broker has an out-of-sync replica. Omits brokers that respond slowly.
+    /// Asks the brokers how far each replica lags. Sends no request unless a live broker has an out-of-sync replica.
+    /// Brokers that respond slowly are left out.
     pub async fn fetch(admin: &Admin, metadata: &ClusterMetadata) -> Self {
         let is_up = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
         let lags = |partition: &PartitionInfo| {
@@ -37,7 +38,7 @@ impl Backlogs {
             .unwrap_or_default()
     }
 
-    /// Extracts the backlogs from the brokers' statuses.
+    /// Extracts each lagging replica's remaining bytes and copy rate from the brokers' statuses.
     #[must_use]
     pub fn of(sight: &ClusterSnapshot) -> Self {
         let partitions = sight.metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -58,13 +59,13 @@ impl Backlogs {
         Self(backlogs)
     }
 
-    /// Returns the total backlog of a broker's replicas.
+    /// Returns the bytes left to copy and the copy rate, summed over a broker's replicas.
     #[must_use]
     pub fn of_node(&self, node: u32) -> Option<Backlog> {
         sum(self.0.iter().filter(|((_, on), _)| *on == node))
     }
 
-    /// Returns the total backlog of these partitions' replicas.
+    /// Returns the bytes left to copy and the copy rate, summed over the replicas of these partitions.
     pub fn of_partitions<'p>(
         &self,
         partitions: impl IntoIterator<Item = &'p PartitionInfo>,
@@ -83,14 +84,14 @@ fn sum<'b>(backlogs: impl Iterator<Item = (&'b (u64, u32), &'b Backlog)>) -> Opt
     backlogs.map(|(_, backlog)| *backlog).reduce(add)
 }
 
-/// Formats a backlog as a parenthesised suffix for a sentence. Returns an empty string for `None`.
+/// Formats the bytes left to copy as a parenthesised suffix for a sentence. Returns an empty string for `None`.
 #[must_use]
 pub fn backlog_suffix(backlog: Option<Backlog>) -> String {
     backlog.map(|backlog| format!(" ({backlog})")).unwrap_or_default()
 }
 
 impl Backlog {
-    /// Estimates the remaining seconds, assuming that nothing more is produced.
+    /// Estimates the seconds until the replica has caught up, assuming that nothing more is produced.
     fn seconds_left(self) -> Option<u64> {
         (self.bytes_per_second > 0).then(|| self.bytes.div_ceil(self.bytes_per_second))
     }

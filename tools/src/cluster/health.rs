@@ -1,7 +1,7 @@
 //! Derives the cluster's health from each broker's report about itself and its replicas.
 //!
-//! A problem makes the cluster unhealthy: something is lost or stalled, or will be after one more failure. A warning
-//! does not: everything is served, but not optimally.
+//! A finding is either a problem or a warning. A problem makes the cluster unhealthy: data is lost or unavailable, or
+//! will be after one more failure. With only warnings the cluster is healthy: it serves everything, but not optimally.
 
 use super::upgrade::Levels;
 use super::{ClusterSnapshot, NOT_FORMED, group_name};
@@ -27,9 +27,9 @@ pub(super) struct HealthReport {
     pub(super) document: serde_json::Value,
 }
 
-/// The number of log entries by which a replica may lag without being reported, since some entries are always in flight
-/// under load. A smaller lag that lasts ten seconds is still caught, because the leader then reports the replica as out
-/// of sync.
+/// The number of log entries by which a replica may lag before that is a health problem. Some lag is normal under load,
+/// because entries are always in flight. A smaller lag is still reported if it lasts ten seconds, because the leader
+/// then marks the replica as out of sync.
 const LAG_ENTRIES: u64 = 1000;
 
 /// The maximum number of problems listed. The rest are only counted.
@@ -110,8 +110,8 @@ impl Health {
     }
 }
 
-/// Reports designated metadata voters that do not vote yet. Until they do, the cluster tolerates fewer failures than it
-/// appears to.
+/// Reports brokers that were chosen as voters of the metadata group but are not voting yet. Until they are, the cluster
+/// tolerates fewer failures than its voter count suggests.
 fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (now, wanted) = (sight.voters(), sight.voters_wanted());
     wanted.iter().any(|node| !now.contains(node)).then(|| {
@@ -123,7 +123,8 @@ fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
     })
 }
 
-/// Warns if the metadata group cannot survive the loss of one voter, although the cluster has enough brokers.
+/// Warns if the metadata group has too few voters to survive the loss of one, although the cluster has enough brokers
+/// for more.
 fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
@@ -142,7 +143,8 @@ fn unready(status: &NodeStatus) -> Option<String> {
     (!reasons.is_empty()).then(|| format!("node {} is not ready: {}", status.node, reasons.join("; ")))
 }
 
-/// The number of free inodes below which a disk may be reported. Each partition needs at least two files.
+/// The number of free inodes below which the health check may report a disk as running out of them. Each partition
+/// needs at least two files.
 const FREE_INODES_MIN: u64 = 1000;
 
 fn of_node(status: &NodeStatus) -> Vec<String> {
@@ -235,8 +237,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     problems
 }
 
-/// Describes a recent slow fsync. One slow fsync is only a warning. It becomes a health problem once the broker has
-/// found its disk slow for several seconds.
+/// Returns a warning if the broker had a slow fsync recently. A separate check reports a health problem once the broker
+/// has found its disk slow for several seconds.
 fn slow_sync(status: &NodeStatus) -> Option<String> {
     let seconds = (status.slow_sync_ms > 0).then_some(status.slow_sync_ms / 1000)?;
     Some(format!(
@@ -260,7 +262,8 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
         .collect()
 }
 
-/// Reports replicas that are closed or not yet open. [`of_node`] reports stalled shards.
+/// Reports replicas that are offline after a storage error, or still starting. Replicas whose thread hangs are left to
+/// [`of_node`].
 fn closed(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
@@ -274,7 +277,8 @@ fn closed(status: &NodeStatus) -> Vec<String> {
     status.replicas.iter().filter_map(told).collect()
 }
 
-/// Reports replicas that cannot vote yet, even though they may hold all the data.
+/// Reports replicas that may not vote in their Raft group until they have caught up with a leader. They do not count
+/// toward a majority, even if they hold all the data.
 fn joining(status: &NodeStatus) -> Option<String> {
     let places: Vec<String> =
         status.replicas.iter().filter(|it| it.role == "joining").map(group_name).collect();
@@ -295,7 +299,7 @@ fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (String, &Partiti
     })
 }
 
-/// Reports the leaderless partitions, with one line per replica set.
+/// Reports the leaderless partitions. Partitions with the same set of replicas share one line.
 fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
     let mut among: BTreeMap<(Vec<u32>, bool), Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight).filter(|(_, partition)| partition.leader_node.is_none()) {
@@ -379,8 +383,8 @@ fn abbreviate(places: &[String]) -> String {
     }
 }
 
-/// Reports replicas far behind their leader's commit index. Uses each replica's own last index, because the leader's
-/// view of it may be wrong.
+/// Reports replicas that are far behind their leader's commit index. It uses the last index that each replica reports
+/// itself, because the leader's record of a follower's progress may be wrong.
 fn behind(sight: &ClusterSnapshot) -> Vec<String> {
     let all = || sight.nodes.iter().filter_map(|(node, status)| Some((*node, status.as_ref().ok()?)));
     let mut committed: BTreeMap<u64, u64> = BTreeMap::new();

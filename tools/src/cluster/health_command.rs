@@ -70,7 +70,8 @@ async fn watch(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Exit
     }
 }
 
-/// Returns options with a fresh, capped timeout for one check, so that a silent broker cannot use up a long wait.
+/// Returns a copy of the options whose timeout starts now and is capped. Each check under `--wait` gets such a copy, so
+/// that one unresponsive broker cannot use up the whole wait.
 fn with_fresh_timeout(common: &GlobalOptions) -> GlobalOptions {
     GlobalOptions { began: Instant::now(), timeout: common.timeout.min(CHECK_SECONDS_MAX), ..common.clone() }
 }
@@ -82,7 +83,8 @@ async fn check(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Heal
     }
 }
 
-/// Checks the whole cluster. An unreachable or slow cluster is unhealthy, but a rejected login is an error.
+/// Checks the whole cluster's health. If the cluster is unreachable or slow, the result is "unhealthy". If it rejects
+/// the login, the result is an error.
 async fn of_cluster(common: &GlobalOptions) -> anyhow::Result<Health> {
     // Reserve time to report the brokers that did not respond.
     let until = common.deadline() - common.time_left() / 6;

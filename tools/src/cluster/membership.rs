@@ -60,7 +60,8 @@ pub async fn remove(common: &GlobalOptions, node: u32) -> anyhow::Result<()> {
     print_outcome(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
 }
 
-/// Abandons a broker's data directory, and waits until its replicas are rebuilt.
+/// Tells the cluster that a broker's data directory is lost, and waits until the broker's replicas have been copied
+/// again.
 ///
 /// # Errors
 /// A request fails.
@@ -166,7 +167,8 @@ fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
     names
 }
 
-/// Returns true if the node's replica of this partition is still being rebuilt: it is not yet an in-sync voter.
+/// Returns true if the node is still getting a new copy of this partition, so that its replica is not yet an in-sync
+/// voter.
 fn is_rebuilding(partition: &PartitionInfo, node: u32) -> bool {
     let counts = partition.in_sync.contains(&node) && !partition.adding.contains(&node);
     partition.replicas.contains(&node) && partition.replicas.len() > 1 && !counts
@@ -180,9 +182,10 @@ pub(super) fn print_outcome(common: &GlobalOptions, document: &Value, text: &str
     Ok(())
 }
 
-/// The advice for starting a replacement. Without `--join`, a broker that reaches no known peer starts a new cluster.
+/// The part of a message that tells the operator how to start a replacement broker. It insists on `--join`, because a
+/// broker without that flag starts a new cluster if it reaches no known peer.
 const JOIN: &str = "with --join HOST:PORT of a running broker and no --peer";
 
-/// The intervals for polling the replicas and for printing progress.
+/// The interval for polling the replicas that are being copied.
 const POLL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

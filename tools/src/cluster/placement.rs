@@ -11,7 +11,8 @@ pub struct Assignment {
     pub topic: String,
     pub partition: u32,
     pub replicas: Vec<u32>,
-    /// The brokers that are or were the partition's witnesses, and so cannot store its records.
+    /// The brokers that are or were witnesses of the partition: voters that store no records. They may not be given a
+    /// full replica of it.
     pub witnesses: Vec<u32>,
 }
 
@@ -21,8 +22,8 @@ impl Assignment {
         Self { topic, partition: found.partition, replicas: destination(found), witnesses }
     }
 
-    /// Returns the desired replicas of each of the topic's partitions that is being moved. Replicas that are only being
-    /// rebuilt are left out.
+    /// Returns the destination replicas of each of the topic's partitions that is being reassigned. A partition that is
+    /// only replacing a lost replica on the same broker is left out.
     pub fn unfinished(metadata: &ClusterMetadata, name: &str) -> impl Iterator<Item = Self> {
         let is_moved = |found: &&PartitionInfo| {
             let target = destination(found);
@@ -57,7 +58,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Builds the layout from the metadata. A partition that is already moving counts at its destination.
+    /// Builds the placement of all partitions from the metadata. A partition that is being reassigned is counted on its
+    /// destination brokers.
     #[must_use]
     pub fn of(metadata: &ClusterMetadata) -> Self {
         let partitions = metadata
@@ -81,14 +83,15 @@ impl Layout {
         Self { partitions, eligible: takers, held, racks: BTreeMap::new() }
     }
 
-    /// Counts the replicas in the same rack as `node`, ignoring the replica on broker `goes`, which is being removed.
+    /// Counts how many of a partition's `replicas` are in the same rack as `node`. The replica on broker `goes` is not
+    /// counted, because it is being removed.
     fn replicas_in_rack(&self, node: u32, replicas: &[u32], goes: Option<u32>) -> usize {
         let staying = replicas.iter().filter(|other| Some(**other) != goes);
         staying.filter(|other| self.racks.get(other) == self.racks.get(&node)).count()
     }
 
-    /// Picks a broker for a new replica: one in the racks with the fewest replicas of the partition, and among those
-    /// the least loaded.
+    /// Picks a broker for a new replica of a partition. It prefers the racks that hold the fewest replicas of that
+    /// partition, and within those racks the broker with the fewest replicas overall.
     fn pick_broker(
         &self,
         Assignment { replicas, witnesses, .. }: &Assignment,
@@ -177,8 +180,8 @@ impl Layout {
         moves
     }
 
-    /// Plans the moves that give each partition of a topic `count` full replicas. A partition that changes loses its
-    /// witness. Preferred leaders are kept.
+    /// Plans the moves that give each partition of a topic `count` replicas that store records. If a partition's
+    /// replicas change, its witness (a voter that stores no records) is removed. Preferred leaders are kept.
     ///
     /// # Errors
     /// Returns the highest possible count if there are too few brokers.

@@ -90,8 +90,8 @@ pub async fn drain(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyh
     Ok(moved.len() + Assignment::leaving(metadata, node).count())
 }
 
-/// Waits until the broker has no replicas. Some may still be leaving because of an earlier move, or remain because the
-/// replica that was to replace them was lost.
+/// Waits until the broker has no replicas. This can take longer than the drain's own moves: an earlier move may still
+/// be running, or a replica may have to stay because its replacement was lost.
 async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
     let mut said = Instant::now();
     loop {
@@ -136,7 +136,8 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
     })
 }
 
-/// Returns the partitions on this broker that cannot commit a move, for lack of a leader and a usable majority.
+/// Returns the partitions on this broker that cannot be moved. Such a partition has no leader and cannot elect one,
+/// because a majority of its replicas is down or no in-sync replica stores records.
 fn without_majority(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
     let answers = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
     let is_stuck = |found: &&PartitionInfo| {
@@ -224,7 +225,8 @@ async fn cancel(
     Ok(())
 }
 
-/// Performs the moves, and returns them once they are complete. With `no_wait`, returns once all have started.
+/// Performs the partition moves, waits until they are complete, and returns the list of moves. With `no_wait`, returns
+/// as soon as all have started.
 async fn perform_moves(
     admin: &Admin,
     moves: Vec<Assignment>,
@@ -320,6 +322,6 @@ const CONCURRENT_MOVES_MAX: usize = 8;
 /// The maximum number of stuck partitions named in an error.
 const PARTITIONS_NAMED_MAX: usize = 5;
 
-/// The intervals for polling the moves and for printing progress.
+/// The interval for polling the progress of the moves.
 const POLL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! `raftline partition recover` and `raftline cluster recover`: unsafe recovery after the permanent loss of a majority
-//! (docs/decisions/0026).
+//! `raftline partition recover` and `raftline cluster recover`. They restart a partition or the metadata from one
+//! replica after a majority is permanently lost, which can lose data (docs/decisions/0026).
 
 use super::membership::print_outcome;
 use super::{ClusterSnapshot, ensure_formed, take_snapshot};
@@ -26,8 +26,8 @@ pub struct RecoverArgs {
     dry_run: bool,
 }
 
-/// The reachable replicas of one Raft group that can be recovered from, with the most complete last. A replica
-/// qualifies if it is open, or has lost only its stored term and vote.
+/// The reachable replicas from which one Raft group could be recovered, sorted so that the most complete log is last. A
+/// replica qualifies if it is online, or if it is offline only because it lost its stored term and vote.
 struct Survivors<'s>(Vec<(u32, &'s ReplicaStatus)>);
 
 impl<'s> Survivors<'s> {
@@ -41,14 +41,14 @@ impl<'s> Survivors<'s> {
         Self(open)
     }
 
-    /// Returns true if a surviving replica knows a leader. Counting the survivors would not show that the group can
-    /// elect one, since some may not be allowed to vote. The operator therefore decides about any leaderless group.
+    /// Returns true if any surviving replica knows a leader, in which case no recovery is needed. The number of
+    /// survivors is not used for this decision, because some of them may not be allowed to vote.
     fn has_leader(&self) -> bool {
         self.0.iter().any(|(_, replica)| replica.leader_node.is_some())
     }
 
-    /// Chooses the replica on `to`, or else the most complete one. Rejects a less complete replica, which would lose
-    /// more data than necessary.
+    /// Chooses the replica to recover from: the one on broker `to`, or by default the most complete one. Fails if `to`
+    /// has a less complete log than another survivor, since that would lose more data than necessary.
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
@@ -89,8 +89,8 @@ struct PlannedRecovery {
 }
 
 impl PlannedRecovery {
-    /// Returns true if both recoveries would lose the same data, so that the operator's confirmation of one covers the
-    /// other. Terms are ignored, since failed elections keep raising them.
+    /// Returns true if this planned recovery would lose the same data as `other`, so that the operator need not confirm
+    /// again. Raft terms are not compared, because failed elections keep raising them.
     fn has_same_loss(&self, other: &Self) -> bool {
         self.line == other.line && self.request.change == other.request.change
     }
@@ -101,16 +101,16 @@ struct Loss<'s> {
     topic: &'s str,
     partition: &'s PartitionInfo,
     survivor: anyhow::Result<(u32, &'s ReplicaStatus)>,
-    /// The reachable brokers whose copy is closed and cannot be used.
+    /// The reachable brokers whose replica is offline after a storage error, and so cannot be used for the recovery.
     closed: Vec<u32>,
-    /// Whether any usable copy exists.
+    /// Whether any replica exists from which the partition can be recovered.
     has_copy: bool,
-    /// The broker on which the partition restarts empty, if there is no survivor.
+    /// The broker on which the partition is recreated without any records, if no usable replica survives.
     recreate_on: Option<u32>,
 }
 
 impl<'s> Loss<'s> {
-    /// Returns the loss for each leaderless partition in the scope.
+    /// Determines, for each selected partition that has no leader, what a recovery may lose.
     fn all(sight: &'s ClusterSnapshot, Scope { only, to, may_be_empty }: Scope) -> Vec<Self> {
         let mut losses = Vec::new();
         for topic in &sight.metadata.topics {
@@ -171,7 +171,8 @@ impl<'s> Loss<'s> {
         }
     }
 
-    /// Returns the survivor's high watermark. The lost replicas may have committed different records from there on.
+    /// Returns the offset from which records may be lost: the surviving replica's high watermark. From there on, the
+    /// lost replicas may have committed records that the survivor lacks.
     fn unsure_from(&self) -> Option<u64> {
         self.survivor.as_ref().ok().map(|(_, replica)| replica.high_watermark)
     }
@@ -199,8 +200,8 @@ impl<'s> Loss<'s> {
     }
 }
 
-/// Picks a broker on which to recreate a partition: `to`, or a broker that is due to get a replica of it, or any other.
-/// The broker must have none of the partition's files.
+/// Picks a broker on which to recreate a partition without records. It uses `to` if given, and otherwise prefers a
+/// broker that is waiting for a new replica of the partition. The broker must not already have a replica of it.
 fn pick_empty_broker(sight: &ClusterSnapshot, partition: &PartitionInfo, to: Option<u32>) -> Option<u32> {
     let answering = sight.nodes.iter().filter(|(_, status)| status.is_ok()).map(|(node, _)| *node);
     let is_free = |node: &u32| {
@@ -279,8 +280,8 @@ pub async fn partitions(
     Ok(())
 }
 
-/// Submits each confirmed recovery after checking that it is still accurate. Brokers may return or an election may end,
-/// both during the confirmation and between requests.
+/// Submits each recovery that the operator confirmed, after checking that it would still lose the same data. The check
+/// is needed because brokers may return, or a leader may be elected, during the prompt or between requests.
 async fn submit_recoveries(
     common: &GlobalOptions,
     accepted: &[PlannedRecovery],
@@ -321,10 +322,10 @@ async fn submit_recoveries(
     Ok(())
 }
 
-/// Recovers the metadata group.
+/// Recovers the cluster's metadata from one broker, after a majority of the metadata voters is lost.
 ///
 /// # Errors
-/// As [`partitions`].
+/// As for [`partitions`]: a request fails, or the operator does not confirm.
 pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Result<()> {
     let sight = fresh_snapshot(common).await?;
     let is_silent = |broker: &&BrokerInfo| sight.nodes.get(&broker.node).is_none_or(Result::is_err);
@@ -395,11 +396,12 @@ const CONFIRMATION: &str = "accept data loss";
 const LEADERS_WAIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
 
-/// How long one reading of the cluster's state may be used to submit recoveries before it is fetched again.
+/// The maximum age of the cluster state against which a recovery is checked before it is submitted. Older state is
+/// fetched again.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// The number of times that the cluster's state is fetched again before a confirmed recovery that no longer matches it
-/// is abandoned.
+/// How often the cluster's state is fetched again when it no longer matches a recovery that the operator confirmed.
+/// After that, the recovery is abandoned.
 const RECHECKS_MAX: u32 = 3;
 
 #[cfg(test)]

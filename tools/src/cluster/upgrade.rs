@@ -27,17 +27,17 @@ pub enum UpgradeCommand {
     },
 }
 
-/// The current feature level, and the highest one possible.
+/// The cluster's current feature level, and the highest level to which it could be raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
-    /// The cluster's current level.
+    /// The cluster's current feature level.
     pub now: u32,
-    /// The highest level that all brokers support, or `None` if a broker did not respond.
+    /// The highest feature level that all brokers support, or `None` if a broker did not respond.
     pub known_by_all: Option<u32>,
 }
 
 impl Levels {
-    /// Extracts the levels from a snapshot. Returns `None` if no broker responded.
+    /// Extracts the feature levels from the brokers' statuses. Returns `None` if no broker responded.
     #[must_use]
     pub fn of(sight: &ClusterSnapshot) -> Option<Self> {
         let told = sight.nodes.values().filter_map(|status| status.as_ref().ok());
@@ -47,14 +47,15 @@ impl Levels {
         Some(Self { now, known_by_all: known.and_then(|known| known.into_iter().min()) })
     }
 
-    /// Returns the level to which the cluster could be raised now, if any.
+    /// Returns the feature level to which the cluster could be raised now, if any.
     #[must_use]
     pub fn next(self) -> Option<u32> {
         self.known_by_all.filter(|known| *known > self.now)
     }
 }
 
-/// Returns a broker's highest supported level. Versions that do not report one support level 1.
+/// Returns the highest feature level that a broker supports. A broker version that reports no level supports only
+/// level 1.
 fn max_level(status: &NodeStatus) -> u32 {
     status.feature_level_max.max(1)
 }

@@ -137,7 +137,7 @@ async fn next(
     }
 }
 
-/// This member's assignment, and the notice shown while it is empty.
+/// The partitions assigned to this group member, and the message that is shown if it has none for a long time.
 struct OwnedPartitions {
     partitions: RefCell<Vec<TopicPartition>>,
     idle: RefCell<Notice>,
@@ -189,7 +189,7 @@ struct GroupEnd {
     group: String,
     /// For each partition, the offset after the last record to read.
     missing: BTreeMap<TopicPartition, Offset>,
-    /// True if the end may have been reached since the last check.
+    /// True if the group may have reached the end offsets since that was last checked.
     needs_check: bool,
     /// When the other members' offsets were last fetched.
     asked: Option<Instant>,
@@ -206,7 +206,8 @@ impl GroupEnd {
         Self { admin, group: group.to_owned(), missing, needs_check: true, asked: None, others_are_late }
     }
 
-    /// Notes a record. Only the last record of a partition triggers a check.
+    /// Notes a consumed record. If it is the last one to read in its partition, schedules a check of whether the whole
+    /// group has finished.
     fn note(&mut self, record: &ConsumedRecord) {
         let partition = TopicPartition::new(record.topic.clone(), record.partition);
         self.needs_check = self.missing.get(&partition).is_none_or(|end| record.offset.next() >= *end);
@@ -246,7 +247,7 @@ impl GroupEnd {
     }
 }
 
-/// Adds the command that fixes an out-of-range error to its message.
+/// Extends the message of an offset-out-of-range error with the command that resets the group's offsets.
 fn with_hint(error: GroupConsumeError, group: &str) -> anyhow::Error {
     match error {
         GroupConsumeError::Consume(ref error @ ConsumeError::OffsetOutOfRange { ref topic, .. }) => anyhow!(

@@ -7,8 +7,8 @@ use raftline_proto::ids::Offset;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-/// Returns each partition's start position. A partition that lacks the requested offset starts at its nearest one, with
-/// a note on stderr.
+/// Returns the position at which to start reading each partition. If the requested offset is out of a partition's
+/// range, reading starts at the nearest valid offset, with a note on stderr.
 ///
 /// # Errors
 /// No partition has the offset, or a partition has no leader.
@@ -48,7 +48,7 @@ pub(super) async fn starts(
     Ok(inside.into_iter().chain(outside).map(nearest).collect())
 }
 
-/// The end offsets that have not been reached yet.
+/// The offsets at which `raftline consume` stops, for the partitions that have not reached them yet.
 #[derive(Debug)]
 pub(super) struct EndOffsets {
     /// For each unfinished partition, the offset after the last record to read.
@@ -87,7 +87,7 @@ impl EndOffsets {
         Ok(Some(Self { missing }))
     }
 
-    /// Notes a record, and returns true if it lies before the end offset.
+    /// Notes a consumed record. Returns true if it lies before its partition's end offset, and so should be printed.
     pub(super) fn note(&mut self, record: &ConsumedRecord) -> bool {
         let partition = TopicPartition::new(record.topic.clone(), record.partition);
         let Some(end) = self.missing.get(&partition).copied() else { return false };
@@ -97,8 +97,8 @@ impl EndOffsets {
         record.offset < end
     }
 
-    /// Returns true if the consumer's positions have reached all end offsets, which can happen without records after
-    /// compaction.
+    /// Returns true if the consumer's position has reached the end offset in every partition. This can happen without a
+    /// final record, if compaction removed the last ones.
     pub(super) fn is_passed_by(&self, consumer: &Consumer) -> bool {
         self.missing.iter().all(|(of, end)| consumer.position(&of.topic, of.partition) >= Some(*end))
     }

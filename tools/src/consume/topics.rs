@@ -1,4 +1,5 @@
-//! Selects the partitions that `raftline consume` reads, and follows changes to them.
+//! Selects the partitions that `raftline consume` reads, and updates the selection when topics or partitions are added
+//! or deleted.
 
 use anyhow::{bail, ensure};
 use clap::Args;
@@ -26,11 +27,12 @@ pub(super) struct TopicsArgs {
     partition: Vec<u32>,
 }
 
-/// The matching partitions at one moment.
+/// The partitions that match the command's topics or patterns at one moment.
 #[derive(Clone)]
 pub(super) struct Matched {
     topic_ids: BTreeMap<TopicPartition, String>,
-    /// The metadata index of this result, used to ignore older results from other brokers.
+    /// The index in the metadata log that this list reflects. A list with a lower index comes from a lagging broker,
+    /// and is ignored.
     applied: u64,
 }
 
@@ -67,7 +69,8 @@ impl TopicsArgs {
         Ok(Matched { topic_ids, applied })
     }
 
-    /// Spawns a task that sends the new set whenever partitions or topics are added or deleted.
+    /// Spawns a task that watches the metadata. It sends the new list of matching partitions whenever partitions or
+    /// topics are added or deleted.
     pub(super) fn watch(&self, admin: &Admin, mut known: Matched) -> mpsc::Receiver<Matched> {
         let (this, admin, (sender, changes)) = (self.clone(), admin.clone(), mpsc::channel(1));
         tokio::spawn(async move {
@@ -100,8 +103,8 @@ impl Matched {
         self.topic_ids.keys().cloned().collect()
     }
 
-    /// Updates the consumer's assignment to `now`, reading new partitions from their start. Returns the topics that
-    /// were deleted or recreated.
+    /// Changes the consumer's assignment to the partitions in `now`. New partitions are read from their start. Returns
+    /// the topics that were deleted or recreated.
     pub(super) fn follow(&mut self, now: Self, consumer: &mut Consumer) -> BTreeSet<Arc<str>> {
         let mut gone = BTreeSet::new();
         if now.applied < self.applied {

@@ -1,4 +1,5 @@
-//! The demo's producer: sends every line at a fixed pace, and records each result for the later comparison.
+//! The demo's producer: sends every line at a fixed rate, and keeps each delivery result for comparison with the
+//! records read back later.
 
 use super::report::Progress;
 use crate::clock;
@@ -14,15 +15,16 @@ use tokio::task::JoinHandle;
 /// The delivery result of one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LineResult {
-    /// Acknowledged at this offset.
+    /// The line was acknowledged at this offset.
     Stored(Offset),
-    /// Failed, and may or may not be stored.
+    /// The delivery failed with this error, and the line may or may not be stored.
     Unknown(String),
-    /// Failed, and must not be stored.
+    /// The delivery failed with this error, which guarantees that the line is not stored.
     NotStored(String),
 }
 
-/// One partition's lines in sending order, with their results and the longest pause.
+/// The lines sent to one partition, in sending order, with their results and the longest time between two
+/// acknowledgements.
 #[derive(Debug, Default)]
 pub struct PartitionHistory {
     /// Each line's number and result.
@@ -56,7 +58,7 @@ impl Counts {
     }
 }
 
-/// A running load.
+/// The demo's running producer tasks, with their progress counters.
 pub struct Load {
     /// The counters that the load's tasks update.
     pub counts: Arc<Counts>,
@@ -64,7 +66,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// Sends all `lines` to `topic`, spread over about `spread`. A line's key is its number.
+    /// Starts sending all `lines` to `topic`, at a rate that takes about the time `spread`. Each record's key is its
+    /// line number.
     pub fn start(
         producer: Producer,
         topic: &str,
@@ -83,7 +86,7 @@ impl Load {
         self.task.is_finished()
     }
 
-    /// Waits for the load, and returns the histories in partition order.
+    /// Waits until every line has a result, and returns each partition's lines and results in partition order.
     ///
     /// # Errors
     /// The producer rejected a line before sending it.

@@ -90,7 +90,7 @@ impl Progress {
 /// The demo's results.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// `held` if every guarantee held, and otherwise `broken`.
+    /// The verdict: the string `held` if every guarantee was kept, and otherwise `broken`.
     pub verdict: &'static str,
     /// The number of broker processes.
     pub nodes: u32,
@@ -124,7 +124,8 @@ pub struct Report {
     pub write_seconds: f64,
     /// How long everything took.
     pub seconds: f64,
-    /// The directory that was kept, after a bad verdict or with `--keep`.
+    /// The directory with the brokers' data and logs, if it was kept because a guarantee was broken or `--keep` was
+    /// given.
     pub folder: Option<String>,
 }
 

@@ -7,7 +7,8 @@ use raftline_proto::ids::{Offset, PartitionIndex};
 use serde::Serialize;
 use std::collections::{HashMap, HashSet};
 
-/// The result of the comparison. All counts except `read` and `unacknowledged_found` must be 0.
+/// The result of comparing the records read back with those sent. All counts except `read` and `unacknowledged_found`
+/// must be 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Findings {
     /// The number of records read back.
@@ -16,7 +17,7 @@ pub struct Findings {
     pub lost: u64,
     /// Records that are stored more than once.
     pub duplicated: u64,
-    /// Records stored after a record of the same partition that was sent later.
+    /// The number of records that are stored out of order: they follow a record of their partition that was sent later.
     pub reordered: u64,
     /// Records with different bytes, or at a different offset than was acknowledged.
     pub altered: u64,
@@ -80,7 +81,7 @@ pub async fn read_back(
     Ok(found)
 }
 
-/// Compares one partition and adds to the findings.
+/// Compares the records read from one partition with the lines sent to it, and adds any violations to `findings`.
 pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], findings: &mut Findings) {
     let places: HashMap<usize, usize> =
         history.sent.iter().enumerate().map(|(place, (line, _))| (*line, place)).collect();

@@ -1,4 +1,5 @@
-//! `raftline explain lag`: samples a consumer group twice, and compares the produced records with the committed ones.
+//! `raftline explain lag`: samples a consumer group twice, and compares how many records were produced in between with
+//! how far its committed offsets advanced.
 
 use super::{Explanation, of_partition, unhealthy};
 use crate::cluster::take_snapshot;
@@ -19,7 +20,8 @@ struct PartitionPace<'a> {
     lag: u64,
     produced: u64,
     read: u64,
-    /// True if the group has not reached the partition's end offset from the first sample.
+    /// True if, at the second sample, the consumer group has still not reached the end offset that the partition had at
+    /// the first sample.
     is_behind: bool,
 }
 
@@ -79,7 +81,8 @@ pub(super) async fn explain(
     })
 }
 
-/// Returns the group's position. Without a commit it is the log start, so all records count as lag.
+/// Returns the consumer group's committed offset in a partition. Without one, returns the log start offset, so that all
+/// records count as lag.
 fn position(of: &GroupPartition) -> Offset {
     of.committed.max(of.start).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! `raftline explain latency`: compares the commit latency of a topic's slowest leader with the disk, network and
-//! thread times of the same period.
+//! `raftline explain latency`: finds the broker with the highest commit latency among a topic's leaders. It compares
+//! that latency with the fsync times, network round trips and thread utilisation of the same period.
 
 use super::{Explanation, brokers, of_partition};
 use crate::global_options::GlobalOptions;
@@ -17,11 +17,11 @@ const BUSY: &str = "raftline_shard_busy_seconds_total";
 const ROUND_TRIP: &str = "raftline_peer_round_trip_seconds";
 const THROTTLED: &str = "raftline_quota_throttled_seconds_total";
 
-/// The smallest share of the commit latency for which a step is named as the cause. It is low because a batch waits for
-/// several steps, such as the fsync in progress and then its own fsync.
+/// The smallest fraction of the commit latency that one step, such as an fsync, must take to be reported as the cause.
+/// It is low because a batch often waits for a step more than once: for the fsync in progress, and then for its own.
 const CAUSE_SHARE_MIN: f64 = 0.125;
 
-/// The utilisation above which a broker's shard thread, which processes partitions, counts as the cause of queueing.
+/// The utilisation above which a broker's partition-processing thread is reported as the cause of the latency.
 const BUSY_SHARE_MIN: f64 = 0.7;
 const SLOW_SECONDS: f64 = 0.05;
 

@@ -50,7 +50,8 @@ pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo
     }
 }
 
-/// Returns a failure's first sentence without the file path. The evidence has the full text.
+/// Shortens a replica's error message to its first sentence, without the file path. The full message is printed
+/// separately as evidence.
 fn gist(failure: &str) -> &str {
     let after_path =
         failure.split_once(": ").filter(|(path, _)| path.contains('/')).map_or(failure, |(_, rest)| rest);
@@ -103,7 +104,7 @@ impl PartitionView<'_> {
         )
     }
 
-    /// Returns the first reason why this broker's replica cannot do its job, if any.
+    /// Returns the first problem found with this broker's replica of the partition, if any.
     fn problem(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
             return Some(format!(

@@ -4,7 +4,8 @@ use serde_json::json;
 
 struct Alert {
     name: &'static str,
-    /// The PromQL condition, in which `JOB` is a placeholder for the cluster's selector.
+    /// The alert's PromQL condition. The placeholder `JOB` is replaced by the label selector for the cluster's
+    /// Prometheus job.
     query: &'static str,
     /// How long the condition must hold, so that a rolling restart does not trigger the alert.
     minutes: u32,

@@ -2,7 +2,8 @@
 
 use raftline_broker::config::{Arity, KEYS, Key};
 
-/// Returns the sample file. `#key = value` is a setting to uncomment, and `# ` starts a comment.
+/// Returns a sample configuration file. A line `#key = value` is a setting to uncomment, and a line that starts with `#
+/// ` explains it.
 pub(super) fn sample() -> String {
     let head = "# Configuration of raftlined. Flags and RAFTLINE_* variables override this file.\n# \
         node-id, cluster and data-dir are required. Validate the file with `raftlined --config FILE \

@@ -3,7 +3,8 @@
 use Query::{Max, P99, Rate, Sum};
 use serde_json::{Value, json};
 
-/// A metric, and the labels that distinguish its series. Without labels it is shown as a single number.
+/// A panel's query: an aggregation, a metric, and the labels that distinguish its series. A query without labels is
+/// shown as a single number.
 #[derive(Clone, Copy)]
 enum Query {
     Sum(&'static str, &'static str),

@@ -92,7 +92,8 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
     Ok(offsets)
 }
 
-/// Splits at separators outside double quotes, and removes quotes and padding.
+/// Splits a CSV line at the separators outside double quotes, and removes the quotes and surrounding whitespace from
+/// each field.
 fn split(line: &str, separator: char) -> Vec<&str> {
     let mut is_quoted = false;
     let fields = line.split(|character| {
@@ -102,7 +103,8 @@ fn split(line: &str, separator: char) -> Vec<&str> {
     fields.map(|field| field.trim().trim_matches('"').trim()).collect()
 }
 
-/// Returns the positions of [`COLUMNS`] if the fields are a header row.
+/// Returns the position of each of the required [`COLUMNS`] among `fields`, or `None` if the fields are not a header
+/// row.
 fn header_columns(fields: &[&str]) -> Option<[usize; 3]> {
     let position = |names: &[&str]| {
         fields.iter().position(|field| {
@@ -133,8 +135,8 @@ fn insert(offsets: &mut Offsets, fields: [&str; 3]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Rejects `1.200` and `1,200`, whose meaning depends on the locale, and `1.2E+3`, which may have lost digits. Accepts `4.0`,
-/// as pandas writes whole numbers.
+/// Parses a whole number from a CSV field. Accepts `4.0`, which is how pandas writes whole numbers. Rejects `1.200` and
+/// `1,200`, whose meaning depends on the locale, and `1.2E+3`, which may have lost digits.
 fn number<T: std::str::FromStr>(column: &str, field: &str) -> anyhow::Result<T> {
     field.strip_suffix(".0").unwrap_or(field).parse().ok().with_context(|| {
         format!("the {column} `{field}` is not a whole number from 0: write only digits, without separators")

@@ -1,7 +1,7 @@
 //! `raftline log diff`: checks that replicas hold the same entries, byte for byte.
 //!
-//! Replicas compact independently. In a compacted range, entries may therefore differ by the records that one replica
-//! has dropped.
+//! Replicas compact their logs independently. In a compacted range, one replica may therefore lack records that another
+//! still has, and that does not count as a difference.
 
 use super::location::OfflineDisk;
 use super::location::{LogLocation, find};
@@ -23,21 +23,21 @@ use std::process::ExitCode;
 /// The result of comparing the replicas of one Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// The number of entries compared, which are those that all copies hold.
+    /// The number of entries compared. Only entries that all replicas hold are compared.
     pub compared: u64,
     /// A description of the first difference.
     pub difference: Option<String>,
     /// The corruption that prevented a full comparison.
     pub damage: Option<String>,
-    /// True if it is known for every copy how far it was fsynced. Otherwise a copy that lost its tail looks like one
-    /// that lags.
+    /// True if it is known for every replica how far its log was fsynced. Without that, a replica that lost its last
+    /// entries looks like one that merely lags.
     pub floor_known: bool,
-    /// Each copy's last index, or `None` if that directory has no log of the group.
+    /// The last index of each replica, or `None` for a directory that has no log of this Raft group.
     pub last: Vec<Option<Index>>,
 }
 
 impl Comparison {
-    /// Returns true if all copies are identical and equally long.
+    /// Returns true if all replicas' logs are identical and equally long.
     pub fn identical(&self) -> bool {
         self.difference.is_none()
             && self.damage.is_none()
@@ -45,7 +45,7 @@ impl Comparison {
     }
 }
 
-/// Compares the copies of one group's log, over the entries that all readable copies hold.
+/// Compares the replicas of one Raft group's log. Only the entries that all readable replicas hold are compared.
 pub fn compare(places: &[Option<LogLocation>]) -> Comparison {
     let mut damage = Vec::new();
     let mut open = |place: &LogLocation| {
@@ -104,8 +104,8 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
     Ok(())
 }
 
-/// Returns true if the log appears to belong to a witness, a voter that stores no records: it holds no batch, and its
-/// group has a witness.
+/// Returns true if the log appears to belong to a witness, a voter that stores no records. That is assumed if the log
+/// holds no batch and its Raft group has a witness.
 fn is_witness_log(log: &Log<OfflineDisk>) -> bool {
     let names_one = |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
     let mut has_one = log.start_membership().is_some_and(names_one);
@@ -156,10 +156,11 @@ fn common_records_match(one: &Bytes, other: &Bytes) -> bool {
 
 type Entry = (EntryHeader, Bytes);
 
-/// Compares every group found in any of the directories. A corrupt group does not stop the others from being compared.
+/// Compares the replicas of every Raft group found in any of the directories. A corrupt log does not stop the other
+/// Raft groups from being compared.
 ///
 /// # Errors
-/// A directory holds no logs, or no two directories share a group.
+/// A directory holds no logs, or no two directories share a Raft group.
 pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Comparison>> {
     let mut by_dir: Vec<BTreeMap<GroupId, LogLocation>> = Vec::new();
     for dir in dirs {
@@ -200,8 +201,9 @@ fn result(comparison: &Comparison) -> String {
     }
 }
 
-/// Compares the directories. Only different or corrupt entries give a failing exit code. A shorter or absent copy does
-/// not, since replicas may lag and not every broker hosts every group.
+/// Compares the logs in the directories, and prints the result. The exit code is a failure only if entries differ or
+/// are corrupt. A shorter or absent log is no failure, since replicas may lag and not every broker hosts every
+/// partition.
 ///
 /// # Errors
 /// As [`compare_all`].

@@ -1,4 +1,4 @@
-//! Finds the logs in a broker's data directory, or in one group's directory of segment files.
+//! Finds the logs in a broker's data directory, or in the directory that holds one Raft group's segment files.
 
 use super::disk::ReadOnlyDisk;
 use anyhow::{Context as _, bail};
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A read-only disk with the write-ahead journals applied, which shows the logs as the broker's next start would
-/// recover them.
+/// A read-only view of a broker's files with its write-ahead journals applied. It shows the logs as the broker would
+/// recover them at its next start.
 pub type OfflineDisk = Overlay<ReadOnlyDisk>;
 
 /// The location of one Raft group's log, and how far it is known to be fsynced.
@@ -21,10 +21,11 @@ pub struct LogLocation {
     pub group: GroupId,
     /// The directory that holds the segments.
     pub dir: PathBuf,
-    /// The position up to which the log is known to be fsynced, or `None` without a state file. A log that lost its
-    /// tail then looks like one that was always shorter.
+    /// The byte position up to which the log is known to be fsynced. It is `None` if the file that records this is
+    /// missing. In that case, a log that lost its last entries looks like one that was always shorter.
     pub floor: Option<Position>,
-    /// The disk to read from. It includes the write-ahead journals, which may hold the only copy of the last entries.
+    /// The view of the files from which the log is read. It includes the write-ahead journals, which may hold the only
+    /// copy of the last entries.
     disk: OfflineDisk,
 }
 
@@ -38,7 +39,7 @@ impl LogLocation {
     }
 }
 
-/// Returns the logs in `path`, sorted by group. With `wanted`, returns only that group's log.
+/// Returns the logs in `path`, sorted by Raft group. With `wanted`, returns only the log of that Raft group.
 ///
 /// # Errors
 /// No matching log exists.
@@ -80,16 +81,17 @@ fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
         .with_context(|| format!("the journals in {} cannot be read", data_dir.display()))
 }
 
-/// The positions up to which each log is known to be fsynced (its durable floor), from a broker's state files.
+/// The byte position up to which each log of a broker is known to be fsynced. The positions are read from the state
+/// file of each shard.
 struct DurableFloors {
     floors: BTreeMap<GroupId, Position>,
-    /// True if every shard's state file exists. Otherwise the fsynced position of an unlisted group may be in a missing
-    /// file.
+    /// True if the state file of every shard exists. If one is missing, a log without a known fsynced position may have
+    /// had one in that file.
     complete: bool,
 }
 
 impl DurableFloors {
-    /// Reads the state file of each shard.
+    /// Reads the logs' fsynced positions from the state file of each shard in the data directory `path`.
     fn read(path: &Path) -> anyhow::Result<Self> {
         let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
         let number = |name: &String| name.strip_prefix("shard-").and_then(|number| number.parse().ok());
@@ -111,19 +113,19 @@ impl DurableFloors {
         Ok(vouched)
     }
 
-    /// Removes and returns the position up to which a group's log is fsynced. It is zero if all state files exist and
-    /// none lists the group.
+    /// Removes and returns the position up to which a Raft group's log is fsynced. If no state file lists the Raft
+    /// group, the position is zero, or unknown (`None`) if a state file is missing.
     fn take(&mut self, group: GroupId) -> Option<Position> {
         self.floors.remove(&group).or_else(|| self.complete.then_some(Position::ZERO))
     }
 }
 
-/// Checks the parts of the enclosing data directory other than the logs, and returns the directory and its damage, if
-/// any. Such damage may stop the broker from starting, or make a truncated log look complete. Returns `None` outside a
-/// data directory.
+/// Checks the data directory that contains `path` for damage outside the logs, in its state files and journals. Such
+/// damage may stop the broker from starting, or make a truncated log look complete. Returns the directory and a
+/// description of the damage, or `None` if there is no damage or no data directory.
 ///
 /// # Errors
-/// The directory's identity or a journal cannot be read.
+/// The directory's identity file or a journal cannot be read.
 pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>> {
     let data_dir = match enclosing_data_dir(path) {
         _ if path.join("groups").is_dir() => path.to_owned(),
@@ -138,8 +140,9 @@ pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>>
     Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
 }
 
-/// Locates the log in one group's directory. Inside a data directory, the group id comes from the directory's name and
-/// the fsynced position from the state file, so that even the loss of all segments is detected.
+/// Locates the log in the directory of one Raft group. If that directory is inside a data directory, its name gives the
+/// Raft group's id, and the shard's state file gives the log's fsynced length. With that length, even the loss of all
+/// segments is detected.
 fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
     let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
     let segments: Vec<String> = names.into_iter().filter(|name| sequence_of(name).is_some()).collect();
@@ -176,7 +179,7 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
     bail!("{}: no segment file has a readable header", path.display())
 }
 
-/// Returns the enclosing data directory and the group id, if the path has the form `DATA_DIR/groups/ID`.
+/// Returns the enclosing data directory and the Raft group's id, if the path has the form `DATA_DIR/groups/ID`.
 fn enclosing_data_dir(path: &Path) -> Option<(PathBuf, GroupId)> {
     let path = path.canonicalize().ok()?;
     let group = path.file_name()?.to_str()?.parse().map(GroupId).ok()?;

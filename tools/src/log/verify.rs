@@ -21,14 +21,15 @@ pub struct LogCheck {
     pub last: String,
     /// The size of an incomplete write after the last fsynced position, which the broker's next start would truncate.
     pub tail_bytes: u64,
-    /// True if it is known how far the log was fsynced. Otherwise a log that lost its tail looks complete.
+    /// True if it is known how far the log was fsynced. Without that, a log that lost its last entries looks complete.
     pub floor_known: bool,
     /// The first corruption found.
     pub damage: Option<String>,
 }
 
 impl LogCheck {
-    /// Returns true if the log has no corruption, and no tail that could be either torn or corrupt.
+    /// Returns true if the log is certainly not corrupt. Invalid bytes at its end are accepted only if they are known
+    /// to lie beyond the fsynced data, where they are an interrupted write.
     fn is_intact(&self) -> bool {
         self.damage.is_none() && (self.floor_known || self.tail_bytes == 0)
     }
@@ -55,12 +56,13 @@ impl LogCheck {
     }
 }
 
-/// The explanation for a log whose fsynced length is unknown.
+/// The message that explains why a log's fsynced length is unknown, and what that means for the check.
 pub(super) const NO_STATE_FILE: &str = "the shard's state file, which records how much of each log was \
     fsynced, was not found. Specify the directory in \
  its original place, with `shard-N` beside `groups`";
 
-/// Checks one log: that its entries are intact and consecutive, and every batch's checksum, counts and records.
+/// Checks one log. Its entries must be intact and consecutive, and each batch must have a valid checksum, counts and
+/// records.
 pub fn check(place: &LogLocation) -> LogCheck {
     let mut checked = LogCheck { floor_known: place.floor.is_some(), ..LogCheck::default() };
     let log = match place.open() {
@@ -92,8 +94,8 @@ pub fn check(place: &LogLocation) -> LogCheck {
     checked
 }
 
-/// Checks a batch against its entry, and returns its record count. After compaction, that may be less than its offset
-/// count.
+/// Checks a batch against its entry's header, and returns the batch's record count. After compaction, a batch may have
+/// fewer records than offsets.
 fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Bytes) -> Result<u64, String> {
     let view = BatchView::open(payload).map_err(|error| error.to_string())?;
     let batch = view.header();

@@ -101,10 +101,10 @@ pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
     }
 }
 
-/// Checks that a partition is still moving, or has reached the `asked` replicas.
+/// Checks that a partition is still moving to the `asked` replicas, or has reached them.
 ///
 /// # Errors
-/// The move was replaced by another request, or cancelled for a rebuild.
+/// Another request replaced the move, or the cluster cancelled it in order to restore a lost or corrupt replica.
 pub(crate) fn check_destination(topic: &str, partition: &PartitionInfo, asked: &[u32]) -> anyhow::Result<()> {
     let aim = destination(partition);
     let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
@@ -156,7 +156,7 @@ pub(super) async fn outcome(
     }?)
 }
 
-/// The intervals for polling the move and for printing progress.
+/// The interval for polling the progress of the move.
 const POLL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -1,4 +1,4 @@
-//! Ends the wait for a move that cannot finish without the operator.
+//! Detects a partition move that cannot finish without the operator, so that the command stops waiting for it.
 
 use super::destination;
 use crate::output;
@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// For each moving partition, by Raft group, the time since which it has had no leader and one of its desired replicas
-/// has been closed.
+/// The time at which each partition move stalled, by Raft group. A move is stalled while the partition has no leader
+/// and one of its destination replicas is offline after a storage error.
 #[derive(Debug, Default)]
 pub(crate) struct StalledMoves(BTreeMap<u64, Instant>);
 
 impl StalledMoves {
-    /// Checks one moving partition. Call it every few seconds.
+    /// Checks whether one partition's move is stalled. Call it every few seconds.
     ///
     /// # Errors
-    /// One of the desired replicas has stayed closed for longer than a repair takes, and the others cannot form a
-    /// majority without it.
+    /// A destination replica has been offline for longer than an automatic repair takes, and the partition has no
+    /// leader without it.
     pub(crate) async fn check(
         &mut self,
         admin: &Admin,

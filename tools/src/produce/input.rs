@@ -39,7 +39,7 @@ pub(super) struct InputLine {
 
 #[derive(Clone, Copy)]
 pub(super) struct LinePosition {
-    /// An index into the file arguments.
+    /// The index of the line's file among the command's file arguments.
     file: usize,
     /// The line number, counted from 1 in each file.
     line: u64,
@@ -54,7 +54,7 @@ impl InputArgs {
         }
     }
 
-    /// Returns true if a CR at the end of a line comes from a CRLF line ending.
+    /// Returns true if input is split as text at `\n`, so that a CRLF line ending leaves a CR at the end of each line.
     pub(super) fn leaves_carriage_returns(&self) -> bool {
         !self.binary && self.delimiter == "\n"
     }

@@ -10,7 +10,8 @@ use raftline_proto::time::Timestamp;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// The fields not yet consumed, as raw JSON, so that numbers keep all their digits.
+/// The fields of a JSON input line that have not been used yet. They are kept as raw JSON, so that numbers keep all
+/// their digits.
 #[derive(serde::Deserialize)]
 pub(super) struct JsonRecord<'a>(#[serde(borrow)] BTreeMap<String, &'a RawValue>);
 
@@ -49,7 +50,8 @@ impl<'a> JsonRecord<'a> {
         self.finish("key, value, headers, timestamp and partition").map(|()| record)
     }
 
-    /// Like `fill`, but keeps the value as JSON even if it is a string.
+    /// Fills `record` from the JSON fields, for encoding with a schema. Unlike `fill`, it keeps the quotes of a string
+    /// value, so that the value remains valid JSON.
     pub(super) fn fill_for_schema(self, record: Record) -> anyhow::Result<Record> {
         let written = self.0.get("value").map(|value| Bytes::from(value.get().to_owned()));
         let record = self.fill(record)?;

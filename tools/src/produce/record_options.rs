@@ -44,7 +44,8 @@ pub(super) struct RecordArgs {
 }
 
 impl RecordArgs {
-    /// Returns true for a blank line where JSON is expected, unless `--tombstone` gives it a meaning.
+    /// Returns true if the line should be skipped because it is blank where JSON is expected. With `--tombstone`, a
+    /// blank line is sent as a tombstone and is not skipped.
     pub(super) fn skips(&self, line: &[u8], codec: Option<&Codec>) -> bool {
         let is_tombstone = self.tombstone && self.key_separator.is_none();
         (self.json || (codec.is_some() && !is_tombstone)) && line.trim_ascii().is_empty()
@@ -56,9 +57,10 @@ impl RecordArgs {
         is_blank && self.key_separator.as_ref().is_some_and(|it| memchr::memmem::find(line, it).is_none())
     }
 
-    /// Explains a timestamp from `--json` that was probably written in the wrong unit.
+    /// Returns a warning if a timestamp in `--json` input was probably not given in milliseconds.
     ///
-    /// A bare number stays milliseconds however small it is, so that the output of `consume -o json` is copied exactly.
+    /// The timestamp is not corrected. A bare number always means milliseconds, so that the output of `consume -o json`
+    /// can be produced again unchanged.
     pub(super) fn timestamp_warning(&self, record: &Record) -> Option<String> {
         let ms = record.timestamp.map(Timestamp::get).filter(|ms| Some(*ms) != self.timestamp)?;
         let advice = match ms {
@@ -113,6 +115,6 @@ impl RecordArgs {
     }
 }
 
-/// The smallest timestamp that is suspected to be in microseconds. As milliseconds it is the year 5138, and as
-/// microseconds 1973.
+/// The smallest timestamp that is suspected to be in microseconds. Read as milliseconds it would be in the year 5138,
+/// and read as microseconds it is in 1973.
 const MICROSECONDS_FROM: i64 = time::MILLISECONDS_FROM * 1000;

@@ -1,4 +1,4 @@
-//! Generates lines from a template with fields in double braces.
+//! Generates input lines for `raftline produce --template`, by filling in the template's fields in double braces.
 
 use crate::lines::LINE_BYTES_MAX;
 use crate::{clock, time};

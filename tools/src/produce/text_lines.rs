@@ -1,6 +1,7 @@
 //! Checks each input line of `raftline produce` for a byte order mark, CRLF, or an encoding other than UTF-8.
 //!
-//! A record may hold any bytes, so only the byte order mark is removed. The other findings are reported once per file.
+//! A byte order mark is removed. The other two only cause a warning, once per file, because a record may hold any
+//! bytes.
 
 use crate::lines::Lines;
 use crate::output::note;
@@ -83,8 +84,8 @@ impl<R: Read> Iterator for TextLines<R> {
     }
 }
 
-/// Detects a line in a wide encoding such as UTF-16. Binary records may start with the same bytes, so the line must
-/// also look like mostly ASCII text.
+/// Detects whether a line is in a wide encoding such as UTF-16. A byte order mark alone is not enough, because binary
+/// records may start with the same bytes. The rest of the line must also look like mostly ASCII text in that encoding.
 fn wide_encoding(line: &[u8]) -> Option<WideEncoding> {
     let is_text = |byte: &u8| *byte == 0 || !byte.is_ascii_control() || byte.is_ascii_whitespace();
     let is_mostly_ascii = line.len() >= 6 && line.iter().filter(|byte| **byte == 0).count() >= line.len() / 3;

@@ -9,7 +9,7 @@ use apache_avro::types::Value as AvroValue;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 
-/// The named types, by full name.
+/// The named Avro types (records, enums and fixed types), by full name.
 pub(super) type Types<'s> = HashMap<String, &'s Schema>;
 
 /// Adds the named types that a schema defines to `types`.
@@ -118,7 +118,7 @@ pub(super) fn from_json(value: &Value, schema: &Schema, types: &Types<'_>) -> an
     })
 }
 
-/// Parses a JSON number, or the name of a non-finite one.
+/// Parses a float from a JSON number, or from a string that names NaN or an infinity.
 fn parse_float(value: &Value) -> Option<f64> {
     match value.as_str() {
         Some(name @ ("NaN" | "Infinity" | "-Infinity")) => name.parse().ok(),
@@ -126,13 +126,13 @@ fn parse_float(value: &Value) -> Option<f64> {
     }
 }
 
-/// Returns the name of a non-finite number, as Avro's Java library writes it.
+/// Returns the JSON string for NaN or an infinity, as Avro's Java library writes it.
 fn name_of(not_finite: f64) -> Value {
     json!(not_finite.to_string().replace("inf", "Infinity"))
 }
 
-/// Converts a field's default value from the schema. In a default, a decimal is written as bytes, and a union's value
-/// has the union's first type.
+/// Converts the default value of an Avro field from its JSON form in the schema. Defaults have their own rules: a
+/// decimal is written as bytes, and a union's default always has the union's first type.
 fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
     match resolve(schema, types)? {
         Schema::Decimal(_) => Ok(AvroValue::Decimal(bytes(value)?.into())),
@@ -148,7 +148,8 @@ fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Re
     }
 }
 
-/// Converts a union value, using the named variant or else the first that matches.
+/// Converts JSON to a value of an Avro union. Uses the variant that the JSON names, or else the first variant that
+/// matches.
 fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Result<AvroValue> {
     let chosen = |at: usize, value| Ok(AvroValue::Union(u32::try_from(at)?, Box::new(value)));
     let named =
@@ -176,7 +177,7 @@ fn variant_name(schema: &Schema) -> String {
     }
 }
 
-/// Decodes a string with one character per byte.
+/// Decodes Avro's JSON form of bytes: a string with one character per byte.
 fn bytes(value: &Value) -> anyhow::Result<Vec<u8>> {
     let text = value
         .as_str()

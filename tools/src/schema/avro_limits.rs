@@ -1,5 +1,5 @@
-//! Checks Avro data against size limits before decoding it. A few bytes could otherwise demand more memory or stack
-//! than exists.
+//! Checks Avro data against size limits before decoding it. Without the check, a few crafted bytes could make the
+//! decoder exhaust the memory or the stack.
 
 use super::avro_json::{Types, resolve};
 use anyhow::{Context as _, bail};
@@ -8,15 +8,16 @@ use apache_avro::schema::{InnerDecimalSchema, UuidSchema};
 
 /// The maximum nesting depth, since the decoder uses stack for each level.
 const DEPTH_MAX: usize = 500;
-/// A record may hold `VALUES_MIN` values plus `VALUES_PER_BYTE` per byte. Each value takes memory, even one that is
-/// encoded in zero bytes, such as a null in an array.
+/// The number of Avro values that a record may always hold. Each byte of the record allows `VALUES_PER_BYTE` more. A
+/// limit is needed because every value takes memory, even one that is encoded in zero bytes, such as a null in an
+/// array.
 const VALUES_MIN: usize = 100_000;
 const VALUES_PER_BYTE: usize = 10;
 
 /// A cursor that walks over encoded data without allocating.
 pub(super) struct LimitCheck<'b> {
     rest: &'b [u8],
-    /// The number of further values allowed.
+    /// The number of Avro values that the record may still contain before it exceeds the limit.
     values_left: usize,
 }
 
@@ -73,7 +74,8 @@ impl<'b> LimitCheck<'b> {
         Ok(())
     }
 
-    /// Skips blocks of items, up to the empty block. A negative count means that the block's size follows.
+    /// Skips an Avro array or map, and calls `item` to skip each element. The elements come in blocks, and an empty
+    /// block ends the list. A negative count means that the block's size in bytes follows.
     fn blocks(&mut self, mut item: impl FnMut(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         loop {
             let count = self.number()?;

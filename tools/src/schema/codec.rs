@@ -1,4 +1,5 @@
-//! Converts record values between JSON and the serializers' wire format: a schema id followed by the encoded data.
+//! Converts record values between JSON and the wire format of Confluent's serializers: a schema id followed by the
+//! encoded data.
 
 mod avro_schema;
 
@@ -28,8 +29,8 @@ enum Kind {
         schema: Box<apache_avro::Schema>,
         others: Vec<apache_avro::Schema>,
     },
-    /// A JSON Schema's validator, or the error from building it. The error matters only for encoding, so records with
-    /// an unsupported imported schema can still be read.
+    /// A JSON Schema's validator, or the error from building it. The error is reported only when encoding. Records can
+    /// therefore still be read if their schema was imported from another registry and is not supported.
     Json(Box<Result<json::Validator, SchemaError>>),
     Protobuf {
         file: FileDescriptor,
@@ -87,7 +88,7 @@ impl Codec {
         Ok(Self { id: found.id, kind })
     }
 
-    /// Encodes a JSON value as a serializer would.
+    /// Encodes a JSON value with this schema, in the wire format of Confluent's serializers.
     ///
     /// # Errors
     /// The text is not JSON, or does not match the schema.
@@ -206,7 +207,8 @@ impl SchemaReader {
     }
 }
 
-/// Fetches a schema's transitive references as (name, text) pairs, with each one before the schemas that use it.
+/// Fetches all schemas that a schema refers to, directly or indirectly, as (name, text) pairs. Each comes before the
+/// schemas that refer to it.
 async fn referenced(admin: &Admin, references: &[SchemaReference]) -> anyhow::Result<Vec<(String, String)>> {
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
     // A reference is pushed again with its text, and emitted after its own references.
@@ -247,7 +249,8 @@ fn select_message(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result
     })
 }
 
-/// Returns a message's index path: its index in the file, then in each enclosing message.
+/// Returns the indexes that locate a Protobuf message type in its file, from the top-level message down to the nested
+/// one.
 fn message_path(message: &MessageDescriptor) -> Vec<usize> {
     let (mut places, mut at) = (Vec::new(), Some(message.clone()));
     while let Some(message) = at {
@@ -290,7 +293,7 @@ mod tests {
         String::from_utf8(codec.decode(data).expect("what was written")).expect("JSON")
     }
 
-    /// A client that can write to a topic must not be able to crash the topic's consumers.
+    /// A crafted record must not be able to crash the consumers that decode it.
     #[test]
     fn rejects_records_that_would_exhaust_memory_or_stack() {
         let list =

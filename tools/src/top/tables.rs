@@ -15,7 +15,7 @@ pub(super) struct TopSnapshot {
 
 pub(super) struct TopTable {
     pub(super) title: &'static str,
-    /// The heading of the name column.
+    /// The heading of the table's first column, which names each row.
     heading: &'static str,
     columns: &'static [TopColumn],
     pub(super) rows: Vec<(String, Vec<Option<f64>>)>,
@@ -30,9 +30,9 @@ enum TopMeasure {
     Bytes,
     Rate,
     ByteRate,
-    /// A counter of seconds, shown as the fraction of time used.
+    /// The metric is a counter of seconds, and is shown as a fraction of the elapsed time.
     Share,
-    /// A histogram's mean. If several brokers report it, the highest mean is shown.
+    /// The metric is a histogram, and its mean is shown. If several brokers report it, the highest mean is shown.
     Mean,
 }
 

@@ -112,7 +112,7 @@ impl Broker {
         self.wait();
     }
 
-    /// Like `start_again`, but does not wait for the broker to be healthy.
+    /// Restarts the broker with its data and extra flags, without waiting until it is healthy.
     pub fn start_no_wait(&mut self, more: &[&str]) {
         let mut command = command(&self.address, self.folder.path());
         self.child = command.args(["--log-level", "off"]).args(more).spawn().expect("the binary runs");
@@ -133,7 +133,7 @@ impl Broker {
         self.refuses_to_start_with(&[])
     }
 
-    /// Like `refuses_to_start`, with extra flags.
+    /// Starts the broker with its data and extra flags, asserts that it fails to start, and returns its stderr.
     pub fn refuses_to_start_with(&self, more: &[&str]) -> String {
         let mut command = command(&self.address, self.folder.path());
         command.args(more);
@@ -154,7 +154,7 @@ impl Broker {
         said
     }
 
-    /// Waits until `cluster health` reports the problem `named`, and returns its output.
+    /// Waits until `cluster health` reports a problem that contains the text `named`, and returns the command's output.
     pub fn unhealthy(&self, named: &str) -> String {
         loop {
             let output = self.run(&["cluster", "health"], b"");
@@ -204,7 +204,7 @@ impl Broker {
         output.stdout
     }
 
-    /// Like `ok`, but returns a string.
+    /// Runs a command, asserts that it succeeds, and returns its stdout as a string.
     pub fn text(&self, args: &[&str], stdin: &[u8]) -> String {
         String::from_utf8(self.ok(args, stdin)).expect("text")
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// A timeout that only a failing test reaches.
+/// The longest that a test waits for a condition. It is generous, so that only a failing test reaches it.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Calls `ask` until its result contains `words`, and returns that result.
@@ -36,7 +36,8 @@ impl ThreeBrokers {
         Self::start_all_with(partitions, &[])
     }
 
-    /// Like `start`, with extra flags for each broker.
+    /// Starts a healthy cluster with a topic `t` of `partitions` partitions, and passes the flags `more` to each
+    /// broker.
     pub fn start_all_with(partitions: usize, more: &[&str]) -> Self {
         let mut three = Self::unstarted();
         for node in 1..=3 {
@@ -49,13 +50,13 @@ impl ThreeBrokers {
         three
     }
 
-    /// Reserves a folder and three addresses.
+    /// Creates a temporary directory and reserves three addresses, without starting any broker.
     pub fn unstarted() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         Self { folder, addresses: free_addresses(3).expect("free ports"), brokers: vec![None, None, None] }
     }
 
-    /// Starts one of the three founding brokers.
+    /// Starts one of the cluster's three initial brokers.
     pub fn start_one(&mut self, node: usize, more: &[&str]) {
         let peers =
             self.addresses.iter().zip(1..=3).map(|(address, peer)| format!("--peer={peer}={address}"));
@@ -63,7 +64,7 @@ impl ThreeBrokers {
         self.start_with(node, &peers, more);
     }
 
-    /// Starts a new or stopped broker, which joins through the broker `by`.
+    /// Starts a new or stopped broker, which joins the cluster by contacting the broker with id `by`.
     pub fn join(&mut self, node: usize, by: usize) {
         if node > self.brokers.len() {
             self.addresses.extend(free_addresses(1).expect("a free port"));
@@ -141,7 +142,7 @@ impl ThreeBrokers {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
-    /// Returns the numeric records of `t`, sorted.
+    /// Reads all records of topic `t`, and returns their values as sorted numbers.
     pub fn numbers(&self) -> Vec<u32> {
         let read = self.text(&["consume", "t", "--until-end"]);
         let mut numbers: Vec<u32> = read.lines().filter_map(|line| line.parse().ok()).collect();
@@ -156,8 +157,8 @@ impl ThreeBrokers {
         assert!(child.wait().expect("ended").success());
     }
 
-    /// Waits until the health problems mention everything in `named`, and nothing other than `named` or `beside`.
-    /// Returns the problems.
+    /// Waits until `cluster health` reports the expected problems, and returns them. Each text in `named` must occur in
+    /// some problem. Each problem must contain a text from `named` or `beside`.
     pub fn until_named(&self, named: &[&str], beside: &[&str]) -> Vec<String> {
         let began = monotonic();
         loop {

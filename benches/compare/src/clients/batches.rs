@@ -1,4 +1,5 @@
-//! Finds the size of the batches that a client produced. They are fetched afterwards, so no measurement is disturbed.
+//! Finds the size of the batches that a client produced. The batches are fetched after the measurement, so that
+//! fetching does not disturb it.
 
 use super::Topic;
 use super::librdkafka::{ASK, admin};

@@ -25,7 +25,7 @@ pub fn version() -> String {
     format!("librdkafka {}", rdkafka::util::get_rdkafka_version().1)
 }
 
-/// Returns the producer settings for `load`. All other settings keep librdkafka's defaults.
+/// Returns librdkafka's producer settings for the workload `load`. All other settings keep their defaults.
 pub fn producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
     let mut config = config(ports);
     config.set("acks", "all").set("enable.idempotence", "false").set("linger.ms", load.linger_ms.to_string());
@@ -161,7 +161,8 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
     })
 }
 
-/// Subtracts the disk usage of partition logs and trash under `folder` from `allowed`, and fails once it is exceeded.
+/// Subtracts the disk usage of the partition logs and not yet freed deleted files under `folder` from `allowed`. Fails
+/// if the usage exceeds `allowed`.
 fn count_against(allowed: &mut u64, folder: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(folder)?.flatten().filter(|entry| entry.file_name() != COORDINATOR) {
         let facts = entry.metadata()?;
@@ -188,11 +189,11 @@ fn config(ports: [u16; BROKERS]) -> ClientConfig {
     config
 }
 
-/// The bytes that may remain on all brokers after a topic is deleted. Raftline frees space gradually, and the benchmark
-/// waits for that so that it does not disturb the next measurement. Some data stays in the write-ahead journals until
-/// their next checkpoint.
+/// The disk usage, summed over all brokers, that may remain after a topic is deleted. Raftline frees disk space
+/// gradually, so the benchmark waits until usage falls to this level before the next measurement. The level is not
+/// zero, because the write-ahead journals keep some data until their next checkpoint.
 const LEFT_BYTES_MAX: u64 = 192 << 20;
-/// The directory of Raftline's metadata group.
+/// The name of the directory that holds Raftline's metadata log.
 const COORDINATOR: &str = "0";
 /// The timeout of one request to a running broker.
 pub(super) const ASK: Duration = Duration::from_secs(20);

@@ -56,7 +56,8 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
 }
 
 struct NatsProducer {
-    /// For each partition, the connection to its leader. Any other server would have to forward the record.
+    /// For each partition, the connection to the NATS server that leads its stream, and the subject to publish to. Any
+    /// other server would have to forward the record.
     routes: Vec<(Context, Subject)>,
     awaiters: Awaiters<PublishAckFuture>,
     runtime: Handle,

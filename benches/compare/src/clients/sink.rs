@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 
-/// The fake brokers, which serve only [`Self::TOPIC`]. They run in this process, so their CPU time counts as load.
+/// The fake brokers, which serve only [`Self::TOPIC`]. They run in this process, so their CPU time is attributed to the
+/// load generator.
 pub struct Sink(Arc<Shared>);
 
 struct Shared {
@@ -131,7 +132,8 @@ impl Shared {
     }
 }
 
-/// Encodes an ApiVersions response in version 0. A client that used a later version gets an error and retries.
+/// Encodes an ApiVersions response in version 0. A client that asked in a later version gets an error, and retries with
+/// version 0.
 fn api_versions(asked_in: i16, answer: &mut Vec<u8>) {
     answer.put_i16(if asked_in == 0 { 0 } else { UNSUPPORTED_VERSION });
     answer.put_i32(4);

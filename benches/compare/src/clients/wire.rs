@@ -1,4 +1,5 @@
-//! The few pieces of Kafka's protocol that `batches` and `sink` need, in versions without tagged fields.
+//! The few parts of Kafka's protocol that the modules `batches` and `sink` need. Only protocol versions without tagged
+//! fields are supported.
 
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _};
@@ -29,13 +30,13 @@ pub(super) fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> anyhow::Result<&'a 
     rest.split_off(..bytes).context("a frame of Kafka's protocol ends too early")
 }
 
-/// Takes a nullable string, and treats null as empty.
+/// Reads a nullable string from the front of `rest`, and treats null as empty.
 pub(super) fn take_string<'a>(rest: &mut &'a [u8]) -> anyhow::Result<&'a [u8]> {
     let bytes = rest.try_get_i16()?.try_into().unwrap_or(0);
     take(rest, bytes)
 }
 
-/// Takes a length or a count, and treats null as zero.
+/// Reads a length or a count from the front of `rest`, and treats null as zero.
 pub(super) fn take_count(rest: &mut &[u8]) -> anyhow::Result<usize> {
     Ok(rest.try_get_i32()?.try_into().unwrap_or(0))
 }

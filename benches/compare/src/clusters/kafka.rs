@@ -45,9 +45,10 @@ pub(super) fn start(options: &Options, folders: &Folders, folder: PathBuf) -> an
     Ok(Cluster { kind: ClusterKind::Kafka, version, ports, native_ports: None, folder, processes })
 }
 
-/// Broker settings, none of which affects the produce or fetch path. A deleted topic's files are removed within a
-/// second instead of during a later turn. The offsets topic, which a consumer creates, adds little replication traffic.
-/// A pause of up to a day does not count as a failure.
+/// Kafka's broker settings. None affects the produce or fetch path. They have three purposes:
+/// - A deleted topic's files are removed within a second, and not during a later measurement.
+/// - The offsets topic has one partition, so it adds little replication traffic.
+/// - A broker that the benchmark pauses for up to a day is not considered failed.
 const SETTINGS: &str = "\
 process.roles=broker,controller
 controller.listener.names=CONTROLLER
@@ -61,10 +62,11 @@ initial.broker.registration.timeout.ms=86400000
 replica.lag.time.max.ms=86400000
 ";
 
-/// The flags of Kafka's start scripts. The last one keeps the JIT threads alive, so that their CPU time can be read.
+/// The JVM flags that Kafka's start scripts use, plus a last flag that keeps the JIT threads alive so that their CPU
+/// time can be read.
 const JVM_FLAGS: &str = "-Xms1G -Xmx1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 \
 -Djava.awt.headless=true -XX:-UseDynamicNumberOfCompilerThreads";
 
-/// An arbitrary 16-byte value in Base64.
+/// The Kafka cluster id: an arbitrary 16-byte value in Base64.
 const CLUSTER_ID: &str = "cmFmdGxpbmUtY29tcGFyZQ";

@@ -1,4 +1,5 @@
-//! Starts three nodes of Debian's RabbitMQ, with a private port mapper and none of the system's configuration.
+//! Starts three nodes of Debian's RabbitMQ. They use their own Erlang port mapper (epmd), and ignore the system's
+//! RabbitMQ configuration.
 
 use super::{BROKERS, Cluster, Folders, address, install};
 use crate::processes::{Process, free_ports, output_of};
@@ -52,7 +53,8 @@ const ENVIRONMENT: [(&str, &str); 3] = [
     ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"),
 ];
 
-/// Paths that default to `/etc` or `/var`, relative to the node's directory.
+/// The environment variables for RabbitMQ paths that would default to `/etc` or `/var`, each with its replacement
+/// relative to the node's directory.
 const PATHS: [(&str, &str); 6] = [
     ("RABBITMQ_CONFIG_FILE", "rabbitmq.conf"),
     ("RABBITMQ_ADVANCED_CONFIG_FILE", "advanced.config"),

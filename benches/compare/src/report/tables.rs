@@ -28,7 +28,8 @@ pub(super) fn bars(bars: &[Bar]) -> Block {
     table(&["measure", "ratio", "of single turns", "bar", "verdict"], bars.iter().map(line))
 }
 
-/// Builds a case's tables: each system's figures and settings, then the ratios to Raftline and to the machine's limits.
+/// Builds the tables for one workload: each system's figures and settings, then its ratios to Raftline and to the
+/// machine's raw performance.
 pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Block> {
     let mut blocks = Vec::new();
     if let Work::Produce(Load { pace: Pace::Rate(rate), .. }) = comparison.work {
@@ -57,7 +58,7 @@ pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Bloc
     blocks
 }
 
-/// A header, and the function that formats each row's cell.
+/// A table column: its header, and the function that formats its cell for each row.
 type Column<'a> = (String, Box<dyn Fn(&Row) -> String + 'a>);
 /// A figure's label, and the function that reads its value from one measurement.
 type Figure = (&'static str, fn(&Turn) -> Option<f64>);
@@ -149,7 +150,8 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
     }
 }
 
-/// Divides one system's figure by another's for each repetition, and returns the median, as the performance targets do.
+/// Divides one system's figure by another system's for each repeated measurement, and returns the median of those
+/// ratios. The performance targets are computed in the same way.
 fn ratio(dividend: &Row, divisor: &Row, of: fn(&Turn) -> Option<f64>) -> Option<f64> {
     median(
         dividend.turns.iter().zip(&divisor.turns).filter_map(|(one, other)| quotient(of(one)?, of(other)?)),

@@ -1,5 +1,6 @@
 //! Checks that acknowledged appends are on disk. When a follower reports index n as durable in term T, its disk must
-//! hold an entry n and a term of at least T. Both must survive any crash, unless a leader has since replaced the entry.
+//! hold an entry at index n and a stored term of at least T. The entry and the term must survive any crash, unless a
+//! leader has since replaced the entry.
 
 use std::collections::BTreeMap;
 

@@ -1,16 +1,17 @@
-//! Checks that compaction removes exactly the records that the group agreed on. Each replica is compared with the
+//! Checks that compaction removes exactly the records that the Raft group agreed on. The leader commits a compaction
+//! command, which gives the last index to compact and the tombstones to expire. Each replica is compared with the
 //! committed log, record by record:
 //!
 //! - A replica never compacts further than a committed command allows.
-//! - A missing record must be superseded by a later record of its key at or below the last command's compaction point,
-//!   or be a tombstone that the command expires.
-//! - In the range that a replica reports as compacted, no record remains that its rule removes. Replicas that have
-//!   applied the last rule are therefore equal record by record.
+//! - If a record is missing, the last command must explain it. Either a later record with the same key lies in the
+//!   command's range, or the record is a tombstone that the command expires.
+//! - In the range that a replica reports as compacted, no record remains that the applied command removes. Replicas
+//!   that have applied the last command therefore hold the same records.
 //!
-//! The third check has one exception. A lagging replica may have received entries that others had compacted by a later
-//! rule. If a superseding record is missing there, the older record is locally the last of its key, and stays until the
-//! later rule is applied. The exception does not hold if the missing record is also the key's last under the later
-//! rule. Then that rule expires a tombstone, which every replica held before the rule was committed.
+//! The third check has one exception. A lagging replica may receive entries that others have already compacted under a
+//! later command. It may thus lack the record that supersedes an older one, and keep the older record until it applies
+//! the later command. The exception does not cover a missing record that is still its key's last under the later
+//! command. Such a record is an expired tombstone, which every replica held before that command was committed.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +98,7 @@ fn committed_records<'a>(
 /// The set of records that a compaction command keeps.
 struct Survivors {
     rule: Rule,
-    /// For each key, the offset of its last record at or below the compaction point.
+    /// For each key, the offset of its last record within the range that the compaction command covers.
     last: BTreeMap<u64, Offset>,
 }
 
@@ -133,7 +134,8 @@ mod tests {
         Digest { rule: Some(rule), ..no_op(1, index, offset) }
     }
 
-    /// Commits `sent` as one record per batch, followed by `command`. Then checks a replica that holds `held`.
+    /// Commits the records `sent`, one per batch, followed by the compaction `command`. Then runs the checker on a
+    /// replica that holds the records `held`.
     fn judge(
         sent: &[RecordFact],
         command: (u64, u64),

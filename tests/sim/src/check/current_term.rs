@@ -1,8 +1,8 @@
-//! Checks that a leader counts replicas only for entries of its own term. Older entries are committed indirectly, so a
-//! newly committed range always ends with an entry of the leader's term.
+//! Checks that a leader commits by counting replicas only for entries of its own term. Older entries are committed
+//! indirectly, so a newly committed range always ends with an entry of the leader's term.
 //!
-//! Breaking this rule loses a committed entry only after three elections in the right order, which `leader_complete`
-//! would detect. This checker detects it immediately.
+//! A violation of this rule loses a committed entry only if three elections follow in a particular order. The
+//! `leader_complete` checker would detect that loss, but this checker detects the violation immediately.
 
 use super::{Check, Ledger};
 use crate::facts::Fact;

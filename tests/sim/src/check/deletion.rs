@@ -1,5 +1,5 @@
-//! Checks that deleted records stay deleted: every replica ends with a start offset at or after any acknowledged
-//! deletion.
+//! Checks that deleted records stay deleted. At the end of a run, every replica's log start offset must be at least the
+//! offset of every acknowledged deletion.
 
 use std::collections::BTreeMap;
 

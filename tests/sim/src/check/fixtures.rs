@@ -52,7 +52,7 @@ fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32
     Digest { header, bytes, content, producer: None, records: record_count, rule: None, told: None }
 }
 
-/// Builds the fact that `entries` are committed for the first time, in a group of three voters.
+/// Builds the observation that `entries` were committed for the first time, in a Raft group of three voters.
 pub(super) fn first_committed(term: u64, entries: &[Digest]) -> Fact<'_> {
     let (term, is_commit_index) = (Term(term), true);
     Fact::FirstCommitted {
@@ -84,7 +84,8 @@ pub(super) fn elected(node: u32, term: u64, log: &[Digest]) -> Fact<'_> {
     }
 }
 
-/// Asserts that the checker accepts all facts but the last, and rejects that one with a message containing `words`.
+/// Asserts that the checker accepts every observation in `history` but the last, and rejects the last with a message
+/// that contains `words`.
 #[track_caller]
 pub(super) fn must_fail(mut check: impl Check, history: &[Fact<'_>], words: &str) {
     let mut ledger = Ledger::default();

@@ -1,6 +1,6 @@
-//! Checks consumer groups against the committed state of the coordinator with the latest term. A committed offset is
-//! never lost and never decreases. No partition has two owners, and epochs only grow. A member of an older generation
-//! of a classic group cannot commit.
+//! Checks consumer groups, using the committed state of the group coordinator that has the latest Raft term. A
+//! committed offset is never lost and never decreases. No partition has two owners, and epochs only grow. In a classic
+//! group, a member of an older generation cannot commit offsets.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,20 @@ use crate::facts::{Fact, Life};
 
 #[derive(Debug, Default)]
 pub(super) struct ConsumerGroupSafety {
-    /// For each partition of the internal topic, the latest term in which a coordinator led it.
+    /// For each partition of the topic that stores consumer groups, the latest Raft term in which a group coordinator
+    /// led it.
     terms: BTreeMap<GroupId, Term>,
-    /// For each group and partition, the highest offset that a coordinator has held or acknowledged.
+    /// For each consumer group and partition, the highest committed offset that a group coordinator has stored or
+    /// acknowledged.
     offsets: BTreeMap<(String, i32), i64>,
     /// For each pending offset fetch, the offsets that were committed when it arrived.
     fetches: BTreeMap<RequestId, BTreeMap<i32, i64>>,
-    /// The latest generation or epoch of each group.
+    /// The latest generation or epoch of each consumer group.
     epochs: BTreeMap<String, i32>,
     /// The current generation of each classic group.
     generations: BTreeMap<String, i32>,
-    /// Pending offset commits from members of an old generation: the member's generation, and the group's generation
-    /// when the request arrived.
+    /// The pending offset commits from members of an outdated generation. Each has the member's generation, and the
+    /// consumer group's generation when the request arrived.
     outdated: BTreeMap<RequestId, (i32, i32)>,
 }
 

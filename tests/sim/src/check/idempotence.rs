@@ -1,8 +1,9 @@
 //! Checks idempotent producing. In the committed log, an idempotent producer's batches are in sequence without gaps,
 //! and no batch of any producer appears twice.
 //!
-//! A leader that has not been replaced never expects a lower sequence than the committed one. This is checked when it
-//! is elected and when it rejects a batch. At the end it is checked for every replica, since any of them may lead next.
+//! The next sequence number that the current leader expects from a producer must not be behind the committed log. This
+//! is checked when the leader is elected and when it rejects a batch. At the end of the run it is checked on every
+//! replica, since any of them may lead next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::facts::{Digest, Fact, Life, first_sequence};
 pub(super) struct Idempotence {
     next: BTreeMap<(GroupId, ProducerId), (u16, u32)>,
     contents: BTreeSet<(GroupId, u64)>,
-    /// The term of each group's latest leader.
+    /// The term of each Raft group's latest leader.
     newest: BTreeMap<GroupId, Term>,
 }
 
@@ -63,7 +64,8 @@ impl Check for Idempotence {
 }
 
 impl Idempotence {
-    /// Returns whether a later leader exists, in which case the leader of `term` may not know all committed entries.
+    /// Returns whether a leader of a term after `term` has been elected. If so, the leader of `term` may not know all
+    /// committed entries.
     fn is_replaced(&self, group: GroupId, term: Term) -> bool {
         self.newest.get(&group).is_some_and(|newest| *newest > term)
     }
@@ -127,7 +129,8 @@ impl Idempotence {
     }
 }
 
-/// Returns whether `sequence` is invalid or precedes `next`, allowing for wraparound within half the range.
+/// Returns whether the sequence number `sequence` is invalid or precedes `next`. Sequence numbers wrap, so a number
+/// precedes `next` if it is less than half the range behind it.
 fn is_behind(sequence: u32, next: u32) -> bool {
     sequence > SEQUENCE_MAX || (sequence.wrapping_sub(next) & SEQUENCE_MAX) > SEQUENCE_MAX / 2
 }

@@ -1,5 +1,6 @@
-//! Checks that replicas are byte-identical for committed entries, both when they commit them and at the end. For a
-//! compacted entry only the id and the offsets must match; `compaction` checks its records.
+//! Checks that all replicas hold the same bytes for a committed entry. It compares them when a replica commits the
+//! entry, and again at the end of the run. For a compacted entry only the id and the offsets must match; the
+//! `compaction` checker verifies its records.
 
 use raftline_proto::ids::{GroupId, Index};
 

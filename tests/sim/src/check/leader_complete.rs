@@ -13,8 +13,8 @@ pub(super) struct LeaderComplete {
     elected: BTreeMap<GroupId, BTreeMap<Term, Election>>,
 }
 
-/// A leader's log at its election, stored as the first entry of each term. By Log Matching, that identifies every
-/// entry.
+/// A summary of a leader's log when it was elected, which lists the first entry of each term. By Raft's Log Matching
+/// property, that determines every entry of the log.
 #[derive(Debug)]
 struct Election {
     life: Life,
@@ -35,7 +35,8 @@ impl Election {
         Self { life, start: start.index, term_starts, last }
     }
 
-    /// Returns whether the log held this entry. Entries before its start were committed and count as held.
+    /// Returns whether the leader's log held this entry at the election. Entries before the log's start count as held,
+    /// because only committed entries are deleted.
     fn holds(&self, id: EntryId) -> bool {
         if id.index <= self.start {
             return true;

@@ -1,8 +1,9 @@
 //! Checks Raft's Log Matching. An entry id (term and index) always has the same content and the same predecessor, on
 //! every node. By induction over the predecessors, equal ids imply equal prefixes.
 //!
-//! An unsafe recovery appends its entry without an election, and before its term is durable. If a power cut loses both
-//! before another node has the entry, no trace of the id remains and it may be used again.
+//! There is one exception. An unsafe recovery (continuing from one replica after a majority is lost) appends an entry
+//! without an election, before the new term is durable. A power cut may lose both the entry and the term before another
+//! node has the entry. That entry id may then be used again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

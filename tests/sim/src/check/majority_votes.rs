@@ -1,5 +1,6 @@
-//! Checks the cause of Election Safety: every leader received the votes of a majority in its own term, including its
-//! own. Votes are counted when they are sent, so a vote from another term cannot be counted by mistake.
+//! Checks that every leader received votes from a majority, counting its own vote, in the term that it leads. Raft's
+//! Election Safety follows from this. The checker counts a vote when it is sent, so it cannot mistake a vote from
+//! another term for a current one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use crate::facts::Fact;
 
 #[derive(Debug, Default)]
 pub(super) struct MajorityVotes {
-    /// For each group, term and candidate, the nodes that granted their vote.
+    /// For each Raft group, term and candidate, the nodes that voted for that candidate.
     votes: BTreeMap<(GroupId, Term, NodeId), BTreeSet<NodeId>>,
 }
 

@@ -1,5 +1,5 @@
-//! Checks that brokers which have applied the same entry of the metadata group have the same image, whether they
-//! replayed the whole log or started from a snapshot.
+//! Checks that brokers which have applied the metadata log up to the same entry hold identical metadata. This must be
+//! true whether they replayed the whole log or started from a snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +12,12 @@ use crate::facts::{Fact, Life};
 
 #[derive(Debug, Default)]
 pub(super) struct SameMetadata {
-    /// For each recently applied index, the first metadata image published there and the process that published it.
+    /// For each recently applied index of the metadata log, the metadata that the first process to apply it published,
+    /// and that process.
     published: BTreeMap<Index, (Life, Arc<MetadataImage>)>,
 }
 
-/// The number of recent metadata entries whose images the checker remembers.
+/// The number of recent metadata log entries for which the checker remembers the resulting metadata.
 const IMAGES: usize = 500;
 
 impl Check for SameMetadata {

@@ -1,4 +1,5 @@
-//! Checks that no node raises an alarm, and that no log fails to open or write unless an injected fault explains it.
+//! Checks that no node reports a broken internal invariant (an alarm). Also checks that a log fails to open or write
+//! only when an injected fault explains the failure.
 
 use super::{Check, Ledger};
 use crate::facts::Fact;

@@ -1,6 +1,7 @@
-//! Checks that the results of offset queries never move backwards (KIP-207 and KIP-320). A start offset, end offset or
-//! end of a term is at least the value acknowledged or reported before the query arrived, and at most the committed
-//! end. The high watermark in a leader's fetch response covers everything committed before its election.
+//! Checks that the results of offset queries never move backwards (KIP-207 and KIP-320). A query returns a start
+//! offset, an end offset, or the end offset of a term. The result must be at least any value acknowledged or reported
+//! before the query arrived, and at most the committed end. The high watermark in a leader's fetch response must cover
+//! everything committed before that leader's election.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Checks that offsets are dense from 0. In every log, each entry starts at the offset where the previous one ends.
-//! Entries without records use no offset.
+//! Checks that offsets start at 0 and have no gaps. In every log, each entry starts at the offset where the previous
+//! one ends. Entries without records use no offset.
 
 use std::collections::BTreeMap;
 

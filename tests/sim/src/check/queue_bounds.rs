@@ -1,4 +1,4 @@
-//! Checks that every queue stays within its bound.
+//! Checks that no queue or other bounded resource of a node exceeds its size limit.
 
 use super::{Check, Ledger};
 use crate::facts::Fact;

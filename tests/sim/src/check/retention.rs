@@ -1,11 +1,12 @@
-//! Checks that retention and deletion never remove records early.
+//! Checks that retention and deletion never remove records early. To trim a log is to delete its oldest entries.
 //!
-//! - A log is trimmed only as far as a committed command allows, whether that came from a request or from retention.
-//! - A leader that proposes a trim keeps at least `retention.bytes`, and no record younger than `retention.ms` by the
-//!   true time is removed.
+//! - A log is trimmed only as far as a committed command allows, whether a client or retention caused that command.
+//! - A leader that proposes a trim keeps at least `retention.bytes`. No record is removed that is younger than
+//!   `retention.ms`, measured by the simulator's clock and not a node's.
 //! - Trimmed entries are committed, and their producer state is in a later committed snapshot (docs/decisions/0008).
-//! - A log that was reset, and every log at the end, starts at a point to which some replica was trimmed.
-//! - No consumer is sent past the deleted range, and no log outgrows its size bound.
+//! - A log starts at a point to which some replica was trimmed. This is checked when a lagging replica restarts at its
+//!   leader's log start, and for every log at the end of the run.
+//! - A consumer is never told to skip records that were not deleted, and no log outgrows its size bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,20 +21,20 @@ pub(super) struct RetentionSafety {
     groups: BTreeMap<GroupId, RetentionState>,
 }
 
-/// The retention settings and trim history of one group.
+/// The retention settings of one partition, and how far its log has been deleted.
 #[derive(Debug, Default)]
 struct RetentionState {
     /// The topic's `retention.bytes`, if it is set.
     bytes: Option<u64>,
     /// The topic's `retention.ms`, if it is set.
     age_ms: Option<i64>,
-    /// The offset below which the group has agreed to delete records.
+    /// The offset below which a committed command allows records to be deleted.
     deleted: Offset,
-    /// The entries through which any replica has deleted the start of its log.
+    /// Every point up to which some replica has deleted the start of its log, given as the last deleted entry.
     starts: BTreeSet<EntryId>,
-    /// The first entry from an idempotent producer.
+    /// The index of the first committed entry that an idempotent producer wrote.
     first_stamped: Option<Index>,
-    /// The index of the latest producer snapshot.
+    /// The index of the latest entry that holds a snapshot of the idempotent producers' state.
     snapshot: Option<Index>,
 }
 
@@ -167,7 +168,7 @@ impl RetentionState {
     }
 }
 
-/// The largest clock error that is tolerated.
+/// The largest clock error, in milliseconds, that the check of time-based retention tolerates.
 const CLOCKS_DIFFER_MS: i64 = 300;
 
 #[cfg(test)]

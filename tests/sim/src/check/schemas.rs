@@ -1,5 +1,5 @@
 //! Checks the schema registry. Ids and schemas map one-to-one and never change, and a subject's versions have no gaps.
-//! A closed subject gets no new version, even from a request that was validated before it was closed.
+//! Once a subject is marked as accepting no new versions, it gets none, even from a request that was validated earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::facts::Fact;
 #[derive(Debug, Default)]
 pub(super) struct SchemaIds {
     given: BTreeMap<SchemaId, [u8; 32]>,
-    /// The schemas after each of the most recent metadata entries.
+    /// The contents of the schema registry after each of the most recent metadata log entries.
     known: BTreeMap<Index, Schemas>,
 }
 
@@ -68,7 +68,7 @@ mod tests {
     use raftline_shard::image::MetadataImage;
     use std::sync::Arc;
 
-    /// Applies `entries` in order, and returns the image after each.
+    /// Applies the metadata log entries in order, and returns the resulting metadata after each one.
     fn images(entries: &[&[MetadataRecord]]) -> Vec<Arc<MetadataImage>> {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level: 5 };

@@ -1,5 +1,6 @@
 //! A consumer that reads a partition from its start, one fetch at a time. After switching nodes, it first asks for the
-//! end of the leader epoch that it last read (KIP-320). That end must never be below its position.
+//! end offset of the leader epoch that it last read (KIP-320). If that offset is below the consumer's position, records
+//! that it has read were lost, and the run fails.
 
 use std::time::Duration;
 
@@ -21,15 +22,17 @@ pub struct Consumer {
     leader: Option<NodeId>,
     /// The leader epoch of the last record read.
     epoch: Option<Term>,
-    /// The latest term named in an error. It is sent with each fetch, and no response may hold records of a later term.
+    /// The latest leader term that an error response has named. The consumer sends it with each fetch, and a response
+    /// must not hold records of a later term.
     known_term: Option<Term>,
-    /// The node with which the consumer has already validated its leader epoch (KIP-320), so that it may fetch there.
+    /// The node that has confirmed that the log was not truncated below the consumer's position (KIP-320). The consumer
+    /// fetches only from this node.
     validated: Option<NodeId>,
     in_flight: Option<PendingFetch>,
     next_tag: u64,
     /// The time of the next request.
     ask_at: Monotonic,
-    /// Whether unread records may be deleted.
+    /// Whether records may be deleted before this consumer reads them.
     records: RecordLifetime,
 }
 
@@ -46,7 +49,8 @@ struct PendingFetch {
 pub enum RecordLifetime {
     /// Records are kept for the whole run.
     Permanent,
-    /// An operator or retention may delete the oldest records. The checkers verify which ones.
+    /// An operator or retention may delete the oldest records. The checkers, not the consumer, verify that only the
+    /// right records are deleted.
     Deletable,
 }
 
@@ -68,7 +72,7 @@ impl Consumer {
         }
     }
 
-    /// Returns the Raft group of its partition.
+    /// Returns the Raft group of the partition that this consumer reads.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
@@ -156,7 +160,8 @@ impl Consumer {
         }
     }
 
-    /// Fails the run if the last epoch read ends below the position, which means that consumed records were lost.
+    /// Fails the run if `end`, the end offset of the last leader epoch read, is below the consumer's position. That
+    /// would mean that records were lost after they were consumed.
     fn validate(&self, end: Offset, wishes: &mut ClientOutput) {
         if end < self.next {
             wishes.violation = Some(format!(

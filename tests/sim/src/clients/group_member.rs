@@ -20,7 +20,7 @@ use crate::random::Odds;
 /// The rebalance mechanism that a member uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// One member is the leader and computes the assignment.
+    /// The classic protocol, in which one member leads the group and computes the assignment.
     Classic,
     /// The coordinator computes the assignment (KIP-848).
     Consumer,
@@ -42,11 +42,12 @@ pub struct Member {
     pending_assignment: Option<BTreeSet<i32>>,
     /// The read position in each assigned partition.
     positions: BTreeMap<i32, i64>,
-    /// True if the next heartbeat must send the full state, because the coordinator's view is unknown.
+    /// True if the next heartbeat must carry the member's full state, because the member does not know what the
+    /// coordinator has received.
     needs_full_heartbeat: bool,
     /// True if the next heartbeat must report the owned partitions, because an assignment was applied.
     reports: bool,
-    /// The assignments for the pending SyncGroup request.
+    /// The assignments that the member will send in its next SyncGroup request, if one is due.
     sync: Option<Vec<(String, Vec<u8>)>>,
     coordinator: Option<NodeId>,
     in_flight: Option<PendingGroupRequest>,
@@ -92,7 +93,8 @@ impl Member {
         member
     }
 
-    /// Returns whether the member was served after the faults stopped, and has left the group.
+    /// Returns whether the member has finished: it received successful responses after the faults stopped, and then
+    /// left the group.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.is_done
@@ -109,7 +111,8 @@ impl Member {
         format!("{:?}", self.protocol).to_lowercase()
     }
 
-    /// Simulates a restart. The previous member disappears without leaving the group.
+    /// Simulates a restart of the consumer's process. It forgets its membership without sending a request to leave the
+    /// group.
     fn restart(&mut self) {
         self.lives += 1;
         self.id = match self.protocol {
@@ -152,7 +155,8 @@ impl Member {
         wishes.wake_at(self.in_flight.map_or(self.act_at, |under_way| under_way.until));
     }
 
-    /// Returns the extra timeout of a request that blocks until all members have joined or expired.
+    /// Returns the time to add to the request timeout for a request that the coordinator holds until all members have
+    /// joined or expired.
     fn extra_timeout(&self) -> Duration {
         match self.protocol {
             Protocol::Classic if self.epoch.is_none() || self.sync.is_some() => self.grouping.session * 2,
@@ -160,7 +164,7 @@ impl Member {
         }
     }
 
-    /// Discards the state that a lost response may have invalidated.
+    /// Discards the member's state that may be wrong because a response was lost.
     fn discard_uncertain_state(&mut self) {
         self.pending_assignment = None;
         self.needs_full_heartbeat = true;
@@ -399,5 +403,5 @@ impl Member {
 /// The topic to which all members subscribe.
 const TOPIC: &str = "topic-1";
 
-/// The number of successful responses after the faults stop at which a member leaves.
+/// The number of successful responses that a member must receive after the faults stop, before it leaves its group.
 const SUCCESSES_TO_FINISH: u32 = 6;

@@ -1,6 +1,6 @@
-//! A client that queries a partition's start offset, end offset and epoch ends. It asks the known leader, and also
-//! other nodes that may wrongly believe that they lead. Sometimes it fetches from the middle of the log, which no other
-//! client may read again. The checkers verify the responses.
+//! A client that queries a partition's start offset, end offset and the end offsets of leader epochs. It asks the known
+//! leader, and also other nodes that may wrongly believe that they lead. It sometimes fetches from the middle of the
+//! log too, because other clients may never read that part again. The checkers verify the responses.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub struct OffsetProber {
     term: Term,
     /// The highest offset seen in a response.
     end: Offset,
-    /// The offset at which this client's next fetch continues its previous one, if any.
+    /// The offset at which the client's last fetch ended, if its next fetch continues from there.
     reads_on: Option<Offset>,
     next_tag: u64,
 }

@@ -1,4 +1,5 @@
-//! A client that sends one controller command at a time and keeps the reply, for multi-step operator procedures.
+//! A client that acts as an operator. It sends one controller command at a time and keeps the reply, so that the
+//! simulator can choose the next step of a procedure.
 
 use raftline_executor::payload::OutReply;
 use raftline_proto::ids::NodeId;

@@ -1,5 +1,5 @@
-//! Producers. An idempotent one retries until it is acknowledged. A plain one never retries a batch that may have been
-//! appended.
+//! Simulated producers. An idempotent producer retries each batch until it is acknowledged. A non-idempotent producer
+//! never retries a batch that may have been appended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::facts::first_sequence;
 use crate::node::WALL_START;
 use crate::random::Odds;
 
-/// The target, batch shape and pace of a producer.
+/// A producer's settings: its partition, the size of its batches, and how often it sends them.
 #[derive(Clone, Copy, Debug)]
 pub struct ProducerSettings {
-    /// A unique number, which makes its records differ from all other producers' records.
+    /// A number that is unique to this producer, and that makes its records differ from those of all other producers.
     pub name: u64,
     /// The Raft group of the target partition.
     pub group: GroupId,
@@ -48,12 +48,13 @@ pub struct ProducerSettings {
 pub struct Producer {
     habits: ProducerSettings,
     id: Option<ProducerId>,
-    /// The tag and send time of the pending request for a producer id.
+    /// The correlation tag and send time of the pending request for a producer id, if any.
     asking: Option<(u64, Monotonic)>,
     leader: Option<NodeId>,
     /// The unacknowledged batches, in send order.
     batches: VecDeque<Batch>,
-    /// The batch number of each pending or timed-out request, by tag.
+    /// For each pending or timed-out request, the number of the batch that it carried. The key is the request's
+    /// correlation tag.
     calls: BTreeMap<u64, u64>,
     next_tag: u64,
     next_number: u64,
@@ -61,9 +62,9 @@ pub struct Producer {
     next_batch_at: Monotonic,
     retry_at: Monotonic,
     acked: u64,
-    /// The first batch created after the faults stopped.
+    /// The number of the first batch that was created after the simulator stopped injecting faults.
     first_when_calm: Option<u64>,
-    /// True once a batch created after the faults was acknowledged.
+    /// True once a batch has been acknowledged that was created after the simulator stopped injecting faults.
     acked_when_calm: bool,
 }
 
@@ -189,7 +190,8 @@ impl Producer {
         wishes.wake_at(around.now + around.timeout);
     }
 
-    /// Handles timeouts. An idempotent producer resends its batches, and a plain one drops those already sent.
+    /// Handles requests that have timed out. An idempotent producer resends its batches. A non-idempotent producer
+    /// gives up the batches that it has already sent.
     fn handle_timeouts(&mut self, around: &mut ClientEnv<'_>) {
         let overdue = |batch: &Batch| batch.sent.is_some_and(|sent| sent + around.timeout <= around.now);
         if self.batches.iter().any(overdue) {
@@ -347,7 +349,7 @@ impl Producer {
     }
 }
 
-/// The possible effect of a failed produce request.
+/// Whether a failed produce request may have appended its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AttemptOutcome {
     /// The batch was not appended.

@@ -1,5 +1,5 @@
-//! A client that registers schemas as a broker would. It bases each change on the known state of a subject, and starts
-//! over if the subject has changed meanwhile. Sometimes it closes or reopens a subject.
+//! A client that registers schemas as a broker would. It bases each change on the last known state of a subject, and
+//! starts over if the subject has changed meanwhile. It also sometimes blocks or unblocks new versions of a subject.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ struct Registered {
 }
 
 impl Registered {
-    /// Returns the schema id that `schemas` has for this version.
+    /// Returns the schema id that the registry contents `schemas` hold for this registration's subject and version.
     fn found(&self, schemas: &Schemas) -> Option<SchemaId> {
         let subject = schemas.subject(&self.subject)?;
         subject.versions.get(&self.version).map(|version| version.id)
@@ -85,8 +85,9 @@ impl Registrar {
         wishes.wake_at(around.now + around.timeout);
     }
 
-    /// Describes an acknowledged registration that has changed or disappeared. One that has not appeared yet is
-    /// allowed: the acknowledging node may have died before publishing its image, and others publish it later.
+    /// Returns an error message if an acknowledged registration was visible earlier and has since changed or
+    /// disappeared. A registration that is not visible yet is no error: the node that acknowledged it may have died
+    /// before publishing its metadata, and other nodes publish it later.
     fn check_registrations(&mut self, schemas: &Schemas) -> Option<String> {
         self.acknowledged.iter_mut().find_map(|told| {
             let found = told.found(schemas);
@@ -95,7 +96,8 @@ impl Registrar {
         })
     }
 
-    /// Describes any acknowledged registration that `schemas` lacks. Call it only after the faults have stopped.
+    /// Returns an error message if `schemas` lacks an acknowledged registration. Call it only after the faults have
+    /// stopped, since until then a registration may not be visible yet.
     #[must_use]
     pub fn missing(&self, schemas: &Schemas) -> Option<String> {
         let missing = self.acknowledged.iter().find(|told| told.found(schemas) != Some(told.id));

@@ -11,10 +11,10 @@ use raftline_shard::types::{ControllerCommand, ControllerError, Reply};
 use super::{Call, ClientEnv, ClientOutput, Request};
 use crate::plan::Meddling;
 
-/// The first id of this client's topics, to which no producer writes.
+/// The id of the first topic that this client creates. No producer writes to this client's topics.
 pub const FIRST_EXTRA_TOPIC: TopicId = TopicId(1 << 64);
 
-/// The maximum number of topics created in a run that does not delete them.
+/// The maximum number of topics that this client creates if it is configured not to delete them.
 const TOPICS_MAX: u128 = 6;
 
 /// A client that takes each of its topics through a fixed sequence of changes.
@@ -29,7 +29,8 @@ pub struct TopicAdmin {
     tries: u32,
     leader: Option<NodeId>,
     in_flight: Option<(u64, Monotonic)>,
-    /// For each pending check that a topic still exists, the topic's number, keyed by request tag.
+    /// The pending requests that check whether a topic still exists. The key is the request's tag, and the value is the
+    /// topic's number.
     asked: BTreeMap<u64, u128>,
     next_tag: u64,
 }
@@ -81,7 +82,8 @@ impl TopicAdmin {
         wishes.wake_at(around.now + around.timeout);
     }
 
-    /// Sends every node an empty change to the existing topic. A deposed controller must not report it as unknown.
+    /// Sends every node a request that alters the current topic without changing anything. The topic exists, so no node
+    /// may answer that it is unknown, not even a former controller with outdated metadata.
     fn probe_all_nodes(&mut self, around: &ClientEnv<'_>, wishes: &mut ClientOutput) {
         if !self.topic_exists() {
             return;

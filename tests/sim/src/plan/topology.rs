@@ -10,7 +10,8 @@ impl Plan {
         self.faults.iter().any(|(drawn, _)| *drawn == fault)
     }
 
-    /// In half of the runs, returns leadership to preferred replicas, with a delay short enough to take effect.
+    /// In half of the runs, makes leadership return to preferred replicas, with a delay short enough for that to happen
+    /// within the run.
     pub(super) fn draw_preferred_leaders(&mut self, rng: &mut Random) {
         let scale = self.timings.election_max;
         self.timings.preferred_after = rng.coin().then(|| rng.span(scale, scale * 10));
@@ -57,7 +58,8 @@ impl Plan {
         }
     }
 
-    /// In some runs without other disk damage, enables lost votes or unsafe recoveries.
+    /// In some runs without other disk damage, enables one of two kinds of fault: a node loses its stored Raft terms
+    /// and votes, or a majority is lost and an operator must recover from one replica.
     pub(super) fn draw_lost_votes(&mut self, rng: &mut Random) {
         let has_damage =
             [Fault::Rot, Fault::WrongDisk, Fault::LostDisk].into_iter().any(|fault| self.has(fault));
@@ -103,8 +105,9 @@ impl Plan {
         self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
     }
 
-    /// Sets up some runs to use witnesses (voters that store no records), because few random plans would allow one. A
-    /// witness needs a spare node, and a run without disk damage because its partition has only two copies.
+    /// Adjusts some runs so that they can use witnesses (voters that store no records), because few random plans allow
+    /// one. It adds nodes, since a witness needs a spare one. It also removes disk damage, since a partition with a
+    /// witness has only two copies of its records.
     pub(super) fn draw_witnesses(&mut self, rng: &mut Random) {
         if self.upkeep.moving.is_some() && rng.hit(Odds::percent(25)) {
             self.nodes = self.nodes.max(5);

@@ -1,5 +1,6 @@
-//! Checks backup and restore. All disks are backed up while faults are active, and restored into directories for a new
-//! cluster, which must hold every committed entry. The new cluster is not started, and the run continues.
+//! Checks backup and restore. All disks are backed up while faults are active, and restored into data directories for a
+//! new cluster. Those directories must hold every committed entry. The new cluster is not started, and the original
+//! cluster keeps running.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -18,8 +19,8 @@ use crate::marks::Mark;
 use crate::node::Node;
 
 impl World {
-    /// Backs up the state that a power cut of all nodes would leave now, and checks its restore. Does nothing while a
-    /// node has a rolled-back or incomplete disk.
+    /// Takes a backup of all disks as a power cut would leave them now, restores it, and checks the result. Does
+    /// nothing while a node has a rolled-back or incomplete disk.
     pub(super) fn try_restore(&mut self) {
         if self.users.image().topics.is_empty() || self.nodes.values().any(|node| node.wrong.is_some()) {
             return;

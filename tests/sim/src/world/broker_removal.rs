@@ -10,7 +10,8 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_shard::types::{ControllerCommand, Pinning, Removal};
 
 impl World {
-    /// Starts moving all replicas off the victim, if the other nodes suffice for three replicas of every group.
+    /// Starts moving all replicas off the node `victim`, if enough other nodes exist to hold three replicas of every
+    /// Raft group.
     pub(super) fn begin_retiring(&mut self, victim: NodeId) {
         let is_set_up = matches!(&self.users.clients()[0], Client::Admin(admin) if admin.is_done());
         if is_set_up && self.nodes.len() > 3 && self.replacing.is_none() && self.retiring.is_none() {
@@ -20,7 +21,8 @@ impl World {
         }
     }
 
-    /// Sends the next command of the removal. The choice depends only on the metadata, not on earlier replies.
+    /// Sends the next command for draining and removing a node. The command is chosen from the current metadata, not
+    /// from earlier replies.
     pub(super) fn retire(&mut self) {
         let Some(node) = self.retiring else { return };
         if self.users.operator().is_some_and(|replacer| replacer.is_asking()) {
@@ -38,8 +40,8 @@ impl World {
         self.send_operator_command(command, Step::Retire);
     }
 
-    /// Builds a command that moves one of `node`'s replicas to the first broker that lacks it, or `None` if none is
-    /// left.
+    /// Builds a command that moves one of `node`'s replicas to the first broker without a replica of that partition.
+    /// Returns `None` if `node` has no replicas left.
     fn move_from(&self, node: NodeId) -> Option<ControllerCommand> {
         let image = self.users.image();
         image.topics.iter().find_map(|topic| {

@@ -55,15 +55,15 @@ pub struct ClientPool {
     found: Vec<(GroupId, TopicId, Cleanup)>,
     /// The number of topics in the plan.
     topics: usize,
-    /// The latest metadata image that any node has published.
+    /// The newest metadata that any node has published.
     image: MetadataImage,
-    /// The latest published schemas, with the index of their image.
+    /// The newest contents of the schema registry, and the metadata log index that they reflect.
     schemas: (Index, Schemas),
-    /// The groups of deleted topics.
+    /// The Raft groups of the partitions of deleted topics.
     gone: BTreeSet<GroupId>,
     pub(super) pending: BTreeMap<RequestId, Pending>,
     pub(super) next_request: u64,
-    /// The last arrival time for each client, node and direction.
+    /// The arrival time of the latest message for each client, node and direction, which keeps messages in order.
     lanes: BTreeMap<(usize, NodeId, Direction), Monotonic>,
     /// The node to which each batch was first sent, by the batch's hash.
     pub(super) first_asked: BTreeMap<u64, NodeId>,
@@ -105,13 +105,13 @@ impl ClientPool {
         &mut self.clients
     }
 
-    /// Returns whether all `partitions` of the plan have their clients.
+    /// Returns whether producers and consumers have been created for all `partitions` partitions of the plan.
     #[must_use]
     pub fn is_complete(&self, partitions: usize) -> bool {
         self.served.len() == partitions
     }
 
-    /// Returns whether any node has seen the deletion of this group's topic.
+    /// Returns whether any node has seen the deletion of the topic to which this Raft group belongs.
     #[must_use]
     pub fn is_deleted(&self, group: GroupId) -> bool {
         self.gone.contains(&group)
@@ -122,7 +122,7 @@ impl ClientPool {
         &self.image
     }
 
-    /// Notes the new partitions in a published image, and returns the groups that it has deleted.
+    /// Notes the new partitions in a node's published metadata. Returns the Raft groups of newly deleted partitions.
     pub fn learn(&mut self, image: &MetadataImage) -> Vec<GroupId> {
         if image.applied > self.schemas.0 {
             self.schemas = (image.applied, image.schemas.clone());
@@ -156,7 +156,7 @@ impl ClientPool {
         self.rng.span(Duration::from_micros(50), self.load.delay_max)
     }
 
-    /// Returns the arrival time of a message between a client and a node, after all earlier ones.
+    /// Returns the arrival time of a new message between a client and a node. It never overtakes earlier messages.
     pub(super) fn arrival(
         &mut self,
         now: Monotonic,

@@ -1,5 +1,5 @@
-//! Schedules compaction jobs. A job runs after a random delay, and its result is installed after another. The checkers
-//! then receive every record of the log.
+//! Schedules compaction jobs. A job runs after a random delay, and its output replaces the log's segments after a
+//! second delay. The checkers then receive every record of the compacted log.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ impl World {
         self.schedule_compaction(life, shard, CompactionWork::Begun(job));
     }
 
-    /// Schedules a phase of a compaction after a delay. The delay lets crashes and other events occur while the
-    /// compaction's output files exist but have not replaced the segments.
+    /// Schedules a compaction job, or the installation of its output, after a random delay. The delay lets crashes and
+    /// other events occur while the output files exist but have not replaced the segments.
     fn schedule_compaction(&mut self, life: Life, shard: usize, work: CompactionWork) {
         let longest = if self.rng.coin() { Duration::from_millis(3) } else { Duration::from_millis(150) };
         let at = self.heap.now() + self.rng.span(Duration::from_micros(10), longest);
@@ -86,7 +86,8 @@ impl World {
         self.judge.fact(&Fact::Contents { life, group, start, clean, committed, records: &records });
     }
 
-    /// Describes a replica that has not yet applied its group's latest compaction rule, if there is one.
+    /// Returns a description of a replica that has not yet applied its partition's latest compaction command, if there
+    /// is one.
     pub(super) fn uncompacted(&mut self) -> Option<String> {
         for group in self.judge.checks.ledger().groups().collect::<Vec<_>>() {
             let rule = self.judge.checks.ledger().rule(group);

@@ -58,7 +58,8 @@ impl World {
         }
     }
 
-    /// Resumes a paused node and its shards, whose next events were scheduled for the end of the pause.
+    /// Resumes a paused node and its shards now. Their next events were scheduled for the end of the pause, and are
+    /// moved forward.
     fn resume(&mut self, id: NodeId) {
         let now = self.heap.now();
         let Some(node) = self.nodes.get_mut(&id) else { return };
@@ -111,7 +112,8 @@ impl World {
         took
     }
 
-    /// Appends each replica's state and target placement to the trace of a run that failed to recover.
+    /// Adds each replica's state and each partition's desired replicas to the trace, to help diagnose a run that failed
+    /// to recover.
     fn trace_stuck_state(&mut self) {
         for ((node, group), view) in self.views.clone() {
             self.trace(Place::at(node, group), "stands", 0, || {
@@ -219,7 +221,8 @@ impl World {
         None
     }
 
-    /// Describes a partition that is not led by its preferred replica, in runs that return leadership to it.
+    /// Returns a description of a partition that its preferred replica does not lead, if there is one. Applies only to
+    /// runs in which leadership should return to preferred replicas.
     fn unpreferred_leader(&self) -> Option<String> {
         self.plan.timings.preferred_after?;
         let is_slow =
@@ -244,7 +247,8 @@ impl World {
         None
     }
 
-    /// Describes a node that has not opened one of its logs, or still has the files of a deleted topic.
+    /// Returns a description of a node that has not opened one of its logs, or that still has the files of a deleted
+    /// topic.
     fn log_mismatch(&mut self) -> Option<String> {
         let image = self.users.image().clone();
         let partitions: Vec<_> = image.topics.iter().flat_map(|topic| &topic.partitions).collect();
@@ -276,9 +280,9 @@ impl World {
         self.views.iter().filter_map(of).map(|view: &View| (view.life, view)).collect()
     }
 
-    /// Waits for deferred writes to finish, then checks that nodes exchange only heartbeats. The wait covers two
-    /// deferred flushes of the state file: one writes the last commit indexes and possibly a vote, and the next marks
-    /// that vote as fsynced.
+    /// Checks that an idle cluster exchanges only heartbeats. It first waits for two delayed writes of each shard's
+    /// Raft state file, so that they do not count as activity. The first write stores the last commit indexes and
+    /// possibly a vote, and the second records that the vote was fsynced.
     fn check_idle(&mut self) {
         self.advance(self.plan.timings.commit_hint_interval * 2 + Duration::from_millis(2500));
         if self.plan.upkeep.removes_records() {

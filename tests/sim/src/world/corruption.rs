@@ -1,9 +1,10 @@
-//! Corrupts logs under a running process. The node must close and repair only the affected replica, never serve the
-//! corrupt bytes, and leave other groups unaffected.
+//! Corrupts logs while their node is running. The node must take only the affected replica offline and repair it. It
+//! must never serve the corrupt bytes, and other partitions must be unaffected.
 //!
-//! The disk's durable state stays intact, so the checkers can still read what each node holds. Usually only one replica
-//! of a group is corrupt at a time, since more could lose acknowledged records beyond repair. Several are corrupted
-//! only in different entries, so that they can repair each other.
+//! The simulator keeps an intact copy of the disk's durable state, from which the checkers can still read what each
+//! node holds. Usually only one replica of a Raft group is corrupt at a time, since more could lose acknowledged
+//! records beyond repair. When several replicas are corrupted, each is damaged in a different entry, so that they can
+//! repair each other.
 
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Position};
@@ -27,7 +28,7 @@ use crate::plan::{Fault, Upkeep};
 use crate::trace::Place;
 
 impl World {
-    /// Corrupts one of the victim's logs.
+    /// Corrupts one of the logs on the node `victim`.
     pub(super) fn corrupt_log(&mut self, victim: NodeId) {
         let of_victim = |((node, group), _): (&(NodeId, GroupId), _)| (*node == victim).then_some(*group);
         let mut groups: Vec<GroupId> = self.views.iter().filter_map(of_victim).collect();
@@ -73,8 +74,8 @@ impl World {
         }
     }
 
-    /// Sometimes flips a bit in most or all replicas of a partition, each in a different entry that all of them hold.
-    /// Returns whether it did.
+    /// Sometimes corrupts most or all replicas of a partition, by flipping one bit in each. Each replica is hit in a
+    /// different entry, chosen among the entries that all replicas hold. Returns whether it corrupted them.
     fn corrupt_several(&mut self, group: GroupId) -> bool {
         let Some(replicas) = self.stable_replicas(group) else { return false };
         let shard = self.shard_of(group);
@@ -117,7 +118,8 @@ impl World {
         true
     }
 
-    /// Returns a partition's replicas, if it has several and this run never moves it or removes its entries.
+    /// Returns the nodes that hold a partition's replicas. Returns `None` if there is only one replica, or if this run
+    /// may reassign partitions or remove entries.
     fn stable_replicas(&self, group: GroupId) -> Option<Vec<NodeId>> {
         let Upkeep { configs, erasures, meddling, moving, .. } = &self.plan.upkeep;
         let lasts =
@@ -137,8 +139,8 @@ impl World {
         self.corrupt.iter().any(|(rotten, _)| *rotten == group)
     }
 
-    /// Returns whether a group can afford to lose a replica: none of its replicas is corrupt, being rebuilt, or about
-    /// to be rebuilt.
+    /// Returns whether a Raft group can tolerate the loss of one replica. That requires that none of its replicas is
+    /// corrupt, is being copied again, or is about to be.
     pub(super) fn can_lose_replica(&self, group: GroupId) -> bool {
         let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
         let is_rebuilt =
@@ -148,7 +150,8 @@ impl World {
         !(self.has_corruption(group) || is_rebuilt || has_reports || lacks_files)
     }
 
-    /// Returns whether every node is a voter of the metadata group.
+    /// Returns whether one replica of the metadata log may be corrupted safely. That requires every node to be a voter
+    /// of the metadata group with an intact disk.
     fn can_lose_metadata(&mut self) -> bool {
         let votes = |node: &Node| {
             let on_disk = self.durable.on_disk(node, GroupId::COORDINATOR, self.plan.shards);
@@ -170,7 +173,8 @@ impl World {
         }
     }
 
-    /// Records that a replica's files, and any corruption in them, are gone. A new log may reuse the same file names.
+    /// Notes that a replica's files were deleted, and forgets any corruption in them, because a new log may reuse the
+    /// same file names.
     pub(super) fn replica_deleted(&mut self, id: NodeId, group: GroupId) {
         self.durable.forget_log(id, group);
         if self.corrupt.remove(&(group, id)) {
@@ -178,7 +182,8 @@ impl World {
         }
     }
 
-    /// Returns a random byte of the first entry header between `at` and `end`, or `at` if there is none.
+    /// Returns the file position of a random byte in the first entry header between `at` and `end`. Returns `at` if no
+    /// header lies there.
     fn header_near(&mut self, bytes: &[u8], at: u64, end: u64) -> u64 {
         let is_header = |place: &u64| {
             let place = usize::try_from(*place).expect("a small file");
@@ -190,9 +195,9 @@ impl World {
         found.map_or(at, |header| header + self.rng.between(first, last))
     }
 
-    /// Corrupts the last fsynced entry of the victim's logs during a power cut. That looks like a torn write, so
-    /// recovery removes the entry and the leader resends it. All other voters must have it, or it could be lost
-    /// (docs/failures.md).
+    /// Corrupts the last fsynced entry of the logs on `victim` during a power cut. The damage looks like a torn write,
+    /// so recovery removes the entry and the leader resends it. A log qualifies only if all other voters have that
+    /// entry, since it could otherwise be lost (docs/failures.md).
     pub(super) fn corrupt_tails(&mut self, victim: NodeId) {
         if !self.plan.has(Fault::Rot) || self.faults_ended_at.is_some() {
             return;
@@ -218,9 +223,9 @@ impl World {
         }
     }
 
-    /// Returns whether an entry contains tombstones. The victim must not lose such an entry: the other replicas may
-    /// already have compacted it away, so the victim would never get it back and would keep the deleted records forever
-    /// (docs/failures.md).
+    /// Returns whether an entry contains tombstones. The simulator must not destroy such an entry on `victim`, because
+    /// the other replicas may already have compacted it away. The victim would then never get the tombstones back, and
+    /// would keep the deleted records forever (docs/failures.md).
     fn deletes(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
         let entries = self.views.get(&(victim, group)).map_or(&[][..], |view| &view.entries);
         let contents = entries.iter().filter(|entry| entry.id() == id).map(|entry| entry.content);
@@ -228,8 +233,9 @@ impl World {
         records.any(|record| record.key.is_some() && record.value.is_none())
     }
 
-    /// Returns whether losing this entry also loses a membership change. That is unsafe, because the victim may have
-    /// been the only voter before the change.
+    /// Returns whether the log on `victim` has a membership change at or after entry `id`. The simulator must not
+    /// destroy such a change, because the victim would fall back to the previous membership, in which it may be the
+    /// only voter.
     fn loses_membership(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
         let entries = self
             .views
@@ -238,8 +244,9 @@ impl World {
         entries.iter().any(|entry| entry.header.kind == EntryKind::Membership)
     }
 
-    /// Returns the victim's last fsynced entry, if all other voters have it and recovery would treat its corruption as
-    /// a torn write (it is above the durable floor).
+    /// Returns the last fsynced entry on `victim` if it can be corrupted safely. All other voters must have the entry.
+    /// The node must also not yet have recorded that the entry was fsynced, so that recovery treats the damage as a
+    /// torn write.
     fn replaceable_tail(
         &mut self,
         victim: NodeId,
@@ -259,8 +266,8 @@ impl World {
         (tail.begins >= floor && all_have).then_some((disk, tail))
     }
 
-    /// Returns whether an invariant violation that a node reports is the expected result of corrupting its last entry
-    /// on purpose.
+    /// Returns whether a node's report of a broken invariant is expected, because the simulator deliberately corrupted
+    /// the last entry of that log.
     pub(super) fn is_of_torn_tail(&mut self, life: Life, group: GroupId, alarm: &ShardAlarm) -> bool {
         let is_it = matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. }))
             && self.torn.contains_key(&(life.node, group));
@@ -270,7 +277,7 @@ impl World {
         is_it
     }
 
-    /// Runs a full scrub of a node, and schedules the next one.
+    /// Makes a node verify the checksums of all its logs (a scrub), and schedules the next scrub.
     pub(super) fn scrub(&mut self, id: NodeId) {
         let again = self.heap.now() + self.rng.around(SCRUB_MEAN);
         self.heap.push(again, Step::Scrub(id));
@@ -295,8 +302,8 @@ impl World {
         }
     }
 
-    /// Describes any injected corruption that no node has detected. None may remain at the end of a run. Bytes outside
-    /// the log do not count.
+    /// Returns a description of injected corruption that no node has detected, if any. All corruption must be detected
+    /// by the end of a run, except in bytes that are not part of a log.
     pub(super) fn undetected_corruption(&mut self) -> Option<String> {
         for (group, id) in self.corrupt.clone() {
             let shard = self.shard_of(group);
@@ -310,8 +317,9 @@ impl World {
         None
     }
 
-    /// Handles a log that the simulator cannot read. If it was corrupted on purpose, it is scrubbed immediately,
-    /// because the checkers cannot follow an unreadable replica. Otherwise this is a violation.
+    /// Handles a log that the simulator cannot read. If the log was corrupted on purpose, its node is made to verify
+    /// its checksums and find the damage now, because the checkers cannot observe an unreadable replica. Otherwise the
+    /// run fails.
     pub(super) fn unreadable(&mut self, life: Life, group: GroupId, reason: &str) {
         if self.corrupt.contains(&(group, life.node)) {
             self.scrub_all(life.node);
@@ -320,7 +328,7 @@ impl World {
         }
     }
 
-    /// Returns whether injected corruption explains why a replica was closed.
+    /// Returns whether injected corruption explains why a replica went offline.
     pub(super) fn closed_by_corruption(&mut self, life: Life, group: GroupId) -> bool {
         if !self.corrupt.contains(&(group, life.node)) {
             return false;
@@ -329,8 +337,9 @@ impl World {
         true
     }
 
-    /// Forgets a node's corruption after a power cut, which restores the durable bytes. A swapped-out disk is
-    /// unaffected.
+    /// Forgets the corruption injected on a node after a power cut, since the simulated disk then reverts to its intact
+    /// durable bytes. If the node is running on a rolled-back disk, the corruption is on the original disk and is still
+    /// remembered.
     pub(super) fn forget_corruption(&mut self, id: NodeId) {
         let wrong = self.nodes.get(&id).and_then(|node| node.wrong.as_ref());
         if !matches!(wrong, Some(WrongDisk::RolledBack { .. })) {
@@ -339,7 +348,7 @@ impl World {
     }
 }
 
-/// Returns the segment files that hold data, skipping a preallocated blank one.
+/// Returns the segment files that hold data. A preallocated file that is still empty is skipped.
 fn segments(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     let names = disk.list(dir).unwrap_or_default();
     let files = names.into_iter().filter(|name| sequence_of(name).is_some()).map(|name| dir.join(name));
@@ -350,5 +359,5 @@ fn segments(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
 const SECTOR: u64 = 512;
 const PAGE: usize = 4096;
 
-/// The mean interval between two scrubs of a node.
+/// The mean interval between two passes in which a node verifies all its checksums.
 const SCRUB_MEAN: Duration = Duration::from_millis(1500);

@@ -1,8 +1,8 @@
-//! The `LostDisk` fault. A node loses its disk permanently. An operator removes it from the cluster, and it rejoins
-//! with an empty disk.
+//! The `LostDisk` fault. A node loses its disk permanently. An operator removes the node from the cluster, and the node
+//! rejoins with an empty disk.
 //!
-//! The fault affects one node at a time, and only if the others can continue, since data held nowhere else would be
-//! lost.
+//! The fault affects one node at a time. It is injected only if the other nodes can continue without that node, since
+//! data that only the lost disk held would be gone.
 
 use raftline_shard::types::Removal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,15 +55,15 @@ impl World {
         ControllerCommand::RemoveBroker { node, incarnation, removal: Removal::Lost }
     }
 
-    /// Returns whether a controller exists and every group keeps a majority without `victim`, even during a
-    /// reassignment.
+    /// Returns whether a controller exists and every Raft group keeps a majority without the node `victim`, even during
+    /// a reassignment.
     pub(super) fn has_majorities_without(&self, victim: NodeId) -> bool {
         self.views.iter().any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
             && !self.needs_vote_of(victim)
     }
 
-    /// Returns whether the victim's vote is needed: some open replica knows a membership in which the other voters are
-    /// not a majority.
+    /// Returns whether some Raft group needs the vote of `victim` to form a majority. Every membership that a running
+    /// replica still knows is considered.
     pub(super) fn needs_vote_of(&self, victim: NodeId) -> bool {
         let decides = |membership: &Membership| {
             membership.voters.is_empty() || membership.is_majority(|node| node != victim)
@@ -72,7 +72,7 @@ impl World {
         !self.views.values().all(|view| view.memberships.iter().all(decides))
     }
 
-    /// Returns whether the controller would accept the removal, based on the latest image.
+    /// Returns whether the controller would accept the command to remove `victim`, judging by the latest metadata.
     fn can_do_without(&self, victim: NodeId, command: &ControllerCommand) -> bool {
         let image = self.users.image();
         let alive: BTreeSet<NodeId> = self.nodes.keys().copied().filter(|node| *node != victim).collect();
@@ -83,7 +83,7 @@ impl World {
         image.brokers.len() == self.nodes.len() && plan(situation, command).is_ok()
     }
 
-    /// Makes the operator send `command`, and schedules the step `look` to check the reply.
+    /// Makes the simulated operator send `command`, and schedules the event `look`, which checks the reply.
     pub(super) fn send_operator_command(&mut self, command: ControllerCommand, look: Step) {
         let Some(number) = self.users.ask_operator(command) else { return };
         let at = self.heap.now() + self.users.delay();
@@ -91,7 +91,7 @@ impl World {
         self.heap.push(at + POLL_INTERVAL, look);
     }
 
-    /// Checks the controller's reply, and takes the next step of the replacement.
+    /// Checks the controller's reply, and takes the next step in replacing a node's lost disk.
     pub(super) fn replace(&mut self) {
         let Some(node) = self.replacing else { return };
         match self.users.operator().and_then(|replacer| replacer.take_answer()) {
@@ -177,7 +177,7 @@ impl super::client_traffic::ClientPool {
         })
     }
 
-    /// Gives `command` to the operator, and returns that client's index.
+    /// Gives `command` to the simulated operator to send, and returns the operator's index among the clients.
     fn ask_operator(&mut self, command: ControllerCommand) -> Option<usize> {
         let number = self.clients().iter().position(|client| matches!(client, Client::Operator(_)))?;
         self.operator()?.ask(command);

@@ -27,7 +27,7 @@ pub(super) fn new_node(id: NodeId, rng: &mut Random) -> Node {
 #[derive(Default)]
 pub struct DurableLogs {
     nodes: BTreeMap<NodeId, DurableNode>,
-    /// The number of segment rolls observed.
+    /// The number of times that a log was seen to start a new segment.
     rolls: u64,
 }
 
@@ -35,20 +35,21 @@ pub struct DurableLogs {
 struct DurableNode {
     /// The number of times that the disk has crashed or been replaced.
     crashes: u64,
-    /// The disk's durable state, captured again only after a crash or an fsync.
+    /// A copy of the disk's durable state. It is refreshed only after a crash or an fsync.
     image: Option<(Version, Overlay<SimDisk>)>,
     /// The parsed logs, each with the disk version from which it was read.
     logs: BTreeMap<GroupId, (Version, DurableLog)>,
     states: BTreeMap<u64, (Version, States)>,
 }
 
-/// The contents of one shard's state file.
+/// The contents of one shard's Raft state file: the stored state of each Raft group, including its term and vote.
 type States = BTreeMap<GroupId, GroupState>;
 
-/// The counts of crashes and fsyncs, which are the only events that change a disk's durable state.
+/// The version of a disk's durable state: its counts of crashes and of fsyncs, which are the only events that change
+/// that state.
 type Version = (u64, u64);
 
-/// One group's log as it exists on stable storage.
+/// One replica's log as it exists on stable storage.
 #[derive(Default)]
 pub struct DurableLog {
     segments: BTreeMap<u64, Segment>,
@@ -72,7 +73,7 @@ pub struct Tail {
     pub file: PathBuf,
     /// The file offset of the entry's last byte.
     pub last_byte: u64,
-    /// The log position of the entry's first byte.
+    /// The position of the entry's first byte, counted over the whole log and not within its file.
     pub begins: Position,
 }
 
@@ -91,7 +92,7 @@ impl DurableLogs {
         self.nodes.entry(node).or_default().logs.remove(&group);
     }
 
-    /// Returns the number of segment rolls observed.
+    /// Returns the number of times that a log was seen to start a new segment.
     #[must_use]
     pub fn rolls(&self) -> u64 {
         self.rolls
@@ -110,10 +111,10 @@ impl DurableLogs {
         log
     }
 
-    /// Returns a replica's durable hard state and last durable entry.
+    /// Returns a replica's term, vote and last entry, as a power cut would leave them now.
     ///
     /// # Errors
-    /// Returns a description if a power cut now would leave an unreadable state file.
+    /// Returns a description if the shard's Raft state file would be unreadable after that power cut.
     pub fn on_disk(&mut self, node: &Node, group: GroupId, shards: u32) -> Result<OnDisk, String> {
         let last = self.log(node, group).last();
         let known = self.nodes.entry(node.id).or_default();
@@ -148,7 +149,7 @@ impl DurableNode {
     }
 }
 
-/// A version that no disk has, which forces the first read.
+/// A disk version that never occurs. A cache entry starts with it, so that the first lookup reads the disk.
 const NEVER: Version = (u64::MAX, u64::MAX);
 
 /// Returns a view of the disk `image` in which the write-ahead journals are applied to the segments.
@@ -174,7 +175,7 @@ fn group_dir(group: GroupId) -> PathBuf {
     Node::data_dir().join("groups").join(group.to_string())
 }
 
-/// Reads the state file of `group`'s shard, as a process would find it after a power cut.
+/// Reads the Raft state file of the shard that owns `group`, as a process would find it after a power cut.
 fn read_states(image: &impl Disk, group: GroupId, shards: u32) -> Result<States, String> {
     let shard = u32::try_from(group.0 % u64::from(shards)).expect("few shards");
     let dir = Node::data_dir().join(format!("shard-{shard}"));
@@ -182,7 +183,7 @@ fn read_states(image: &impl Disk, group: GroupId, shards: u32) -> Result<States,
 }
 
 impl DurableLog {
-    /// Parses a group's log from a disk image.
+    /// Parses the log of the Raft group `group` from a copy of a disk.
     #[must_use]
     pub fn of(image: &SimDisk, group: GroupId) -> Self {
         let mut log = Self::default();
@@ -190,7 +191,8 @@ impl DurableLog {
         log
     }
 
-    /// Returns whether the log holds exactly this entry's bytes, or has deleted its start past the entry.
+    /// Returns whether the log holds exactly this entry's bytes. Also returns true if the entry lies before the log's
+    /// start.
     #[must_use]
     pub fn holds(&self, entry: &Digest) -> bool {
         let index = entry.id().index;
@@ -201,14 +203,15 @@ impl DurableLog {
         place.and_then(|place| self.entries.get(place)).is_some_and(|held| *held == (entry.id(), entry.bytes))
     }
 
-    /// Returns whether the log holds an entry with this id, or has been trimmed past it.
+    /// Returns whether the log holds an entry with this id. Also returns true if the entry lies before the log's start.
     #[must_use]
     pub fn has(&self, entry: EntryId) -> bool {
         let is_it = |(held, _): &(EntryId, u64)| *held == entry;
         entry.index <= self.start.index || self.entries.iter().any(is_it)
     }
 
-    /// Returns the location of the last entry, unless the log is empty or that segment was compacted.
+    /// Returns the location of the last entry. Returns `None` if the log is empty, or if the entry's segment was
+    /// compacted.
     #[must_use]
     pub fn tail(&self, group: GroupId) -> Option<Tail> {
         let id = self.last();
@@ -220,7 +223,7 @@ impl DurableLog {
         compacted.is_none().then_some(Tail { id, file, last_byte: segment.end - 1, begins })
     }
 
-    /// Returns the file and byte range of each entry that ends at or below `floor`.
+    /// Returns the file and byte range of each entry that ends at or before the log position `floor`.
     #[must_use]
     pub fn entry_ranges_below(
         &self,
@@ -251,7 +254,8 @@ impl DurableLog {
         self.entries.last().map_or(self.start, |(id, _)| *id)
     }
 
-    /// Reads new data and rebuilds the list of entries. Returns the number of segment rolls since the last call.
+    /// Reads the data that has become durable since the last call, and rebuilds the list of entries. Returns the number
+    /// of new segments started meanwhile.
     fn refresh(&mut self, disk: &impl Disk, dir: &Path) -> u64 {
         let before = self.segments.len();
         let names = disk.list(dir).unwrap_or_default();
@@ -292,7 +296,8 @@ impl DurableLog {
         }
     }
 
-    /// Joins the segments into one log. Each segment replaces any entries after the one that it continues from.
+    /// Joins the segments into one log. Each segment names the entry that it follows, and any later entries from
+    /// earlier segments are discarded.
     fn chain(&mut self) {
         self.start = EntryId::ZERO;
         self.entries.clear();
@@ -321,7 +326,8 @@ impl DurableLog {
 }
 
 impl Segment {
-    /// Expands a gap entry, which compaction leaves in place of all entries of its term up to the next stored one.
+    /// Fills in the entry ids up to `index` that compaction removed. Compaction replaces a run of entries of one term
+    /// with a single placeholder entry, so the missing ids have the term of the last entry read.
     fn fill_through(&mut self, index: Index) {
         while let Some((last, bytes)) = self.entries.last().copied()
             && last.index < index
@@ -404,8 +410,8 @@ impl World {
         });
     }
 
-    /// Lets a process open at most three more files for a while. It must keep using its open files, close no replica,
-    /// and retry whatever fails.
+    /// Limits a process to at most three more open files for a while. The process must keep using the files that it has
+    /// open, must keep all replicas online, and must retry whatever fails.
     pub(super) fn limit_descriptors(&mut self, id: NodeId) {
         let more = self.rng.index_through(3);
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.process.is_some()) else { return };
@@ -440,7 +446,7 @@ impl World {
         });
     }
 
-    /// Returns the index of a replica's last durable entry, for directed tests.
+    /// Returns the index of a replica's last durable entry. It is used by tests that script a specific scenario.
     #[must_use]
     pub fn durable_last(&mut self, id: NodeId, group: GroupId) -> Index {
         let Some(node) = self.nodes.get(&id) else { return Index::ZERO };

@@ -84,7 +84,7 @@ impl World {
         }
     }
 
-    /// Sometimes schedules a new leader to fail during its first replication.
+    /// Sometimes schedules a newly elected leader to be killed or isolated while it replicates its first entries.
     pub(super) fn maybe_fail_leader(&mut self, life: Life, group: GroupId) {
         let settled = self.heap.now() > Monotonic::ZERO + self.plan.grace;
         if settled && self.faults_ended_at.is_none() && self.rng.hit(self.plan.short_reigns) {
@@ -149,8 +149,8 @@ impl World {
         self.heap.push(now + down, Step::Start(id));
     }
 
-    /// Counts down to a scheduled crash. It is called before each effect (a write, message or reply). Returns whether
-    /// the process is dead.
+    /// Counts down to a scheduled crash, and crashes the process at zero. It is called before each write, message or
+    /// reply. Returns whether the process is dead.
     pub(super) fn dies_now(&mut self, life: Life) -> bool {
         let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
             return true;
@@ -170,8 +170,9 @@ impl World {
         }
     }
 
-    /// Tests time-based retention. Resets all clocks if any is wrong. Otherwise moves one clock by up to nine days, or
-    /// all clocks together as a faulty time server would.
+    /// Injects a large clock jump, to test time-based retention. If any clock is already wrong, it corrects all clocks
+    /// instead. The jump moves either one clock by up to nine days, or all clocks together, as a faulty time server
+    /// would.
     fn clock_jumps_far(&mut self, victim: NodeId) {
         let is_off = |node: &crate::node::Node| node.wall_skew != 0;
         if self.nodes.values().any(is_off) {
@@ -193,7 +194,7 @@ impl World {
         self.with_node(victim, |node| node.wall_skew = skew);
     }
 
-    /// Splits the network in two. More often than not, the victim is alone on its side.
+    /// Splits the network in two. More often than not, the node `victim` is alone on its side.
     fn partition(&mut self, victim: NodeId) {
         let mut ids = self.ids();
         self.rng.shuffle(&mut ids);
@@ -207,7 +208,8 @@ impl World {
         self.cut(pairs);
     }
 
-    /// Blocks the victim's outgoing messages, its incoming messages, or two random directions.
+    /// Blocks traffic in one direction only: everything that `victim` sends, everything that it receives, or the
+    /// traffic of two random pairs of nodes.
     fn one_way(&mut self, victim: NodeId) {
         let kind = self.rng.between(0, 2);
         let mut pairs = self.network.pairs();
@@ -268,8 +270,8 @@ impl World {
         }
     }
 
-    /// Handles a closed replica. That is a violation unless an injected fault on this log or a failed fsync explains
-    /// it.
+    /// Handles a replica that went offline. The run fails unless an injected fault on this log, or a failed fsync,
+    /// explains it.
     pub(super) fn group_failed(&mut self, life: Life, group: GroupId, reason: &str) {
         self.trace(Place::at(life.node, group), "closed", 0, || reason.to_owned());
         if group == GroupId::COORDINATOR {
@@ -293,7 +295,8 @@ impl World {
         }
     }
 
-    /// Sometimes crashes the process after it has removed a deleted topic's files, but before the shard is notified.
+    /// Sometimes crashes the process after a background thread has removed a deleted topic's files, but before the
+    /// shard learns of the removal. Returns whether it crashed.
     pub(super) fn dies_after_removal(&mut self, life: Life) -> bool {
         let deletes = self.plan.upkeep.meddling.as_ref().is_some_and(|meddling| meddling.deletes);
         let dies = deletes && self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(8));
@@ -313,8 +316,8 @@ impl World {
         self.rng.span(Duration::from_millis(least), Duration::from_millis(most))
     }
 
-    /// Picks the node for a fault: a leader at least half of the time, and often the controller in runs that alter
-    /// topics.
+    /// Picks the node that a fault hits. At least half of the time it picks a leader. In runs that alter topics, it
+    /// often picks the controller.
     fn victim(&mut self) -> Option<NodeId> {
         let decides = |((node, group), view): (&(NodeId, GroupId), &View)| {
             (*group == GroupId::COORDINATOR && view.leads).then_some(*node)
@@ -343,5 +346,6 @@ impl World {
     }
 }
 
-/// The longest delay before a new leader is made to fail: a few round trips and fsyncs with the adversarial timings.
+/// The longest delay before a newly elected leader is made to fail. It covers a few round trips and fsyncs under the
+/// simulator's harshest timing preset.
 const SHORT_TERM_MAX: Duration = Duration::from_millis(60);

@@ -1,5 +1,5 @@
-//! Runs the consumer group coordinators, using the production runtime and log. Only the task that passes requests and
-//! replies between them is simulated.
+//! Runs the consumer group coordinators. Their logic and their log are the broker's real code. Only the task that
+//! passes requests and replies between the two is simulated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,29 +34,30 @@ use crate::trace::Place;
 /// The state with which one process runs its group coordinators.
 #[derive(Debug, Default)]
 pub struct Coordinators {
-    /// The latest metadata image of this process.
+    /// The latest metadata that this process has published.
     image: Option<Arc<MetadataImage>>,
-    /// The groups that this process leads, with their terms.
+    /// The Raft groups that this process leads, with their terms.
     led: BTreeMap<GroupId, Term>,
     running: BTreeMap<GroupId, Coordinator>,
 }
 
-/// The group coordinator for one partition of the internal topic.
+/// The group coordinator for one partition of the internal topic that stores consumer groups.
 #[derive(Debug)]
 struct Coordinator {
-    /// A random id, so that input meant for this coordinator does not reach a successor.
+    /// A random id of this coordinator instance. It keeps events meant for this instance from reaching a later one for
+    /// the same partition.
     number: u64,
     runtime: Runtime<Groups>,
-    /// The topics as last reported to the runtime.
+    /// The topics that the coordinator was last told about.
     topics: Topics,
     tick_at: Option<Monotonic>,
 }
 
 /// An event that is delivered to a group coordinator.
 pub enum CoordinatorInput {
-    /// A reply from the group coordinator's log.
+    /// A reply to one of the coordinator's reads or appends on its own partition.
     Reply(Box<OutReply>),
-    /// The timer that was scheduled for this time.
+    /// A timer fired. The value is the time for which it was scheduled.
     Tick(Monotonic),
 }
 
@@ -83,7 +84,7 @@ impl World {
         self.update_coordinators(life);
     }
 
-    /// Starts and stops group coordinators to match the node's leaderships.
+    /// Starts and stops consumer group coordinators, to match the partitions that the node now leads.
     pub(super) fn update_coordinators(&mut self, life: Life) {
         let Some(coordinators) = self.coordinators(life) else { return };
         let Some(image) = coordinators.image.clone() else { return };
@@ -141,7 +142,7 @@ impl World {
         });
     }
 
-    /// Handles a client's group request. A node without a coordinator responds with `NotCoordinator`.
+    /// Handles a client's consumer group request. A node that runs no group coordinator responds with `NotCoordinator`.
     pub(super) fn ask_coordinator(&mut self, life: Life, id: RequestId, request: GroupRequest) {
         self.trace(Place::on(life.node), "asked", id.0, || format!("{request:?}"));
         if let GroupRequest::OffsetFetch(fetch) = &request {
@@ -210,8 +211,8 @@ impl World {
         }
     }
 
-    /// Stops a coordinator that failed, and schedules its restart. If this node still leads, members wait for that
-    /// restart.
+    /// Stops a group coordinator that failed, and schedules its restart. While this node still leads the coordinator's
+    /// partition, no other node takes over, so group members wait for that restart.
     fn halted(&mut self, life: Life, group: GroupId, halted: &Halt) {
         self.trace(Place::at(life.node, group), "halts", 0, || halted.to_string());
         self.stop_coordinator(life, group);
@@ -333,8 +334,8 @@ impl World {
         self.send_back(number, life.node, tag, Some(Response::Group(answer)));
     }
 
-    /// Fetches a group's offsets from every other running coordinator. Those have not noticed that `successor` replaced
-    /// them, and must not return stale offsets.
+    /// Fetches a consumer group's offsets from every running coordinator other than `successor`. Those coordinators
+    /// have not yet noticed that they were replaced, and the check is that they do not return stale offsets.
     fn ask_deposed(&mut self, successor: Life, group: &str) {
         let others = self.nodes.values().filter_map(|node| node.process.as_ref());
         for process in others.filter(|it| it.life != successor && !it.coordinators.running.is_empty()) {
@@ -346,7 +347,7 @@ impl World {
         }
     }
 
-    /// Reports a leading coordinator's committed state to the checkers.
+    /// Reports a group coordinator's committed state to the checkers, if the coordinator leads its partition.
     fn report_groups(&mut self, life: Life, of: GroupId) {
         let found = self.coordinators(life).and_then(|coordinators| coordinators.running.get(&of));
         let Some(runtime) = found.map(|coordinator| &coordinator.runtime).filter(|runtime| runtime.leads())

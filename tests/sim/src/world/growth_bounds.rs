@@ -10,23 +10,25 @@ use crate::marks::Mark;
 /// The interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of queue entries that one request can occupy. A request is in up to three collections, and stays there
-/// until its deadline even after the client has timed out and resent it.
+/// The number of queue entries allowed per client request. A request can be in three collections at once. It also stays
+/// there until its deadline, so the copies that a client resends after timeouts add up.
 const SLOTS_PER_REQUEST: u64 = 3 * 4;
 
-/// The uncommitted entries that an isolated leader can accumulate per batch that a client has in flight.
+/// The number of uncommitted entries allowed on a leader for each batch that a client has in flight. It exceeds one
+/// because a leader that is cut off keeps appending.
 const PENDING_PER_BATCH: u64 = 16;
 
-/// The allowed number of timers, and of pending executor jobs, per group.
+/// The number of timers allowed per Raft group. The same limit applies to its pending I/O jobs.
 const PLANS_PER_GROUP: u64 = 12;
 
-/// The allowed number of open but unlinked files per group. They are a log's most recently deleted segments.
+/// The number of deleted files that may still be open per Raft group. These are a log's most recently deleted segments.
 const UNLINKED_PER_GROUP: u64 = 8;
 
-/// The segments allowed beyond the retention limit: active, preallocated, or trimmed but not yet removed.
+/// The number of segments that a log may have beyond its retention limit. It covers the active segment, preallocated
+/// ones, and expired ones whose files are not yet removed.
 const SEGMENTS_SPARE: u64 = 8;
 
-/// The disk space allowed for the metadata log and the state files.
+/// The disk space allowed for the metadata log and the files of Raft terms and votes.
 const OTHER_BYTES: u64 = 1 << 20;
 
 impl World {

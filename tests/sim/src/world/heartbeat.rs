@@ -1,4 +1,5 @@
-//! Drives each node's heartbeat monitor, independently of its shards, as its own thread does in production.
+//! Drives each node's heartbeat monitor. The monitor runs independently of the node's shards, because a real broker
+//! gives it its own thread.
 
 use raftline_executor::payload::{PeerBody, PeerMessage};
 use raftline_proto::ids::{BootId, GroupId, NodeId};
@@ -27,7 +28,8 @@ pub enum HeartbeatInput {
 }
 
 impl World {
-    /// Delivers an input to a node's current process. A paused process receives it on resuming.
+    /// Delivers a heartbeat or connection event to the heartbeat monitor of a node. If the process is paused, it
+    /// receives the event when it resumes.
     pub(super) fn notify_monitor(&mut self, to: NodeId, news: HeartbeatInput) {
         if let Some(life) = self.nodes.get(&to).and_then(|node| node.life()) {
             self.deliver_to_monitor(life, news);
@@ -73,7 +75,7 @@ impl World {
         self.schedule_heartbeat(life);
     }
 
-    /// Ticks the heartbeat monitor, unless the timer `at` is outdated.
+    /// Runs the heartbeat monitor's timer that was scheduled for `at`, unless the timer has been rescheduled since.
     pub(super) fn tick_heartbeat(&mut self, life: Life, at: Monotonic) {
         let now = self.heap.now();
         let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {

@@ -17,7 +17,7 @@ use crate::network::{Arrival, Delivery, Transit};
 use crate::trace::{Place, mix};
 
 impl World {
-    /// Reports a message that an executor sent, and schedules its delivery.
+    /// Traces a message that a node sent to a peer, reports it to the checkers, and schedules its delivery.
     pub(super) fn sent(&mut self, life: Life, to: NodeId, message: PeerMessage, fate: Delivery) {
         let PeerMessage { group, body } = &message;
         if let PeerBody::Raft { message: raft, .. } = body {
@@ -152,7 +152,8 @@ impl World {
         }
     }
 
-    /// Closes a dead process's connections. Peers notice within milliseconds if `told`, and otherwise after a timeout.
+    /// Closes a dead process's connections. If `told` is true, peers notice within milliseconds, as after a TCP reset.
+    /// Otherwise they notice only after a timeout.
     pub(super) fn disconnect_after_death(&mut self, id: NodeId, told: bool) {
         for peer in self.ids().into_iter().filter(|peer| *peer != id) {
             self.network.hang_up(id, peer);

@@ -1,4 +1,5 @@
-//! Reads replicas' logs and summarises their bytes, as the basis of the facts for the checkers.
+//! Reads replicas' logs and summarises their entries. The observations that the checkers receive are built from these
+//! summaries.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +14,17 @@ use raftline_storage::{Log, SimDisk};
 use crate::facts::{CommandFact, Digest, Life, RecordFact, Rule, ServedBatch};
 use crate::trace::mix;
 
-/// A replica's log as last read, and the state already reported to the checkers.
+/// The simulator's copy of a replica's log summary, and of the replica's state that it has already reported to the
+/// checkers.
 #[derive(Clone, Debug)]
 pub struct View {
     pub life: Life,
-    /// The entry before the first of `entries`.
+    /// The id of the entry that precedes the first of `entries`.
     pub start: EntryId,
     pub entries: Vec<Digest>,
     /// The last index reported as committed.
     pub commit: Index,
-    /// The highest term whose election was reported.
+    /// The highest term for which this replica's election was reported to the checkers.
     pub elected: Term,
     /// Whether the replica was the leader when last observed.
     pub leads: bool,
@@ -31,7 +33,7 @@ pub struct View {
 }
 
 impl View {
-    /// Creates an empty view of a log that starts after `start`.
+    /// Creates an empty summary of a log whose first entry follows `start`.
     #[must_use]
     pub fn new(life: Life, start: EntryId) -> Self {
         Self {
@@ -51,13 +53,13 @@ impl View {
         self.entries.last().map_or(self.start, Digest::id)
     }
 
-    /// Returns the entry at `index`, if the view contains it.
+    /// Returns the entry at `index`, if the simulator has read it from the log.
     #[must_use]
     pub fn get(&self, index: Index) -> Option<&Digest> {
         self.entries.get(self.place(index)?)
     }
 
-    /// Returns the entries of `from..up_to` that the view contains.
+    /// Returns the entries in `from..up_to` that the simulator has read from the log.
     #[must_use]
     pub fn range(&self, from: Index, up_to: Index) -> &[Digest] {
         let place = |index: Index| {
@@ -112,7 +114,7 @@ impl View {
     }
 }
 
-/// The view of each open replica, by node and group.
+/// The simulator's summary of the log of each running replica, by node and Raft group.
 pub type Views = BTreeMap<(NodeId, GroupId), View>;
 
 /// Summarises a sequence of complete, encoded entries.

@@ -1,6 +1,6 @@
-//! The `LostFounder` fault. A partition starts with one replica, its founder, and gains a second. The founder, which
-//! was once the sole voter, then loses its log and votes. Nothing may commit until an operator recovers the partition
-//! from the other replica.
+//! The `LostFounder` fault. A partition starts with one replica, its founder, and gains a second. The founder then
+//! loses its log and its stored term and vote. It must not act as the sole voter that it once was: nothing may commit
+//! until an operator recovers the partition from the other replica.
 
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_shard::types::{ControllerCommand, Pinning};
@@ -15,8 +15,8 @@ use crate::node::CrashKind;
 const TOPIC: &str = "topic-1";
 
 impl World {
-    /// Takes the next step of the fault, each once per run: adds the partition's second replica on `node`, or destroys
-    /// the original replica's log.
+    /// Takes the next step of the `LostFounder` fault. The first step adds a second replica of the partition on `node`.
+    /// The second step destroys the original replica's log. Each step happens once per run.
     pub(super) fn lose_founder(&mut self, node: NodeId) {
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };
         let partition = &topic.partitions[0];
@@ -58,8 +58,8 @@ impl World {
         others.all(|(_, view)| view.memberships.iter().all(|it| it.is_majority(|voter| voter != node)))
     }
 
-    /// Starts the unsafe recovery once the original replica has reopened without its log, and has had time to act
-    /// wrongly as sole voter.
+    /// Starts recovering the partition from its second replica. It first waits until the original replica has restarted
+    /// without its log, and has had time to reveal a bug by acting as the sole voter.
     pub(super) fn recover_founder(&mut self) {
         let Some((founder, other)) = self.lost_founder else { return };
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else { return };

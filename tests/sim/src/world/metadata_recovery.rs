@@ -1,7 +1,8 @@
-//! The `LostBrokers` fault. All nodes but one lose their disks. An operator recovers the metadata, then each partition,
-//! and brings the other nodes back with empty disks.
+//! The `LostBrokers` fault. All nodes but one lose their disks. An operator recovers the metadata and then each
+//! partition from the surviving node, and brings the other nodes back with empty disks.
 //!
-//! The checkers allow no data loss, so the survivor holds all committed entries. Other faults continue meanwhile.
+//! The checkers allow no data loss, so the fault is injected only if the surviving node holds all committed entries.
+//! Other faults continue meanwhile.
 
 use raftline_proto::ids::{GroupId, Incarnation, NodeId};
 use raftline_shard::types::ControllerCommand;
@@ -14,7 +15,7 @@ use crate::marks::Mark;
 use crate::node::CrashKind;
 use crate::trace::Place;
 
-/// The remaining node and the lost ones, until all have rejoined.
+/// The one node that kept its disk, and the nodes that lost theirs. It is tracked until those have all rejoined.
 #[derive(Clone)]
 pub(super) struct Survivor {
     node: NodeId,
@@ -22,8 +23,8 @@ pub(super) struct Survivor {
 }
 
 impl World {
-    /// Destroys the disks of all nodes but `node`, once per run. Later calls may make that remaining node lose its
-    /// votes and logs.
+    /// Destroys the disks of all nodes but `node`, at most once per run. After the recovery, further calls may make the
+    /// surviving node lose its stored Raft terms and votes, and some logs.
     pub(super) fn lose_brokers(&mut self, node: NodeId) {
         let image = self.users.image().clone();
         if let Some(former) = self.former_survivor {
@@ -51,7 +52,8 @@ impl World {
         self.recover_cluster();
     }
 
-    /// Takes the next recovery step that the metadata calls for, once the previous command has been answered.
+    /// Sends the next command for recovering the cluster from one node, once the previous command has been answered.
+    /// The command is chosen from the current metadata.
     pub(super) fn recover_cluster(&mut self) {
         let Some(Survivor { node, lost }) = self.survivor.clone() else { return };
         let again = self.heap.now() + POLL_INTERVAL;

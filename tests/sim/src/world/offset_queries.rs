@@ -13,7 +13,8 @@ use crate::marks::Mark;
 use crate::trace::{Place, mix};
 
 impl World {
-    /// Reports a query's arrival, which fixes the lowest acceptable result, and returns the event for the shard.
+    /// Reports the arrival of an offset query to the checkers, which then require a result no lower than the offsets
+    /// known at this moment. Returns the event that passes the query to the shard.
     pub(super) fn ask_offset(
         &mut self,
         request: RequestId,

@@ -1,5 +1,5 @@
-//! The executor's simulated environment. Messages enter the network immediately, and all output is queued for the
-//! world.
+//! The simulated environment of the executor, which performs a shard's I/O. Messages enter the network immediately, and
+//! all output is queued for `World` to handle.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use raftline_storage::{Allocation, SimDisk};
 
 use crate::network::{Delivery, Network, StreamClass};
 
-/// The environment that is passed to an executor for one call.
+/// The simulated network and background threads, as a shard's executor sees them during one call.
 pub struct Port<'a> {
     pub from: NodeId,
     /// The current virtual time.
@@ -26,7 +26,7 @@ pub struct Port<'a> {
     pub out: Vec<Out>,
 }
 
-/// One action that an executor requested from its environment.
+/// One action that a shard's executor requested from the simulator.
 pub enum Out {
     /// A message to a peer, with the outcome that the network chose.
     Message(NodeId, PeerMessage, Delivery),
@@ -34,7 +34,7 @@ pub enum Out {
     Reply(RequestId, OutReply),
     /// A batch of fsyncs to run.
     Round(SyncRound<SimDisk>),
-    /// A preallocation to run.
+    /// A request to preallocate a segment file in the background.
     Allocate(GroupId, Allocation<SimDisk>),
     /// A compaction to run.
     Compact(CompactionJob<SimDisk>),
@@ -42,7 +42,7 @@ pub enum Out {
     Files(Box<FileWork<SimDisk>>),
     Free(Trash<SimDisk>),
     Read(ReadJob<SimDisk>),
-    /// A new metadata image.
+    /// New metadata that the node has applied.
     Image(Arc<MetadataImage>),
     /// A change of leader or role.
     Leader {
@@ -56,7 +56,7 @@ pub enum Out {
     Report(ControllerCommand),
     /// A broken invariant.
     Alarm(GroupId, ShardAlarm),
-    /// A replica was closed.
+    /// A replica went offline, for the given reason.
     Failed(GroupId, String),
     /// An fsync failed, so the process must exit.
     SyncFailed(String),
@@ -155,7 +155,8 @@ impl Environment<SimDisk> for Port<'_> {
     }
 }
 
-/// Returns a message's stream and size, following the real transport.
+/// Returns the stream (control or bulk) on which a message travels, and its size, as the real transport would choose
+/// them.
 fn class_and_size(message: &PeerMessage) -> (StreamClass, u64) {
     const ENVELOPE_BYTES: u64 = 40;
     let class = match &message.body {

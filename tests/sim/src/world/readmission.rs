@@ -1,5 +1,6 @@
-//! The `LostVotes` fault. A stopped node's file of Raft terms and votes is corrupted. The node is then readmitted: it
-//! learns the terms from its peers, and may vote again. Only one node is affected at a time.
+//! The `LostVotes` fault. A stopped node's file of Raft terms and votes is corrupted. The node then goes through
+//! readmission: it learns the current terms from its peers, after which it may vote again. Only one node is affected at
+//! a time.
 
 use std::time::Duration;
 
@@ -18,17 +19,20 @@ use crate::trace::Place;
 /// The data that a node loses in the `LostVotes` fault.
 #[derive(Clone, Copy)]
 pub(super) enum Loss {
-    /// The votes of a random shard, and possibly the logs of which enough other copies exist.
+    /// The node loses the stored Raft terms and votes of a random shard. It may also lose those of the shard's logs
+    /// that have enough copies on other nodes.
     Any,
-    /// The Raft terms and votes of this shard, on a node that has the only remaining replicas, so that no peer can
-    /// report the terms.
+    /// The node loses the stored Raft terms and votes of this shard. It has the only remaining replicas, so no peer can
+    /// tell it the terms.
     OfSurvivor(u32),
-    /// This group's log, and its shard's Raft votes and records of how far each log was fsynced.
+    /// The node loses this Raft group's log. It also loses the shard's stored terms and votes, and the record of how
+    /// far each log was fsynced.
     Log(GroupId),
 }
 
 impl World {
-    /// Kills the victim and makes it lose its votes, if all other nodes have theirs.
+    /// Kills the node `victim` and destroys stored Raft terms and votes on it. Does nothing if another node has lost
+    /// its own and not yet recovered them.
     pub(super) fn lose_votes(&mut self, victim: NodeId) {
         if self.all_have_votes() && self.has_majorities_without(victim) {
             self.voteless = Some((victim, Loss::Any));
@@ -36,8 +40,8 @@ impl World {
         }
     }
 
-    /// Sometimes makes the remaining node of an unsafe recovery lose one shard's Raft terms and votes, unless that
-    /// shard has the metadata group. Returns whether it did.
+    /// Sometimes destroys one shard's stored Raft terms and votes on `survivor`, the node from which lost partitions
+    /// are about to be recovered. The shard with the metadata group is spared. Returns whether it destroyed them.
     pub(super) fn survivor_loses_votes(&mut self, survivor: NodeId, shard: usize) -> bool {
         let loses = shard > 0 && self.all_have_votes() && self.rng.hit(Odds::percent(70));
         if loses {
@@ -61,8 +65,8 @@ impl World {
             && self.nodes.values().all(|node| self.terms_of(node).is_some())
     }
 
-    /// Lets a node that lost its Raft votes learn the terms from its peers. Returns whether the node may start, which
-    /// needs the terms of enough peers.
+    /// Lets a node that lost its stored Raft terms and votes learn the current terms from its peers. Returns whether
+    /// enough peers answered for the node to start.
     pub(super) fn readmit(&mut self, id: NodeId) -> bool {
         let Some((_, loss)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
         if matches!(loss, Loss::Any) && self.needs_vote_of(id) {
@@ -101,7 +105,7 @@ impl World {
         true
     }
 
-    /// Applies `loss` to a node's disk, and returns the affected shard.
+    /// Destroys the data that `loss` describes on a node's disk, and returns the affected shard.
     fn apply_loss(&mut self, id: NodeId, loss: Loss) -> u32 {
         let any = self.rng.index_through(self.shards() - 1);
         let shard = if let Loss::Log(group) = loss { self.shard_of(group) } else { any };
@@ -123,7 +127,8 @@ impl World {
         shard
     }
 
-    /// Surveys the peers for the terms that a running node still lacks. Repeats until the node's disk has them all.
+    /// Asks the peers for the Raft terms that a running node has not yet recovered. Repeats until the node has stored
+    /// the terms of all its replicas.
     pub(super) fn readmit_remaining(&mut self) {
         let Some((id, shard)) = self.awaiting_terms else { return };
         let node = &self.nodes[&id];
@@ -160,8 +165,9 @@ impl World {
         });
     }
 
-    /// Deletes a shard's Raft state file and fsync positions (floors), its metadata log, those of its logs that have
-    /// two other copies, and the log of `more`.
+    /// Deletes part of a shard's data: its Raft terms and votes, and its record of how far each log was fsynced. Also
+    /// deletes these logs if the shard owns them: the metadata log, the logs that have two other copies, and the log of
+    /// the Raft group `more`.
     fn lose_logs(&mut self, id: NodeId, shard: u32, more: Option<GroupId>) {
         let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
         self.with_node(id, |node| node.former_image = Some(disk.durable()));
@@ -179,7 +185,8 @@ impl World {
         }
     }
 
-    /// Collects the other nodes' terms. Returns `None` unless a majority of voters confirms the controller's term.
+    /// Collects the Raft terms of the other nodes' replicas. Returns `None` unless a majority of the metadata voters
+    /// confirms the controller's term.
     fn survey(&self, own: NodeId, out_of_reach: Option<NodeId>) -> Option<Survey> {
         let (mut survey, mut answering) = (Survey::default(), Vec::new());
         for node in self.nodes.values().filter(|node| node.id != own && Some(node.id) != out_of_reach) {
@@ -203,8 +210,8 @@ impl World {
         is_confirmed.then_some(survey)
     }
 
-    /// Returns a node's terms, starting with the metadata group's, if its metadata is current and its replicas are
-    /// open.
+    /// Returns the Raft terms of a node's replicas, starting with the metadata group's. Returns `None` if the node's
+    /// metadata is outdated or one of its replicas is not running.
     fn terms_of(&self, node: &Node) -> Option<ReplicaTerms> {
         let (image, mut told) = (self.users.image(), ReplicaTerms::default());
         let here = image

@@ -27,9 +27,10 @@ pub(super) struct Pending {
 
 /// The sender that waits for a reply.
 pub(super) enum Requester {
-    /// A client, with its index, its tag for the request, and the offset that the request commits, if any.
+    /// A simulated client: its index, its correlation tag for the request, and the offset that the request commits, if
+    /// any.
     Client { number: usize, tag: u64, commits: Option<GroupCommit> },
-    /// The group coordinator with id `number`, which runs on `group`'s log.
+    /// A consumer group coordinator. `number` is its instance id, and `group` is the Raft group of its partition.
     Coordinator { group: GroupId, number: u64 },
 }
 
@@ -116,7 +117,8 @@ impl World {
         self.heap.push(at, Step::Response { client, tag, reply: reply.map(Box::new) });
     }
 
-    /// Drops a dead process's pending requests. If `told`, its clients see their connections break.
+    /// Drops a dead process's pending requests. If `told` is true, the clients see their connections break. Otherwise
+    /// they get no signal and time out.
     pub(super) fn drop_requests(&mut self, life: Life, told: bool) {
         let held: Vec<RequestId> = self
             .users

@@ -1,5 +1,5 @@
-//! Reports retention to the checkers: the trims that leaders propose, and the start of each log before and after a
-//! trim.
+//! Reports retention to the checkers: the deletions of old entries that leaders propose, and each log's start before
+//! and after a deletion.
 
 use raftline_executor::payload::Payload;
 use raftline_proto::batch::BatchHeader;
@@ -17,10 +17,10 @@ use crate::marks::Mark;
 use crate::node::WALL_START;
 use crate::trace::Place;
 
-/// The entry before a log's first entry, and the log start offset.
+/// The start of a log: the id of the entry that precedes its first entry, and its start offset.
 type Start = (EntryId, Offset);
 
-/// A leader's proposal to trim its log for retention.
+/// A leader's proposal to delete the oldest entries of its log because of retention.
 pub(super) struct TrimProposal {
     group: GroupId,
     below: Offset,
@@ -28,7 +28,7 @@ pub(super) struct TrimProposal {
 }
 
 impl TrimProposal {
-    /// Returns the retention trim that `effect` appends, if any.
+    /// Returns the proposal to delete old entries if `effect` appends one to a log because of retention.
     pub(super) fn of(effect: &Effect<Payload>) -> Option<Self> {
         match effect {
             Effect::Append { entry, .. } => match entry.body {
@@ -43,7 +43,8 @@ impl TrimProposal {
 }
 
 impl World {
-    /// Reports a proposed trim, with the size that would remain and the age of the newest deleted record.
+    /// Reports a proposed deletion of old entries to the checkers, with the log size that would remain and the age of
+    /// the newest deleted record.
     pub(super) fn report_trim_proposal(&mut self, life: Life, shard: usize, decision: &TrimProposal) {
         let TrimProposal { group, below, reason } = *decision;
         let millis = i64::try_from(self.heap.now().0 / 1000).expect("virtual time is short");
@@ -64,7 +65,7 @@ impl World {
         self.mark(if reason == TrimReason::Age { Mark::Outlived } else { Mark::Retained });
     }
 
-    /// Returns the current start of each group's log.
+    /// Returns the current start of each of these Raft groups' logs.
     pub(super) fn starts(&mut self, life: Life, shard: usize, groups: &[GroupId]) -> Vec<(GroupId, Start)> {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return Vec::new();
@@ -73,7 +74,7 @@ impl World {
         groups.iter().filter_map(start).collect()
     }
 
-    /// Reports a trim if the log's start has advanced past `before`.
+    /// Reports a deletion of old entries to the checkers if the log's start has advanced past `before`.
     pub(super) fn report_trim(&mut self, life: Life, shard: usize, (group, before): (GroupId, Start)) {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
@@ -89,8 +90,8 @@ impl World {
         self.judge.fact(&Fact::Trimmed { life, group, start, start_offset });
     }
 
-    /// Reports the start of a reopened log to the checkers. It may be later than any start reported so far, if the
-    /// process died before a deletion of old segments was known to be durable.
+    /// Reports the start of a reopened log to the checkers. The start may have advanced unobserved: the previous
+    /// process may have died after deleting old segments, but before that deletion was reported.
     pub(super) fn report_log_start(&mut self, life: Life, shard: usize, group: GroupId) {
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
@@ -118,7 +119,8 @@ impl World {
     }
 }
 
-/// Returns an upper bound for the size of all segment headers. A header also lists the voters if they have changed.
+/// Returns an upper bound for the total size of a log's segment headers. It allows for the list of voters that a header
+/// includes after a membership change.
 fn header_bytes(log: &Log<SimDisk>) -> u64 {
     let is_another =
         |held: HeldEntry| held.header.kind == EntryKind::Membership && held.header.id.index > Index(1);
@@ -132,7 +134,7 @@ struct HeldEntry {
     newest: Option<Timestamp>,
 }
 
-/// Reads all entries of a log. Returns `None` if one is unreadable, which is reported elsewhere.
+/// Reads all entries of a log. Returns `None` if an entry is unreadable, a failure that other checks report.
 fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
     let (mut from, up_to) = (log.start().0.index.next(), log.last().index.next());
     let mut held = Vec::new();

@@ -1,5 +1,5 @@
-//! Runs one turn of a shard (a batch of events in, a list of effects out) as its thread does in production, and handles
-//! the executor's output.
+//! Runs one iteration of a shard's event loop, as its thread does in a real broker: the shard takes a batch of events
+//! and requests I/O. This module also handles the resulting messages, fsyncs and replies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,8 @@ use crate::trace::{Place, mix};
 /// tried.
 const TURN_EVENTS_MAX: u64 = 48;
 
-/// The inbox length above which the run fails. In production, the APIs enforce a bound.
+/// The number of unprocessed events in a shard's inbox above which the run fails. In a real broker, the listeners limit
+/// how many requests are queued.
 const INBOX_BOUND: u64 = 8192;
 
 impl World {
@@ -39,7 +40,7 @@ impl World {
         self.schedule_turn(life, shard);
     }
 
-    /// Returns the index of the shard that owns `group`.
+    /// Returns the index of the shard that owns the Raft group `group`.
     pub(super) fn shard_of(&self, group: GroupId) -> usize {
         usize::try_from(group.0 % u64::from(self.plan.shards)).expect("few shards")
     }
@@ -87,7 +88,7 @@ impl World {
         self.perform_touched(life, shard, effects, &touched);
     }
 
-    /// Performs the initial effects of a shard that has just started.
+    /// Performs the I/O that a shard requested when it started.
     pub(super) fn perform(&mut self, life: Life, shard: usize, effects: Vec<Effect<Payload>>) {
         self.perform_touched(life, shard, effects, &BTreeSet::new());
     }
@@ -121,7 +122,8 @@ impl World {
         self.schedule_next(life, shard);
     }
 
-    /// Calls `act` with a shard's executor and environment, then handles the output.
+    /// Calls `act` with a shard's executor and its simulated environment, then handles the messages and I/O requests
+    /// that the executor produced.
     pub(super) fn with_port(
         &mut self,
         life: Life,
@@ -242,9 +244,9 @@ impl World {
         }
     }
 
-    /// Schedules each fsync of a batch to complete at its own time. An fsync makes data durable either when it starts
-    /// or when it completes. A real disk may do either, and each choice exposes different bugs that claim durability
-    /// too early.
+    /// Schedules each fsync of a batch to complete at its own time. A simulated fsync makes data durable either when it
+    /// starts or when it completes. A real disk may do either, and each case exposes different bugs in which a broker
+    /// treats data as durable too early.
     fn start_round(&mut self, life: Life, shard: usize, round: raftline_executor::SyncRound<SimDisk>) {
         if round.journaled() > 1 {
             self.mark(Mark::Journaled);
@@ -441,14 +443,14 @@ impl World {
     }
 }
 
-/// Whether the simulator reports an fsync as complete in the same step in which it performs the fsync.
+/// Whether an fsync is reported as complete as soon as the simulator performs it, or in a later event.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CompletesPart {
     Yes,
     No,
 }
 
-/// Returns the group whose state an effect may change.
+/// Returns the Raft group whose state may change when this I/O request is performed.
 fn group_of_effect(effect: &Effect<Payload>) -> Option<GroupId> {
     match effect {
         Effect::Append { entry, .. } => Some(entry.header.group),

@@ -17,8 +17,8 @@ use crate::node::Node;
 use crate::trace::Place;
 
 impl World {
-    /// Inspects a batch of events before the shard processes it. Reports reopened logs, and collects the affected
-    /// groups in `touched`.
+    /// Inspects a batch of events before the shard processes it. Reports reopened logs to the checkers, and adds the
+    /// Raft groups that the events concern to `touched`.
     pub(super) fn before_events(
         &mut self,
         life: Life,
@@ -91,8 +91,8 @@ impl World {
         partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node))
     }
 
-    /// Reports the truncations, resets and deletions in `effects` to the checkers, each with the commit index from
-    /// before this batch of events.
+    /// Reports to the checkers each truncation, discarded log and deleted replica in the shard's I/O requests
+    /// `effects`. Each report has the replica's commit index from before this batch of events.
     pub(super) fn report_truncations(&mut self, life: Life, effects: &[Effect<Payload>]) {
         for effect in effects {
             match effect {
@@ -132,7 +132,8 @@ impl World {
         }
     }
 
-    /// Reports the new entries, elections and commits of the `touched` groups after a batch of events.
+    /// Reports to the checkers the new entries, elections and commits of the Raft groups in `touched`, after a shard
+    /// has processed a batch of events.
     pub(super) fn report_turn(&mut self, life: Life, shard: usize, touched: &BTreeSet<GroupId>) {
         for group in touched {
             self.refresh(life, shard, *group);
@@ -140,7 +141,8 @@ impl World {
         }
     }
 
-    /// Reports elections and commits, limited to the entries that the simulator has already read.
+    /// Reports elections and commits to the checkers. A commit is reported only as far as the simulator has already
+    /// read the replica's log.
     pub(super) fn report_commits(&mut self, life: Life, shard: usize, touched: &BTreeSet<GroupId>) {
         for group in touched {
             self.report_commit(life, shard, *group);
@@ -167,7 +169,8 @@ impl World {
         }
     }
 
-    /// Reports the state that a replica had just before it was closed, and stops tracking it.
+    /// Reports to the checkers the state that a replica had just before it went offline, and stops tracking the
+    /// replica.
     pub(super) fn report_closed_replica(
         &mut self,
         life: Life,

@@ -1,8 +1,8 @@
-//! The `LostMajority` fault. Two of a partition's three replicas are killed, and an operator recovers it from the
-//! third. The two then return with their old logs.
+//! The `LostMajority` fault. Two of a partition's three replicas are killed, and an operator recovers the partition
+//! from the third. The two then return with their old logs.
 //!
-//! The checkers allow no data loss. The survivor therefore holds all committed entries, and the old replicas never
-//! meet.
+//! The checkers allow no data loss. The fault is therefore injected only if the third replica holds all committed
+//! entries. The two old replicas are never up together, so they cannot form a majority of their own.
 
 use raftline_executor::readmission::WaitingLog;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Position};
@@ -16,12 +16,12 @@ use crate::marks::Mark;
 use crate::node::{CrashKind, Node};
 use crate::trace::Place;
 
-/// The state of an unsafe recovery in progress.
+/// The progress of recovering a partition from one replica after its majority was lost.
 #[derive(Clone)]
 pub(super) struct UnsafeRecovery {
     group: GroupId,
     command: ControllerCommand,
-    /// The number that identifies the partition's previous unsafe recovery (its recovery epoch).
+    /// The partition's recovery epoch before this recovery. The epoch changes with each recovery from a lost majority.
     epoch: u64,
     /// The two killed nodes. The first may restart at any time. The second restarts only after the first has a new
     /// replica, so that their old replicas cannot form a majority.
@@ -57,7 +57,8 @@ impl World {
         self.recovering = Some(recovering);
     }
 
-    /// Starts the recovery of a partition without its original replica, whose node is still running.
+    /// Starts recovering a partition from its second replica. The original replica, on the node `founder`, has lost its
+    /// log although its node is still running.
     pub(super) fn recover_without(&mut self, founder: NodeId, group: GroupId, command: ControllerCommand) {
         self.send_operator_command(command.clone(), Step::Recover);
         self.recovering = Some(UnsafeRecovery { group, command, epoch: 0, away: [founder; 2] });
@@ -80,7 +81,8 @@ impl World {
         committed.is_some_and(|last| self.durable.log(&self.nodes[&node], group).has(last.digest.id()))
     }
 
-    /// Builds the command that recovers a partition, or returns `None` if the survivor's replica is not open.
+    /// Builds the command that recovers a partition from the surviving node's replica. Returns `None` if that replica
+    /// is not running.
     pub(super) fn recovery_of(
         &mut self,
         topic: &TopicImage,

@@ -1,8 +1,8 @@
 //! The `WrongDisk` fault. A node restarts with a disk that was rolled back to an earlier durable state, or that lacks
-//! some directories. The node or its peers must reject that disk. An operator later puts the correct one back.
+//! some directories. The node or its peers must reject that disk. An operator later puts the intact disk back.
 //!
-//! The fault affects one node at a time. A disk is rolled back only if every peer has a durable record of a later
-//! state, since the rollback is undetectable otherwise (docs/failures.md).
+//! The fault affects one node at a time. A disk is rolled back only if every peer has durably recorded a later state of
+//! it, since the rollback is undetectable otherwise (docs/failures.md).
 
 use std::path::{Path, PathBuf};
 
@@ -18,8 +18,8 @@ use crate::node::{CrashKind, Node, Snapshot, WrongDisk};
 use crate::trace::Place;
 
 impl World {
-    /// Takes snapshots of all disks, or kills the victim so that it restarts with a rolled-back or incomplete disk, or
-    /// both.
+    /// Prepares the `WrongDisk` fault. The first call only takes snapshots of all disks. Later calls may renew the
+    /// snapshots, and kill `victim` so that it restarts with a rolled-back or incomplete disk.
     pub(super) fn swap_disk_soon(&mut self, victim: NodeId) {
         if self.nodes.values().any(|node| node.wrong.is_some() || node.is_due_a_wrong_disk) {
             return;
@@ -70,7 +70,8 @@ impl World {
         self.heap.push(at, Step::RestoreDisk(id));
     }
 
-    /// Returns whether every peer would reject a start from `snapshot`, even after crashing itself.
+    /// Returns whether every peer would detect that node `id` was rolled back to `snapshot`. Only the peers' durable
+    /// records count, since a peer may crash too.
     fn all_would_reject(&self, id: NodeId, snapshot: &Snapshot) -> bool {
         let recorded = |shard| {
             let dir = Node::data_dir().join(format!("shard-{shard}"));
@@ -87,7 +88,8 @@ impl World {
         self.nodes.values().filter(|node| node.id != id).all(knows_better)
     }
 
-    /// Moves some non-empty directories away, and returns their paths.
+    /// Moves some non-empty directories out of a node's data directory, to simulate their loss. Returns their original
+    /// paths.
     fn lose_a_part(&mut self, id: NodeId) -> Option<Vec<PathBuf>> {
         let node = self.nodes.get(&id)?;
         let (disk, groups) = (node.disk.clone(), Node::data_dir().join("groups"));
@@ -123,7 +125,7 @@ impl World {
         (!lost.is_empty()).then_some(lost)
     }
 
-    /// Puts the correct disk or the missing directories back, and schedules a restart.
+    /// Gives a node its intact disk or its missing directories back, and schedules a restart.
     pub(super) fn restore_disk(&mut self, id: NodeId) {
         let Some(wrong) = self.nodes.get_mut(&id).and_then(|node| node.wrong.take()) else { return };
         self.die(id, CrashKind::Kill);
@@ -158,8 +160,8 @@ impl World {
         self.heap.push(at, Step::Start(id));
     }
 
-    /// Returns whether a rolled-back or incomplete disk explains a failed start. If so, the node stays down until the
-    /// correct disk is back.
+    /// Returns whether a rolled-back or incomplete disk explains why a node failed to start. If so, the node stays down
+    /// until it has its intact disk back.
     pub(super) fn refuses_wrong_disk(&mut self, id: NodeId, reason: &str) -> bool {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.wrong.is_some()) else { return false };
         node.is_barred = true;
@@ -168,7 +170,7 @@ impl World {
         true
     }
 
-    /// Returns whether deliberately removed files explain why a replica was closed. If the replica belongs to the
+    /// Returns whether files that the simulator removed explain why a replica went offline. If it is the replica of the
     /// metadata group, the process exits.
     pub(super) fn closed_by_loss(&mut self, life: Life, group: GroupId) -> bool {
         let dir = Node::data_dir().join("groups").join(group.to_string());
@@ -185,8 +187,8 @@ impl World {
         true
     }
 
-    /// Performs the peer handshake as production does, with the accepting node checking first. Returns whether it
-    /// succeeded.
+    /// Performs the handshake between two nodes, in which each checks whether the other's disk was rolled back. As in a
+    /// real broker, the accepting node checks first. Returns whether the handshake succeeded.
     pub(super) fn handshake(&mut self, from: NodeId, to: NodeId) -> bool {
         if let Err(outdated) = self.check_peer(to, from) {
             self.on_disk_rejected(from, outdated);
@@ -205,8 +207,8 @@ impl World {
         stands
     }
 
-    /// Lets the node `judge` check whether `other` started on a rolled-back disk, and saves `other`'s start if it is
-    /// accepted.
+    /// Makes the node `judge` check whether `other` started on a rolled-back disk. If not, `judge` saves `other`'s
+    /// start count for later checks.
     fn check_peer(&mut self, judge: NodeId, other: NodeId) -> Result<(), Rollback> {
         let start = self.nodes.get(&other).and_then(Node::start_record).expect("it runs");
         let node = self.nodes.get_mut(&judge).expect("one of the nodes");
@@ -217,8 +219,8 @@ impl World {
         Ok(())
     }
 
-    /// Kills a node whose disk a peer rejected as outdated, and keeps it from restarting. Rejecting a correct disk is a
-    /// violation.
+    /// Kills a node whose disk a peer rejected as rolled back, and keeps it from restarting. If the disk was not rolled
+    /// back, the run fails.
     fn on_disk_rejected(&mut self, id: NodeId, outdated: Rollback) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let life = Life { node: id, start: node.starts - 1 };
@@ -233,12 +235,14 @@ impl World {
     }
 }
 
-/// The number of times that a process may start on a rolled-back or incomplete disk before the correct one is back.
+/// The number of times that a node may restart on a rolled-back disk before a peer sees it. Each restart raises its
+/// start count, which brings it closer to the count that the peers remember.
 const UNSEEN_STARTS: u64 = 3;
 
 const ASIDE: &str = "/aside";
 
-/// Returns whether a removed directory belongs to a replica that has since been rebuilt, or is about to be.
+/// Returns whether a log directory that the simulator removed is obsolete, because its replica has since been copied
+/// again from the leader, or is about to be.
 fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
     let group = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
     let Some(group) = group.filter(|group| *group > 0) else { return false };
@@ -248,7 +252,7 @@ fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
     floor.is_none_or(|floor| floor == Position::ZERO) || disk.list(path).is_ok_and(|names| !names.is_empty())
 }
 
-/// Returns the path at which a removed directory is kept.
+/// Returns the path at which the simulator keeps a directory that it removed from a data directory.
 fn aside(path: &Path) -> PathBuf {
     let name = path.file_name().expect("a folder of the data directory");
     Path::new(ASIDE).join(name)

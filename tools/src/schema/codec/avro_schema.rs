@@ -1,4 +1,5 @@
-//! Loads a registered Avro schema into the Avro library, which rejects some schemas that registries hold.
+//! Loads a registered Avro schema into the Avro library. The library is stricter than schema registries, so this module
+//! works around the checks that would reject a registered schema.
 
 use apache_avro::validator::{
     EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator, SchemaNamespaceValidator,
@@ -25,7 +26,8 @@ pub(super) fn parse(text: &str, references: &[Reference<'_>]) -> anyhow::Result<
     Ok((schema, Vec::new()))
 }
 
-/// Removes the attributes that do not affect the encoding and that may be invalid in an imported schema.
+/// Removes attributes such as default values from an Avro schema. They do not affect the encoding, and the Avro library
+/// may reject them in a schema imported from another registry.
 fn without_defaults(schema: Value) -> Value {
     match schema {
         Value::Array(items) => items.into_iter().map(without_defaults).collect(),
@@ -39,7 +41,7 @@ fn without_defaults(schema: Value) -> Value {
     }
 }
 
-/// Accepts every name: the registry has already decided which ones are allowed.
+/// A name validator for the Avro library that accepts every name, because the registry has already validated the names.
 struct AnyName;
 
 impl SchemaNameValidator for AnyName {
