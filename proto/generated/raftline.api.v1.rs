@@ -10,9 +10,10 @@ pub struct Error {
     /// With NOT_LEADER or NOT_COORDINATOR: the leader, or the consumer group's coordinator, if known.
     #[prost(uint32, optional, tag = "3")]
     pub leader_node: ::core::option::Option<u32>,
-    /// This field and high_watermark are set with OFFSET_OUT_OF_RANGE.
+    /// With OFFSET_OUT_OF_RANGE: the log start offset.
     #[prost(uint64, optional, tag = "4")]
     pub start_offset: ::core::option::Option<u64>,
+    /// With OFFSET_OUT_OF_RANGE: the high watermark.
     #[prost(uint64, optional, tag = "5")]
     pub high_watermark: ::core::option::Option<u64>,
 }
@@ -82,14 +83,14 @@ pub struct TraceProduceReply {
     pub leader_node: u32,
     #[prost(uint64, tag = "4")]
     pub base_offset: u64,
-    /// Sorted by start time. Fsyncs overlap each other and the commit.
+    /// The stages of the request, sorted by start time. The fsync stages overlap each other and the commit stage.
     #[prost(message, repeated, tag = "5")]
     pub stages: ::prost::alloc::vec::Vec<TraceStage>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TraceStage {
-    /// The stage's name: "door" (the API's own processing), "queue", "turn" (the event loop), "append", "sync here" (the
-    /// leader's fsync), "sync there" (a follower's fsync), "commit" or "reply".
+    /// The stage's name: "door" (processing in the API), "queue" (waiting for the event loop), "turn" (processing in the
+    /// event loop), "append", "sync here" (the leader's fsync), "sync there" (a follower's fsync), "commit" or "reply".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     /// For the stage "sync there", the follower that performed the fsync.
@@ -174,14 +175,15 @@ pub struct FetchReply {
     /// The offset that the request resolved to.
     #[prost(uint64, tag = "4")]
     pub from_offset: u64,
-    /// If set, only `raft_group` is valid among the other fields.
+    /// The error, if the fetch failed. The other fields are then invalid, except `raft_group`.
     #[prost(message, optional, tag = "5")]
     pub error: ::core::option::Option<Error>,
-    /// The consistency level that the reply satisfies. For a subscription, the level applies only to the moment at which
-    /// it starts.
+    /// The consistency level that the reply satisfies. For a subscription, the level is guaranteed only at the moment when
+    /// the subscription starts.
     #[prost(enumeration = "Consistency", tag = "6")]
     pub freshness: i32,
-    /// The Raft group that was read. A recreated topic has higher group ids. 0 if not reported.
+    /// The id of the partition's Raft group, or 0 if it is not reported. A topic that was deleted and created again has
+    /// higher ids.
     #[prost(uint64, tag = "7")]
     pub raft_group: u64,
 }
@@ -307,8 +309,8 @@ pub struct BrokerInfo {
     /// The priority set with PrioritizeBroker.
     #[prost(uint32, optional, tag = "9")]
     pub leader_priority: ::core::option::Option<u32>,
-    /// Whether the controller has chosen the broker as a voter of the metadata group. NodeStatus reports the actual
-    /// voters, which may lag behind.
+    /// Whether the controller has chosen the broker as a voter of the Raft group that holds the metadata. The change may
+    /// not have taken effect yet; NodeStatus reports the actual voters.
     #[prost(bool, tag = "10")]
     pub voter: bool,
 }
@@ -339,21 +341,24 @@ pub struct PartitionInfo {
     /// The id of the partition's Raft group.
     #[prost(uint64, tag = "2")]
     pub group: u64,
-    /// The replicas' node ids, with the preferred leader first. Brokers that lost their replica and await a rebuild come last.
+    /// The replicas' node ids, with the preferred leader first. Brokers whose replica was lost and is not rebuilt yet come
+    /// last.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
     /// The leader, as known to the responding broker.
     #[prost(uint32, optional, tag = "4")]
     pub leader_node: ::core::option::Option<u32>,
-    /// The Raft term of this information. Of two responses, the one with the higher term is newer.
+    /// The Raft term in which the leader and in-sync replicas were reported. Of two responses, the one with the higher
+    /// term is newer.
     #[prost(uint64, tag = "5")]
     pub term: u64,
     /// The replicas that are online and caught up, as last seen by the leader.
     #[prost(uint32, repeated, tag = "6")]
     pub in_sync: ::prost::alloc::vec::Vec<u32>,
-    /// The replicas that a reassignment is adding. The next field lists those that it will then remove.
+    /// The replicas that a reassignment is adding.
     #[prost(uint32, repeated, tag = "7")]
     pub adding: ::prost::alloc::vec::Vec<u32>,
+    /// The replicas that a reassignment will remove once it has added the new ones.
     #[prost(uint32, repeated, tag = "8")]
     pub removing: ::prost::alloc::vec::Vec<u32>,
     /// The number of times that the partition's desired replicas have changed (its assignment epoch).
@@ -464,7 +469,8 @@ pub struct MovePartitionRequest {
     /// The desired replicas, with the preferred leader first. An empty list cancels the reassignment in progress.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
-    /// A replica, other than the first, that votes without storing records.
+    /// The broker that should be the partition's witness, which votes but stores no records. It must be one of the
+    /// replicas, but not the first.
     #[prost(uint32, optional, tag = "4")]
     pub witness: ::core::option::Option<u32>,
     /// Whether the first replica stays the preferred leader, or the controller may choose another to balance leaders.
@@ -515,8 +521,8 @@ pub struct RemoveBrokerRequest {
     /// replacement disk.
     #[prost(string, tag = "3")]
     pub incarnation: ::prost::alloc::string::String,
-    /// With is_lost, accepts that partitions whose only replica was on this disk lose all their records. RecoverPartition
-    /// restarts them.
+    /// Used with is_lost: accepts that partitions whose only replica was on this disk lose all their records.
+    /// RecoverPartition then restarts those partitions.
     #[prost(bool, tag = "4")]
     pub accepts_loss: bool,
 }
@@ -535,21 +541,23 @@ pub struct RecoverPartitionRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// The broker whose replica the partition is recovered from. The next field is that replica's term, from NodeStatus.
-    /// With term 0 the broker needs no replica, and the partition restarts there empty.
+    /// The broker whose replica the partition is recovered from.
     #[prost(uint32, tag = "3")]
     pub node: u32,
+    /// The Raft term of the replica to recover from, as NodeStatus reports it. With term 0 the broker needs no replica,
+    /// and the partition restarts there empty.
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// The value of PartitionInfo.change, which counts replica changes. The request is rejected if the count has changed
-    /// since.
+    /// The partition's count of replica changes, as PartitionInfo.change reported it. The request is rejected if the
+    /// replicas have changed again since.
     #[prost(uint64, tag = "5")]
     pub change: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecoverMetadataRequest {
-    /// All unresponsive brokers, as Metadata reports them. Their data directories are permanently abandoned. No responsive
-    /// broker may have a more complete copy of the metadata than the broker that receives this request.
+    /// The brokers that are permanently lost, as Metadata reports them. The list must include every unresponsive broker,
+    /// and their data directories can never rejoin. The request must go to the responsive broker with the most complete
+    /// copy of the metadata.
     #[prost(message, repeated, tag = "1")]
     pub lost: ::prost::alloc::vec::Vec<BrokerInfo>,
 }
@@ -594,7 +602,8 @@ pub struct NodeStatusRequest {
     /// The Raft groups to report. Empty means all on this broker.
     #[prost(uint64, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<u64>,
-    /// Skips the safe-to-stop check, which queries the other brokers. The reply then reports that stopping is not safe.
+    /// Skips the check of whether this broker is safe to stop, which queries the other brokers. The reply then says that
+    /// stopping is not safe.
     #[prost(bool, tag = "2")]
     pub without_safe_to_stop: bool,
 }
@@ -621,18 +630,19 @@ pub struct NodeStatusReply {
     pub replicas: ::prost::alloc::vec::Vec<ReplicaStatus>,
     #[prost(message, repeated, tag = "8")]
     pub peers: ::prost::alloc::vec::Vec<PeerStatus>,
-    /// The broker's own report of its condition.
+    /// The broker's own report of its health: stalled threads, disk and clock.
     #[prost(message, optional, tag = "9")]
     pub condition: ::core::option::Option<Condition>,
-    /// The number of invariant violations since startup. The next field lists the most recent ones. They indicate a bug,
-    /// or a faulty peer or disk.
+    /// The number of failed internal checks since startup. They indicate a bug, or a faulty peer or disk.
     #[prost(uint64, tag = "10")]
     pub alarm_count: u64,
+    /// The most recent failed internal checks.
     #[prost(message, repeated, tag = "11")]
     pub alarms: ::prost::alloc::vec::Vec<AlarmStatus>,
-    /// The number of open file descriptors. The next field is their limit.
+    /// The number of open file descriptors.
     #[prost(uint64, tag = "12")]
     pub descriptors_open: u64,
+    /// The limit on open file descriptors.
     #[prost(uint64, tag = "13")]
     pub descriptors_max: u64,
     /// The longest fsync of the last minute in milliseconds, or 0 if none took over a second.
@@ -641,18 +651,19 @@ pub struct NodeStatusReply {
     /// True if the connection limit closed or delayed a connection within the last minute.
     #[prost(bool, tag = "15")]
     pub connections_refused: bool,
-    /// The free and total inodes of the disk. Both are zero if the file system does not report them.
+    /// The disk's free inodes, or 0 if the file system does not report them.
     #[prost(uint64, tag = "17")]
     pub files_free: u64,
+    /// The disk's total inodes, or 0 if the file system does not report them.
     #[prost(uint64, tag = "18")]
     pub files_max: u64,
     /// True if logs had to wait for a file descriptor within the last minute.
     #[prost(bool, tag = "16")]
     pub descriptors_short: bool,
-    /// The cluster's feature level as known to this broker. The next field is the highest level that the broker supports.
-    /// Since level 2.
+    /// The cluster's feature level as known to this broker. Since level 2.
     #[prost(uint32, tag = "19")]
     pub feature_level: u32,
+    /// The highest feature level that this broker supports. Since level 2.
     #[prost(uint32, tag = "20")]
     pub feature_level_max: u32,
     #[prost(message, optional, tag = "21")]
@@ -700,16 +711,16 @@ pub struct NodeHealth {
 /// Counts of the messages dropped since startup. Senders retry the ones that matter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Dropped {
-    /// Messages for partitions that this broker does not host.
+    /// The number of messages dropped because this broker has no replica of the partition.
     #[prost(uint64, tag = "1")]
     pub to_unknown_groups: u64,
-    /// Messages for partitions that are not open.
+    /// The number of messages dropped because this broker's replica of the partition was not running.
     #[prost(uint64, tag = "2")]
     pub to_closed_groups: u64,
-    /// Messages to peers whose send queue was full.
+    /// The number of messages dropped because the send queue to a peer was full.
     #[prost(uint64, tag = "3")]
     pub to_busy_peers: u64,
-    /// Messages from peers that arrived corrupt.
+    /// The number of messages from peers that were dropped because they arrived corrupt.
     #[prost(uint64, tag = "4")]
     pub damaged: u64,
 }
@@ -751,10 +762,12 @@ pub struct ReplicaStatus {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// The replica's role: "leader", "follower", "candidate" or "pre-candidate", or a special state. With "stuck" (its
-    /// thread hangs), "opening" and "busy", the fields below are zero. A "voteless" replica lost its saved term and vote:
-    /// it is offline until its peers report their terms, and reports only its log bounds. A "joining" follower lost its
-    /// vote state and does not count toward a majority yet.
+    /// The replica's Raft role ("leader", "follower", "candidate" or "pre-candidate"), or one of these states:
+    ///
+    /// - "stuck" (its thread hangs), "opening" or "busy": the fields below are zero.
+    /// - "voteless": the replica lost its saved term and vote, and is offline until its peers report their terms. Only its
+    ///    log bounds are set.
+    /// - "joining": a follower that lost its saved vote, and does not count toward a majority yet.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]
@@ -762,42 +775,47 @@ pub struct ReplicaStatus {
     /// The leader known to this replica.
     #[prost(uint32, optional, tag = "6")]
     pub leader_node: ::core::option::Option<u32>,
-    /// The voters of the current membership. The next field lists the learners.
+    /// The voters of the current Raft membership.
     #[prost(uint32, repeated, tag = "7")]
     pub voters: ::prost::alloc::vec::Vec<u32>,
+    /// The learners of the current Raft membership, which receive the log but do not vote.
     #[prost(uint32, repeated, tag = "8")]
     pub learners: ::prost::alloc::vec::Vec<u32>,
-    /// The indexes of the last entry, the last entry known to be committed, and the last entry fsynced on this broker.
+    /// The index of the last entry in this replica's log.
     #[prost(uint64, tag = "9")]
     pub last_index: u64,
+    /// The index of the last entry known to be committed.
     #[prost(uint64, tag = "10")]
     pub commit_index: u64,
+    /// The index of the last entry fsynced on this broker.
     #[prost(uint64, tag = "11")]
     pub durable_index: u64,
-    /// The first record's offset, and the offsets after the last committed and the last appended record.
+    /// The first record's offset.
     #[prost(uint64, tag = "12")]
     pub start_offset: u64,
+    /// The offset after the last committed record.
     #[prost(uint64, tag = "13")]
     pub high_watermark: u64,
+    /// The offset after the last appended record.
     #[prost(uint64, tag = "14")]
     pub end_offset: u64,
     /// The leader's view of its followers. Empty on other replicas.
     #[prost(message, repeated, tag = "15")]
     pub followers: ::prost::alloc::vec::Vec<FollowerStatus>,
-    /// Why the replica is closed, if it failed.
+    /// The reason why the replica is offline, if it has failed.
     #[prost(string, tag = "16")]
     pub failure: ::prost::alloc::string::String,
     /// The term of the last entry.
     #[prost(uint64, tag = "17")]
     pub last_term: u64,
-    /// The voters before a membership change, listed until this replica knows that the change is committed. A majority of
-    /// them may still be required.
+    /// The voters before the current membership change, listed until this replica knows that the change is committed.
+    /// Until then, a majority of these voters may still be needed to commit or elect.
     #[prost(uint32, repeated, tag = "18")]
     pub voters_before: ::prost::alloc::vec::Vec<u32>,
-    /// How long this replica has known no leader, in milliseconds. The next field is the previous leader, if the replica
-    /// has seen one since it started.
+    /// How long this replica has known no leader, in milliseconds.
     #[prost(uint64, optional, tag = "19")]
     pub leaderless_ms: ::core::option::Option<u64>,
+    /// The previous leader of a leaderless replica, if the replica has seen one since it started.
     #[prost(uint32, optional, tag = "20")]
     pub last_leader_node: ::core::option::Option<u32>,
 }
@@ -834,7 +852,7 @@ pub struct PeerStatus {
     /// The reason why the last connection was refused or broke.
     #[prost(string, tag = "5")]
     pub last_error: ::prost::alloc::string::String,
-    /// The condition that the peer last reported.
+    /// The health (stalled threads, disk and clock) that the peer last reported.
     #[prost(message, optional, tag = "6")]
     pub condition: ::core::option::Option<Condition>,
 }
@@ -861,8 +879,8 @@ pub struct ListConsumerGroupsRequest {
 pub struct ListConsumerGroupsReply {
     #[prost(message, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<ConsumerGroupInfo>,
-    /// The partitions of the consumer offsets topic whose groups this reply lists. That is all partitions, unless a broker
-    /// forwarded the request.
+    /// The partitions of the consumer offsets topic whose consumer groups this reply lists. A client gets all partitions;
+    /// a broker that forwards the request gets only those that the responding broker leads.
     #[prost(uint32, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<u32>,
     #[prost(message, optional, tag = "3")]
@@ -1130,7 +1148,8 @@ pub struct RegisteredSchema {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterSchemaRequest {
-    /// The subject's name, of up to 249 bytes. The form `:.context:subject` selects a context with its own schema ids.
+    /// The subject's name, of up to 249 bytes. The form `:.context:subject` places the subject in a context, which is a
+    /// namespace with its own schema ids.
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -1445,26 +1464,28 @@ pub struct AlterQuotasRequest {
 #[repr(i32)]
 pub enum ErrorCode {
     Unspecified = 0,
-    /// Codes 1 to 3 are retriable after a metadata refresh; nothing was done.
-    /// Another broker leads the partition, or it has no leader at the moment.
+    /// Another broker leads the partition, or it has no leader at the moment. After this error and the next two, nothing
+    /// was done: refresh the metadata and retry.
     NotLeader = 1,
     /// Retry at another broker: the controller for metadata changes, or the group coordinator for a consumer group. Also
     /// returned while there is none, or while this broker cannot yet determine whether a topic exists.
     NotCoordinator = 2,
     /// The topic or partition is unknown to this broker. It may have been created a moment ago.
     UnknownTopicOrPartition = 3,
-    /// Codes 4 to 6 are retriable after a pause; nothing was done.
-    /// The broker is overloaded.
+    /// The broker is overloaded. After this error and the next two, nothing was done: retry after a pause.
     Busy = 4,
     /// Free disk space has fallen to the configured reserve, so writes are rejected. Reads still work.
     DiskFull = 5,
     /// The broker is shutting down, and another broker will take over.
     Stopping = 6,
-    /// After codes 7 and 8 the outcome is unknown. Retry only if the producer or the request is idempotent.
+    /// The leader changed before the request was committed, so its outcome is unknown. Retry only if the producer or the
+    /// request is idempotent.
     LeadershipLost = 7,
+    /// The request did not complete in time, so its outcome is unknown. Retry only if the producer or the request is
+    /// idempotent.
     TimedOut = 8,
-    /// Codes from 20 are not retriable without a change.
-    /// The offset is below the log start offset, or above the high watermark.
+    /// The offset is below the log start offset, or above the high watermark. For this error and all higher codes,
+    /// retrying an unchanged request normally does not help.
     OffsetOutOfRange = 20,
     /// The batch was corrupted in transit: it is truncated or has a wrong checksum. Sending it again may help.
     CorruptBatch = 21,
@@ -1488,8 +1509,8 @@ pub enum ErrorCode {
     InvalidConfig = 30,
     /// A request field is invalid. The message names it.
     InvalidRequest = 31,
-    /// The replica was closed after a storage error; the broker's log has the details. If it was the leader, another
-    /// replica takes over: refresh the metadata and retry.
+    /// The replica was taken offline after a storage error; the broker's log has the details. If it was the leader,
+    /// another replica takes over: refresh the metadata and retry.
     StorageError = 32,
     /// A cluster-wide limit was reached.
     LimitExceeded = 33,
@@ -2372,8 +2393,8 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "Transfer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes this broker trust its wall clock again after a clock jump. If it knows the clocks of at least three brokers
-        /// and its own differs from their median, it distrusts its clock again immediately.
+        /// Makes this broker trust its wall clock again after a clock jump. The broker distrusts its clock again immediately
+        /// if it knows the clocks of at least three brokers and its own differs from their median.
         pub async fn trust_clock(
             &mut self,
             request: impl tonic::IntoRequest<super::TrustClockRequest>,
@@ -2490,7 +2511,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "CordonBroker"));
             self.inner.unary(req, path, codec).await
         }
-        /// Writes a metadata snapshot, and responds once it is committed.
+        /// Writes a snapshot of the cluster metadata to the metadata log, and responds once the snapshot is committed.
         pub async fn snapshot_metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotMetadataRequest>,
@@ -3253,8 +3274,8 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::TransferRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Makes this broker trust its wall clock again after a clock jump. If it knows the clocks of at least three brokers
-        /// and its own differs from their median, it distrusts its clock again immediately.
+        /// Makes this broker trust its wall clock again after a clock jump. The broker distrusts its clock again immediately
+        /// if it knows the clocks of at least three brokers and its own differs from their median.
         async fn trust_clock(
             &self,
             request: tonic::Request<super::TrustClockRequest>,
@@ -3283,7 +3304,7 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::CordonBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Writes a metadata snapshot, and responds once it is committed.
+        /// Writes a snapshot of the cluster metadata to the metadata log, and responds once the snapshot is committed.
         async fn snapshot_metadata(
             &self,
             request: tonic::Request<super::SnapshotMetadataRequest>,
