@@ -76,7 +76,9 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
             "limits",
             "pacer",
             "peers",
+            "topic_configs",
             "types",
+            "upgrade_hint",
         ],
     },
     ModuleLayers {

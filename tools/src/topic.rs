@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConfigEntry, PartitionInfo, TopicInfo};
 use raftline_client::{Admin, ErrorCode, NewTopic, StartAt};
 use raftline_proto::ids::PartitionIndex;
-use raftline_shard::controller::configs::CONFIG_KEYS;
+use raftline_shard::topic_configs::CONFIG_KEYS;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;

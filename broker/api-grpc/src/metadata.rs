@@ -14,9 +14,9 @@ use raftline_proto::metadata::PLAINTEXT;
 use raftline_services::replicas::replicas;
 use raftline_services::request::RequestContext;
 use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
-use raftline_shard::controller::configs::{CONFIG_KEYS, effective};
 use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
 use tonic::Status;
 
 /// Serves a Metadata request. Missing topics are created first, if the client asks for that and is allowed to.

@@ -5,7 +5,7 @@ use super::configs::{BOOLEAN, INT, LIST, LONG, STRING, config_type};
 use super::listener::ListenerState;
 use super::metadata;
 use raftline_kafka::api_versions::KAFKA_VERSION;
-use raftline_shard::controller::configs::{ConfigKey, effective};
+use raftline_shard::topic_configs::{ConfigKey, effective};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -19,7 +19,7 @@ use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::controller::configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
+use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
 /// Handles DescribeConfigs.

@@ -23,7 +23,7 @@ use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_services::admission::permissions::Denial;
 use raftline_services::cluster::Reason;
-use raftline_shard::controller::configs::{CONFIG_KEYS, effective};
+use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
 use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::collections::{BTreeMap, HashMap};
 

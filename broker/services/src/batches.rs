@@ -14,7 +14,7 @@ use raftline_engine::view::NodeView;
 use raftline_proto::batch::{self, BatchError, Record, RecordError, RecordPart};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::time::Timestamp;
-use raftline_shard::controller::configs::{
+use raftline_shard::topic_configs::{
     Cleanup, schema_validation, valid_timestamp_range, validates_compressed,
 };
 use scan::{RecordVisitor, ScanBudget, ValidationPool};

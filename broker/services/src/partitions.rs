@@ -25,9 +25,9 @@ use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::{Monotonic, Timestamp};
-use raftline_shard::controller::configs::{TimestampType, timestamp_type};
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::{TimestampType, timestamp_type};
 use raftline_shard::types::{
     Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
     ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,

@@ -10,7 +10,6 @@ pub mod apply;
 pub mod broker_configs;
 pub mod brokers;
 mod commands;
-pub mod configs;
 pub mod feature_levels;
 pub mod internal_topics;
 pub mod leader_balance;

@@ -3,12 +3,12 @@
 //! only one kind are events in `shard/events.rs`, and reach it through methods such as `Replica::with_partition`.
 
 use crate::controller::Controller;
-use crate::controller::configs::Settings;
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailEntry};
 use crate::group::{Group, WriteAdmission};
 use crate::partition::Partition;
 use crate::partition::retention::CleanupScope;
+use crate::topic_configs::Settings;
 use crate::types::{ProduceRequest, ReplicaDescription};
 use alloc::boxed::Box;
 use alloc::sync::Arc;

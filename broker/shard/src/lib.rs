@@ -31,6 +31,7 @@ pub mod heartbeat;
 pub mod image;
 pub mod limits;
 pub mod shard;
+pub mod topic_configs;
 pub mod types;
 
 mod clock_skew;
@@ -40,6 +41,7 @@ mod pacer;
 mod partition;
 mod peers;
 mod replica;
+mod upgrade_hint;
 
 pub use clock_skew::{ClockDoubt, distance as wall_distance};
 pub use config::ShardConfig;

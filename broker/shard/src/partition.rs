@@ -15,11 +15,11 @@ pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
 pub(crate) mod retention;
 
-use crate::controller::configs::Settings;
 use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::parked_requests::Parking;
 use crate::group::tail::{TailBody, TailEntry};
+use crate::topic_configs::Settings;
 use crate::types::{DeleteError, DiskSpace, Effect, FetchError, ProduceError};
 use adding_replicas::AddingReplica;
 use alloc::boxed::Box;

@@ -467,9 +467,9 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::config::{ShardConfig, Timings};
-    use crate::controller::configs::Settings;
     use crate::group::WriteAdmission;
     use crate::peers::Peers;
+    use crate::topic_configs::Settings;
     use crate::types::{
         ControllerCommand, ControllerError, DiskSpace, Durability, Effect, LogConfig, ProduceError,
         ProduceRequest, Reply, RequestId,

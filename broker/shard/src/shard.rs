@@ -13,7 +13,6 @@ mod timers;
 
 use crate::config::ShardConfig;
 use crate::controller::Controller;
-use crate::controller::configs::Settings;
 use crate::group::context::Context;
 use crate::group::{Group, Turn};
 use crate::image::MetadataImage;
@@ -24,6 +23,7 @@ use crate::partition::Partition;
 use crate::partition::retention::CleanupScope;
 use crate::peers::Peers;
 use crate::replica::Replica;
+use crate::topic_configs::Settings;
 use crate::types::{DiskSpace, Effect, Event, ReplicaDescription, Reply, RequestId};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};

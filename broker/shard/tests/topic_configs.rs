@@ -1,6 +1,6 @@
 //! Checks that `docs/topic-configs.md` matches the table of topic configs.
 
-use raftline_shard::controller::configs::{CONFIG_KEYS, ConfigDefault, ConfigKind};
+use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigDefault, ConfigKind};
 
 const PAGE: &str = include_str!("../../../docs/topic-configs.md");
 

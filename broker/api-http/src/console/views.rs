@@ -10,7 +10,7 @@ use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_services::inspection::ReplicaLogState;
 use raftline_services::schemas::settings::compatibility;
 use raftline_services::schemas::{self, Deleted, WhichVersion};
-use raftline_shard::controller::configs::{CONFIG_KEYS, effective};
+use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,7 +18,7 @@ use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::controller::configs::CONFIG_KEYS;
+use raftline_shard::topic_configs::CONFIG_KEYS;
 use serde_json::json;
 
 const TOPIC: i8 = 2;

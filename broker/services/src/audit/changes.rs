@@ -7,7 +7,7 @@ use raftline_machines::consumer_groups::types::GroupRequest;
 use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::controller::configs::ConfigKey;
+use raftline_shard::topic_configs::ConfigKey;
 use raftline_shard::types::{ControllerCommand, SchemaChange};
 use serde::Serialize;
 use serde_json::{Value, json};

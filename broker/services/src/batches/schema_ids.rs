@@ -7,8 +7,8 @@ use bytes::Bytes;
 use raftline_proto::batch::{BatchError, Record, RecordError, RecordPart};
 use raftline_proto::ids::SchemaId;
 use raftline_schemas::{Language, framing};
-use raftline_shard::controller::configs::SubjectNameStrategy;
 use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::topic_configs::SubjectNameStrategy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! The broker configs that can change at runtime, under Kafka's names. All others come from flags and the configuration
 //! file.
 
-use super::configs::{ConfigDefault, ConfigKey, ConfigKind, ValidValues, invalid};
 use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, at_most};
 use crate::image::MetadataImage;
 use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
+use crate::topic_configs::{ConfigDefault, ConfigKey, ConfigKind, ValidValues, invalid};
 use crate::types::{ConfigFault, ControllerError, ControllerReply};
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -5,6 +5,7 @@ use super::situation::{Plan, Situation};
 use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL};
 use crate::types::Condition;
 use crate::types::{ControllerError, ControllerReply};
+pub use crate::upgrade_hint::upgrade_hint;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -73,15 +74,6 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
 fn cannot_change(why: &str) -> ControllerError {
     let why = format!("the cluster's feature level cannot be changed: {why}");
     ControllerError::InvalidFeatureLevel { why }
-}
-
-/// Returns the message that tells an operator to raise the feature level from `now` to `needed`.
-#[must_use]
-pub fn upgrade_hint(needed: u32, now: u32) -> String {
-    format!(
-        "feature level {needed} is needed, and the cluster is at {now}: once all brokers are upgraded, run `raftline cluster upgrade \
-         finalize`"
-    )
 }
 
 /// Returns the highest feature level that a broker supports. Old versions that report no level support level 1.

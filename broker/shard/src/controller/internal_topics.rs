@@ -2,8 +2,8 @@
 //! (docs/decisions/0006). Clients may only read them, because a state machine would trust a client's record as its own,
 //! or fail to parse it. Their partition counts are fixed, because the count determines which partition stores each key.
 
-use super::configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::limits::GROUP_PARTITIONS;
+use crate::topic_configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::types::{ConfigFault, ControllerError};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;

@@ -2,7 +2,6 @@
 //! controller, against metadata that includes all proposed but uncommitted records.
 
 use super::broker_configs::{self, is_cordoned};
-use super::configs::{check_config, check_config_combination, check_config_level, check_config_name};
 use super::placement::{assign, check_capacity, place};
 pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
@@ -13,6 +12,7 @@ use super::{
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
+use crate::topic_configs::{check_config, check_config_combination, check_config_level, check_config_name};
 use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;

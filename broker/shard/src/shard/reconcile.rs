@@ -2,13 +2,13 @@
 //! of the metadata. Every shard then starts, configures and deletes its replicas accordingly.
 
 use crate::controller::broker_configs::preferred_leader;
-use crate::controller::configs::Settings;
 use crate::group::{Group, Stage};
 use crate::image::{MetadataImage, TopicImage};
 use crate::kind::GroupKind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::shard::Shard;
+use crate::topic_configs::Settings;
 use crate::types::{ControllerCommand, Effect, RebuildStep, ReplicaFate};
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -10,9 +10,9 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Term, TopicId};
 use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_proto::time::Monotonic;
-use raftline_shard::controller::configs::Cleanup;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::{MetadataImage, Schemas, TopicImage};
+use raftline_shard::topic_configs::Cleanup;
 use raftline_shard::types::{
     ControllerCommand, ControllerReply, Durability, Event, FetchError, FetchRequest, ProduceError,
     ProduceRequest, Reply, RequestId, ServedBy,

@@ -27,7 +27,7 @@ const fn only(
     key(name, kind, Value(value), Only { value, why }, documentation)
 }
 
-pub(in crate::controller) const MAX_MESSAGE_BYTES: ConfigKey = key(
+pub(crate) const MAX_MESSAGE_BYTES: ConfigKey = key(
     "max.message.bytes",
     Int,
     Value("1048588"),
@@ -61,7 +61,7 @@ pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
      rejected. Ignored with message.timestamp.type=LogAppendTime.",
 );
 
-pub(in crate::controller) const CLEANUP_POLICY: ConfigKey = key(
+pub(crate) const CLEANUP_POLICY: ConfigKey = key(
     "cleanup.policy",
     List,
     Value("delete"),

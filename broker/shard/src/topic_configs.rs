@@ -11,9 +11,9 @@
 
 pub mod table;
 
-use super::feature_levels;
 use crate::limits::SCHEMAS_LEVEL;
 use crate::types::{ConfigFault, ControllerError, Durability, LogConfig};
+use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -214,7 +214,7 @@ pub fn check_config_level(name: &str, value: &str, feature_level: u32) -> Result
     if feature_level >= SCHEMAS_LEVEL || !of_schemas.iter().any(|key| key.name == name) {
         return Ok(());
     }
-    let why = feature_levels::upgrade_hint(SCHEMAS_LEVEL, feature_level);
+    let why = upgrade_hint(SCHEMAS_LEVEL, feature_level);
     Err(invalid(name, value, ConfigFault::Value(why)))
 }
 
@@ -267,7 +267,7 @@ pub fn check_config_combination(
     Ok(())
 }
 
-pub(super) fn invalid(name: &str, value: &str, fault: ConfigFault) -> ControllerError {
+pub(crate) fn invalid(name: &str, value: &str, fault: ConfigFault) -> ControllerError {
     ControllerError::InvalidConfig { name: name.to_owned(), value: value.to_owned(), fault }
 }
 
