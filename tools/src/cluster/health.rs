@@ -78,7 +78,12 @@ impl Health {
             problems.truncate(PROBLEMS_LISTED);
             problems.push(format!("and {more} more"));
         }
-        let warnings = [few_voters(sight), uneven_leaders(sight), unfinalized_upgrade(sight)];
+        let warnings = [
+            few_voters(sight),
+            uneven_leaders(sight),
+            unfinalized_upgrade(sight),
+            missing_kafka_listeners(sight),
+        ];
         let told = sight.nodes.iter().flat_map(|(node, status)| {
             let own = status.iter().flat_map(|status| &status.health).flat_map(|health| &health.warnings);
             let slow = status
@@ -422,6 +427,20 @@ fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<String> {
          finalize` once you no longer need to roll back",
         levels.now
     ))
+}
+
+/// Warns if only some brokers serve Kafka clients. Those clients cannot use a partition while one of the others leads it.
+fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
+    let brokers = &sight.metadata.brokers;
+    let without = brokers.iter().filter(|broker| broker.kafka_address.is_none());
+    let without: Vec<String> = without.map(|broker| format!("node {}", broker.node)).collect();
+    (!without.is_empty() && without.len() < brokers.len()).then(|| {
+        format!(
+            "there is no Kafka listener on {}, so Kafka clients cannot use the partitions that are led there: start \
+             every broker with --kafka",
+            without.join(", ")
+        )
+    })
 }
 
 /// Warns if leaders are spread unevenly over the responding brokers.

@@ -166,3 +166,16 @@ fn leaders_on_one_node_are_a_warning() {
     assert_eq!(health.problems, Vec::<String>::new());
     assert!(health.warnings.len() == 1 && health.warnings[0].contains("node 1 leads all 3"), "{health:?}");
 }
+
+#[test]
+fn brokers_without_a_kafka_listener_are_named_if_others_have_one() {
+    let warning = |listening: &[u32]| {
+        let mut cluster = healthy();
+        let address = |node| listening.contains(&node).then(|| "localhost:9092".to_owned());
+        let broker = |node| BrokerInfo::default().node(node).kafka_address(address(node));
+        cluster.metadata.brokers = (1..=3).map(broker).collect();
+        Health::of(&cluster).warnings.into_iter().find(|warning| warning.contains("--kafka"))
+    };
+    assert_eq!((warning(&[]), warning(&[1, 2, 3])), (None, None));
+    assert!(warning(&[1, 2]).is_some_and(|warning| warning.contains("no Kafka listener on node 3,")));
+}
