@@ -7,7 +7,7 @@ use crate::{
 };
 use clap::{Parser, Subcommand};
 
-/// Talks to a Raftline cluster, tries it out, measures it, and reads its files.
+/// Manage a Raftline cluster, and produce and consume records.
 #[derive(Debug, Parser)]
 #[command(name = "raftline", version = raftline_broker::VERSION, propagate_version = true, arg_required_else_help = true)]
 pub struct Cli {

@@ -338,7 +338,7 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
         .iter()
         .map(|broker| {
             let notes = [
-                (sight.metadata.coordinator_node == Some(broker.node)).then(|| "coordinator".to_owned()),
+                (sight.metadata.coordinator_node == Some(broker.node)).then(|| "controller".to_owned()),
                 (voters.contains(&broker.node) && !all_vote).then(|| "voter".to_owned()),
                 (broker.voter && !voters.contains(&broker.node)).then(|| "becoming a voter".to_owned()),
                 broker.leader_priority.filter(|_| !are_alike).map(|priority| format!("priority {priority}")),

@@ -257,7 +257,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
             LivenessChange::Condition(Condition { stopping: true, .. }) => {
                 tracing::info!(%peer, "peer is stopping")
             }
-            LivenessChange::Up => tracing::info!(%peer, "peer answers"),
+            LivenessChange::Up => tracing::info!(%peer, "peer is up"),
             LivenessChange::Down => tracing::warn!(%peer, "peer is down: it does not answer"),
             LivenessChange::Reset => tracing::info!(%peer, "peer restarted or reconnected"),
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })

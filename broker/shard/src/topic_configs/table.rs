@@ -325,21 +325,21 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Boolean,
         "false",
         "there is no remote storage",
-        "Whether old segments are no longer copied to remote storage: there is none.",
+        "Accepted only as false: Raftline has no tiered storage.",
     ),
     only(
         "remote.log.delete.on.disable",
         Boolean,
         "false",
         "there is no remote storage",
-        "Whether remote storage is emptied once it is switched off: there is none.",
+        "Accepted only as false: Raftline has no tiered storage.",
     ),
     only(
         "remote.storage.enable",
         Boolean,
         "false",
         "there is no remote storage",
-        "Whether old segments go to remote storage: never.",
+        "Accepted only as false: Raftline has no tiered storage.",
     ),
     RETENTION_BYTES,
     RETENTION_MS,
@@ -364,7 +364,7 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Boolean,
         "false",
         "only a replica with every committed record can lead",
-        "Whether a replica that lacks committed records may lead: never.",
+        "Accepted only as false: a replica that lacks committed records is never elected.",
     ),
 ];
 
