@@ -337,12 +337,14 @@ impl core::fmt::Display for EntryError {
             ),
             Self::Version { found } => write!(
                 formatter,
-                "entry version {found} is newer than the supported version {VERSION}: run a newer Raftline"
+                "an entry has the unknown format version {found} (the newest known version is {VERSION})"
             ),
             Self::Kind { found } => {
-                write!(formatter, "entry kind {found} is unknown to this version: run a newer Raftline")
+                write!(formatter, "an entry has the unknown kind {found}")
             }
-            Self::Id { found } => write!(formatter, "entry id {found} is out of range"),
+            Self::Id { found } => {
+                write!(formatter, "entry {} of term {} is out of range", found.index, found.term)
+            }
             Self::PayloadTooLarge { found } => write!(
                 formatter,
                 "payload of {found} bytes exceeds the limit of {}",
@@ -361,7 +363,9 @@ impl core::fmt::Display for EntryError {
             Self::Stamp { id, what, header, batch } => {
                 write!(
                     formatter,
-                    "entry {id} is inconsistent: its header has {what} {header}, but its record batch has {batch}"
+                    "entry {} of term {} is inconsistent: its header has {what} {header}, but its record batch \
+                     has {batch}",
+                    id.index, id.term
                 )
             }
         }

@@ -443,25 +443,28 @@ impl fmt::Display for Alarm {
             ),
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
-                "refused a leader's request to overwrite the log entries from index {from}, because the log is \
-                 committed through {commit}: other replicas have lost acknowledged entries; look at their disks \
-                 for errors"
+                "this replica refused its leader's request to overwrite the log from index {from}, because \
+                 the log is committed through index {commit}. Other replicas have lost acknowledged entries: \
+                 look at their disks for errors"
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,
-                "node {node} acknowledged entries through {claimed}, but the leader's log ends at {last}: this is \
-                 a bug; keep the logs of both nodes and report it"
+                "node {node} acknowledged entries through index {claimed}, but the leader's log ends at index \
+                 {last}. This is a bug in Raftline: keep the logs of both nodes and report it"
             ),
             Self::Lost { leader, vouched, last } => write!(
                 formatter,
-                "the disk lost acknowledged entries: entry {vouched} was acknowledged to node {leader}, but the \
-                 log ends at {last}; look at the disk for errors, and check that it honours fsync"
+                "the disk lost acknowledged entries: this replica acknowledged entry {} of term {} to node \
+                 {leader}, but its log ends at entry {} of term {}; look at the disk for errors, and check that \
+                 it honours fsync",
+                vouched.index, vouched.term, last.index, last.term
             ),
             Self::Torn { leader, vouched, last } => write!(
                 formatter,
-                "the disk lost the most recently acknowledged entries: entry {vouched} was acknowledged to node \
-                 {leader}, but the log ended at {last}; the missing data is being sent again; check the disk for \
-                 errors, and that it honours fsync"
+                "the disk lost the most recently acknowledged entries: this replica acknowledged entry {} of \
+                 term {} to node {leader}, but its log ended at entry {} of term {}. The missing data is being \
+                 sent again. Check the disk for errors, and that it honours fsync",
+                vouched.index, vouched.term, last.index, last.term
             ),
             Self::NoTermLeft { term } => write!(
                 formatter,
@@ -470,8 +473,9 @@ impl fmt::Display for Alarm {
             ),
             Self::MalformedAppend { from, entry } => write!(
                 formatter,
-                "rejected entries from node {from}, because entry {entry} is out of order: this is a bug; keep \
-                 that node's log and report it"
+                "rejected entries from node {from}, because entry {} of term {} is out of order. This is a bug in \
+                 Raftline: keep that node's log and report it",
+                entry.index, entry.term
             ),
         }
     }

@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const CORRUPTION_ADVICE: &str = "Check the disk. The replica is offline, and is repaired automatically \
-     if the other replicas form a majority and the partition is not being reassigned. If the replica stays \
-     offline: stop the broker, put the file back as it was, and start the broker. If most replicas stay \
-     offline, see `raftline partition recover`";
+pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. Raftline repairs this replica automatically \
+     if the other replicas form a majority and the partition is not being reassigned. Otherwise, if you have \
+     an intact copy of the file, stop the broker, restore the file, and start the broker. If most of the \
+     partition's replicas stay offline, see `raftline partition recover`";
 
 /// The reason why a log could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +70,7 @@ pub enum Damage {
     #[error("{0}")]
     Entry(EntryError),
     /// A valid entry in a newer layout.
-    #[error("entry version {found} is newer than this program supports: run a newer Raftline")]
+    #[error("an entry has the unknown format version {found}")]
     NewerEntry { found: u8 },
     /// A valid entry of another group.
     #[error("found an entry of Raft group {found} in the log of Raft group {expected}")]
@@ -85,7 +85,8 @@ pub enum Damage {
     Index { expected: Index, found: Index },
     /// A valid entry whose base offset is not the next offset after the previous entry.
     #[error(
-        "an entry's offsets do not continue those of the previous entry: expected base offset {expected}, found {found}"
+        "record offsets are not consecutive: expected an entry that starts at offset {expected}, found one that \
+         starts at {found}"
     )]
     Offset { expected: Offset, found: Offset },
     /// A valid entry whose term is lower than the previous entry's. It is left over from earlier contents of the log.
@@ -102,7 +103,9 @@ pub enum Damage {
     Header(#[from] HeaderError),
     /// The segment continues after an entry that the log lacks, so an earlier segment is missing or corrupt.
     #[error(
-        "an earlier segment is missing or corrupt: this segment follows entry {previous}, which the log does not hold"
+        "an earlier segment is missing or corrupt: this segment follows entry {} of term {}, which the log does not \
+         hold",
+        previous.index, previous.term
     )]
     Detached {
         /// The entry after which the segment continues.
@@ -144,7 +147,7 @@ pub enum HeaderError {
         computed: u32,
     },
     /// Written by a newer Raftline.
-    #[error("segment format version {found} is newer than this program supports: run a newer Raftline")]
+    #[error("the segment header has the unknown format version {found}")]
     Version { found: u16 },
     /// A field of the segment header is out of range.
     #[error("segment header field {0} is out of range")]
@@ -166,7 +169,7 @@ pub enum HeaderError {
 /// After a partial write, complete rejected entries may remain in the file. They become void once another entry is
 /// written. A restart before that recovers them, as it may recover any unacknowledged entry.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to append to the log, which still ends at entry {last}: {source}")]
+#[error("failed to append to the log, which still ends at entry {} of term {}: {source}", last.index, last.term)]
 pub struct AppendError {
     /// The last entry that the log really holds.
     pub last: EntryId,
@@ -177,7 +180,7 @@ pub struct AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
     /// Only durable entries can be compacted.
-    #[error("cannot compact through entry {through}: the log is durable only through {durable}")]
+    #[error("cannot compact through entry {through}: the log is durable only through entry {}", durable.index)]
     NotDurable {
         /// The entry through which the log was to be compacted.
         through: Index,
@@ -231,7 +234,7 @@ pub enum InstallError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The requested data is before the start of the log.
-    #[error("the requested data was deleted: the log now starts after entry {previous}, at offset {offset}")]
+    #[error("the requested data was deleted: the log now starts after entry {}, at offset {offset}", previous.index)]
     Trimmed {
         /// The entry before the log's first entry.
         previous: EntryId,

@@ -550,7 +550,7 @@ mod tests {
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
         let error = SegmentHeader::decode(&bytes).unwrap_err();
         assert_eq!(error, HeaderError::Version { found: 5 });
-        assert!(error.to_string().contains("run a newer Raftline"));
+        assert_eq!(error.to_string(), "the segment header has the unknown format version 5");
     }
 
     #[test]

@@ -154,7 +154,7 @@ pub enum StateError {
     },
     /// The file belongs to another shard, so directories were mixed up.
     #[error("{}: this file holds the Raft terms and votes of shard {found}, not of shard {expected}: the `shard-N` \
-     directories were mixed up", file.display())]
+     directories were mixed up. Give each of them its original name", file.display())]
     WrongShard {
         file: PathBuf,
         /// The shard that was being opened.

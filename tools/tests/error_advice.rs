@@ -83,7 +83,7 @@ fn restored_segment_reopens_the_replica() {
     std::fs::write(&file, bytes).expect("written");
     broker.start_no_wait(&[]);
     let health = broker.unhealthy("has closed t/0");
-    assert!(health.contains("put the file back as it was, and start the broker"), "{health}");
+    assert!(health.contains("restore the file, and start the broker"), "{health}");
     broker.kill();
     std::fs::rename(&kept, &file).expect("renamed");
     assert_intact(&mut broker, &[]);

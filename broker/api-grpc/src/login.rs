@@ -30,7 +30,7 @@ impl Authentication for LoginService {
         let (broker, context) = (Arc::clone(&self.0), context(&request)?);
         if !broker.security.config.grpc.sasl {
             return Err(Status::unauthenticated(
-                "SASL is not enabled on this listener: connect without a user",
+                "SASL is not enabled on this listener: connect without a user name and password",
             ));
         }
         let (sender, replies) = mpsc::channel(2);
@@ -65,7 +65,8 @@ async fn exchange(
         .filter(|it| broker.security.config.mechanisms.contains(it));
     let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
         Status::unauthenticated(
-            "the requested mechanism is not one of the SCRAM mechanisms in this broker's sasl-mechanisms",
+            "this broker does not accept the requested SCRAM mechanism: choose one that its sasl-mechanisms \
+             setting lists",
         )
     })?);
     let (challenge, _) =

@@ -39,13 +39,13 @@ fn schema_error(found: SchemaRefusal) -> Error {
         // The default texts are those of Confluent's registry, and mention its HTTP query parameters.
         SchemaRefusal::SubjectDeleted(subject) => {
             format!(
-                "all versions of `{}` are already soft-deleted: delete them permanently",
+                "all versions of `{}` are already soft-deleted: to remove them for good, delete them permanently",
                 errors::display_name(subject)
             )
         }
         SchemaRefusal::VersionDeleted(subject, version) => {
             format!(
-                "version {version} of `{}` is already soft-deleted: delete it permanently",
+                "version {version} of `{}` is already soft-deleted: to remove it for good, delete it permanently",
                 errors::display_name(subject)
             )
         }

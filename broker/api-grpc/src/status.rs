@@ -216,8 +216,8 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
         TransferFailure::Closed(why) => {
             let why = why.map_or_else(String::new, |why| format!(" ({why})"));
             invalid(format!(
-                "the replica of {place} on node {wanted} is closed, so it cannot lead{why}. A closed replica is \
-                 offline after a storage error: see `raftline cluster health`"
+                "the replica of {place} on node {wanted} is closed, so it cannot lead: it is offline after a \
+                 storage error{why}. See `raftline cluster health`"
             ))
         }
         TransferFailure::AlreadyLeader(node) => invalid(format!("node {node} leads {place} already")),

@@ -283,8 +283,8 @@ fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) ->
 fn error_message(found: &ProduceError) -> String {
     match found {
         ProduceError::DiskFull { free_bytes, reserve_bytes } => format!(
-            "the leader's disk has {free_bytes} bytes free and keeps {reserve_bytes} in reserve: free disk \
-             space"
+            "the leader's disk has {free_bytes} bytes free and keeps {reserve_bytes} in reserve, so the batch was \
+             rejected: free disk space"
         ),
         ProduceError::TooLarge { batch_bytes, bytes_max } => {
             format!("a batch of {batch_bytes} bytes exceeds the topic's max.message.bytes of {bytes_max}")

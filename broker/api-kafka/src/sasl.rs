@@ -156,7 +156,7 @@ impl SaslSession {
             .filter(|mechanism| self.broker.security.config.mechanisms.contains(mechanism));
         let mechanism = offered.ok_or((
             ErrorCode::UnsupportedSaslMechanism,
-            "the client's mechanism is not among sasl-mechanisms",
+            "the client requested a SASL mechanism that this broker's sasl-mechanisms setting does not list",
         ))?;
         if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
             return Err((

@@ -81,8 +81,8 @@ impl Reader<'_> {
             let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
             return Err(self.invalid(
                 key,
-                "this setting together with `--peer-tls required`: otherwise anyone could bypass authentication \
-                 by posing as a broker",
+                "`--peer-tls required` as well, because otherwise anyone could bypass authentication by posing as \
+                 a broker",
             ));
         }
         Ok(config)
@@ -98,15 +98,15 @@ impl Reader<'_> {
             let unused = |_| {
                 Err(self.invalid(
                     "tls-cert",
-                    "this setting together with --peer-tls or a listener scheme such as tls://: otherwise the \
-                     certificate is unused and nothing is encrypted",
+                    "--peer-tls or a listener scheme such as tls:// as well, because otherwise the certificate is \
+                     unused and nothing is encrypted",
                 ))
             };
             return server.map_or(Ok(None), unused);
         }
         let server = server.ok_or(ConfigError::Needed {
             key: "tls-cert",
-            by: "TLS; `raftline cert dev` creates certificates for testing",
+            by: "TLS (`raftline cert dev` creates certificates for testing)",
         })?;
         let authorities = self.path("tls-ca")?;
         let client_authorities = self.path("tls-client-ca")?.or_else(|| authorities.clone());

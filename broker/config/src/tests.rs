@@ -303,8 +303,8 @@ fn schemes_set_the_listener_security() {
 #[test]
 fn incomplete_security_settings_are_rejected() {
     for (flags, expected) in [
-        ("--acls=enforce --join=a:1", "together with `--peer-tls required`"),
-        ("--grpc=sasl://a:2 --join=a:1", "together with `--peer-tls required`"),
+        ("--acls=enforce --join=a:1", "`--peer-tls required` as well"),
+        ("--grpc=sasl://a:2 --join=a:1", "`--peer-tls required` as well"),
         ("--tls-cert=c --tls-key=k", "nothing is encrypted"),
         ("--http=tls://a:1 --tls-cert=c", "give --tls-key"),
         ("--http=mtls://a:1 --tls-cert=c --tls-key=k", "give --tls-client-ca"),

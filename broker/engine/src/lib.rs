@@ -403,8 +403,8 @@ fn log_space(space: DiskSpace) {
         DiskSpace::Low { free_bytes, reserve_bytes } => tracing::warn!(
             free_bytes,
             reserve_bytes,
-            "free disk space is below the reserve: this broker rejects records and hands the partitions that it \
-             leads to other brokers. Free disk space, or lower the topics' retention.bytes"
+            "free disk space is below the reserve: this broker rejects new records, and other brokers take over \
+             as partition leaders. Delete files, or lower the topics' retention.bytes"
         ),
     }
 }

@@ -220,9 +220,9 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the write-ahead journal held entries for the listed Raft \
-             groups, but their log directories are missing. If the broker stopped in a power cut, those \
-             directories will lack the entries even if you put them back");
+        tracing::warn!(groups = ?homeless, "the log directories of the listed Raft groups are missing, so their entries in the write-ahead journal \
+         could not be replayed. If the broker stopped in a power cut, those directories will lack the entries even \
+         if you put them back");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

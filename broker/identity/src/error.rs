@@ -85,8 +85,8 @@ pub enum IdentityError {
     },
     /// The cluster's feature level is higher than this version supports.
     #[error(
-        "the cluster of the data directory {} is at feature level {found}, and this version knows up to {known}: run a newer \
-         raftlined",
+        "the data directory {} belongs to a cluster at feature level {found}, and this version knows up to \
+         {known}: run a newer raftlined",
         directory.display()
     )]
     NewerLevel {
@@ -120,7 +120,8 @@ pub enum IdentityError {
     /// A peer has rejected this data directory as an old copy. The rejection is saved permanently. Otherwise repeated
     /// restarts would raise the directory's start count until peers took it for the current one.
     #[error(
-        "the data directory {} was refused by a peer earlier, so no broker may start on it: {message}",
+        "the data directory {} was refused by a peer earlier, so no broker may start on it. The reason was: \
+         {message}",
         directory.display()
     )]
     OldCopy {

@@ -240,15 +240,15 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to save how far each other broker's data has advanced: after a restart, this broker may \
-                 not notice that another broker was restored from an old backup"
+                "failed to save the write counters that the other brokers reported. This broker needs them after \
+                 a restart, to detect a broker that was restored from an old backup"
             )
         }
         Err(error) => {
             tracing::error!(
                 %error,
-                "failed to save how far each other broker's data has advanced: after a restart, this broker may \
-                 not notice that another broker was restored from an old backup"
+                "failed to save the write counters that the other brokers reported. This broker needs them after \
+                 a restart, to detect a broker that was restored from an old backup"
             )
         }
     }

@@ -152,9 +152,8 @@ impl PeerService {
             Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
-                message:
-                    "protocol error: another broker's connection did not begin with the handshake message"
-                        .to_owned(),
+                message: "protocol error: the connecting broker did not begin with the handshake message"
+                    .to_owned(),
             }),
         };
         let (sender, verdicts) = mpsc::channel(2);
@@ -280,7 +279,7 @@ impl InboundConnection {
         if let Err(why) = outcome {
             let local = &self.service.shared.local;
             let message = format!(
-                "node {} of cluster `{}` closes the connection from node {peer}: {why}",
+                "node {} of cluster `{}` closed the connection, because node {peer} sent invalid data ({why})",
                 local.identity.node(),
                 local.identity.cluster_name()
             );
@@ -310,9 +309,7 @@ async fn receive(
         let batch = match next_frame(frames).await? {
             Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
             Some(_) => {
-                return Err(
-                    "protocol error: expected a batch of Raft messages from the other broker".to_owned()
-                );
+                return Err("a message was not a batch of Raft messages".to_owned());
             }
             None => return Ok(()),
         };
@@ -409,7 +406,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "protocol error: received Raft messages from data directory {from} for data directory {to}, but the \
-         connection was established between data directories {met} and {ours}"
+        "Raft messages were addressed from data directory {from} to data directory {to}, but the connection was \
+         established between data directories {met} and {ours}"
     ))
 }

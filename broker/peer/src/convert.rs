@@ -52,14 +52,17 @@ pub(crate) enum Malformed {
     #[error("Raft group {group}: failed to decode the log entries in a peer's message: {error}")]
     Entries { group: GroupId, error: EntryError },
     #[error(
-        "Raft group {group}: a log entry from a peer is intact, but this version cannot decode it: {error}"
+        "Raft group {group}: a log entry from a peer is intact, but this version cannot decode it, so the peer \
+         may run a newer Raftline ({error})"
     )]
     NotUnderstood { group: GroupId, error: EntryError },
-    #[error("Raft group {group}: a peer sent log entry {found}, which belongs to Raft group {addressed}")]
+    #[error("Raft group {group}: a peer sent log entry {} of term {}, which belongs to Raft group {addressed}",
+        found.index, found.term)]
     Misdirected { group: GroupId, found: EntryId, addressed: GroupId },
     #[error(
-        "Raft group {group}: a peer sent entries that are not consecutive: entry {found} does not follow entry \
-         {previous}"
+        "Raft group {group}: a peer sent entries that are not consecutive: entry {} of term {} does not \
+         follow entry {} of term {}",
+        found.index, found.term, previous.index, previous.term
     )]
     NotConsecutive { group: GroupId, previous: EntryId, found: EntryId },
 }
@@ -509,8 +512,8 @@ mod tests {
             (Bytes::from(damaged), "checksum mismatch"),
             (Bytes::from_static(b"short"), "truncated entry"),
             (no_op(GroupId(8), id(4, 10)), "belongs to Raft group 8"),
-            (no_op(GROUP, id(4, 11)), "does not follow entry 4.9"),
-            (no_op(GROUP, id(3, 10)), "does not follow entry 4.9"),
+            (no_op(GROUP, id(4, 11)), "does not follow entry 9 of term 4"),
+            (no_op(GROUP, id(3, 10)), "does not follow entry 9 of term 4"),
         ];
         for (part, expected) in cases {
             let malformed = through_the_wire(append(id(4, 9)), vec![part]).unwrap_err();

@@ -314,10 +314,14 @@ impl Dialler {
             }
             // If the rejection persists, this broker stops and logs the reason.
             LinkFailure::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
-                tracing::warn!(%peer, %address, reason = %text, "refused by peer")
+                tracing::warn!(%peer, %address, reason = %text, "the peer refused this broker's connection")
             }
-            LinkFailure::Refused(_) => tracing::error!(%peer, %address, reason = %text, "refused by peer"),
-            LinkFailure::PeerRejected(_) => tracing::error!(%peer, %address, reason = %text, "peer refused"),
+            LinkFailure::Refused(_) => {
+                tracing::error!(%peer, %address, reason = %text, "the peer refused this broker's connection")
+            }
+            LinkFailure::PeerRejected(_) => {
+                tracing::error!(%peer, %address, reason = %text, "this broker refused to connect to the peer")
+            }
             LinkFailure::Broke(_) => {
                 tracing::info!(%peer, %address, error = %text, "connection to peer lost")
             }

@@ -75,8 +75,8 @@ impl Local {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = negotiate_version(&theirs) else {
             let text = format!(
-                "the connecting broker speaks protocol version {}, but this node speaks {}: the versions are \
-                 incompatible; run the same version of Raftline on both",
+                "the connecting broker speaks protocol version {}, but the receiving broker speaks {}. The \
+                 versions are incompatible: run the same version of Raftline on both",
                 format_versions(&theirs),
                 format_versions(&PROTOCOL_VERSIONS)
             );
@@ -106,8 +106,8 @@ impl Local {
         let ours = self.identity.cluster_name();
         if hello.cluster_name != ours {
             let text = format!(
-                "the connecting broker belongs to cluster `{}`, but this node belongs to cluster `{ours}`: \
-                 correct --cluster or --peer on the misconfigured broker",
+                "the connecting broker belongs to cluster `{}`, but the receiving broker belongs to cluster \
+                 `{ours}`. Correct --cluster or --peer on the misconfigured broker",
                 printable(&hello.cluster_name)
             );
             return Err(self.refusal(RefusalReason::OtherCluster, hello, text));
@@ -122,8 +122,8 @@ impl Local {
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 let text = format!(
-                    "the connecting broker's data belongs to cluster {theirs}, but this node's data belongs to \
-                     cluster {ours}. Both clusters are named `{}`: correct --peer or --data-dir on the \
+                    "the connecting broker's data belongs to cluster {theirs}, but the receiving broker's data \
+                     belongs to cluster {ours}. Both clusters are named `{}`: correct --peer or --data-dir on the \
                      misconfigured broker",
                     hello.cluster_name
                 );
@@ -137,7 +137,7 @@ impl Local {
         let node = self.identity.node();
         if hello.to_node != node.0 {
             let text = format!(
-                "the connecting broker expected to reach node {}, but this is node {node}: correct the addresses \
+                "the connecting broker expected to reach node {}, but reached node {node}: correct the addresses \
                  in --peer",
                 hello.to_node
             );
@@ -146,9 +146,8 @@ impl Local {
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
-                "the connecting broker expects node {node} to have the data directory with id {}, but this node's \
-                 has id {ours}: node {node}'s data directory was emptied or swapped; restore the original \
-                 directory",
+                "node {node}'s data directory was emptied or swapped. The connecting broker expects the directory \
+                 with id {}, but node {node} now has the one with id {ours}: restore the original directory",
                 Incarnation(hello.to_incarnation)
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
@@ -172,9 +171,10 @@ impl Local {
         if self.members.get(from).is_none() {
             let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
             let text = format!(
-                "node {from} is not among this cluster's brokers ({}): correct its --node-id, or start it with \
-                 --join instead of --peer. If it has only just joined, this error clears by itself. If `raftline \
-                 cluster recover` ran while it was down, it must join again with an empty data directory",
+                "node {from} is not among this cluster's brokers ({}). If node {from} has only just joined, this \
+                 error clears by itself. If `raftline cluster recover` ran while that node was down, it must join \
+                 again with an empty data directory. Otherwise correct its --node-id, or start it with --join \
+                 instead of --peer",
                 members.join(", ")
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
@@ -196,7 +196,7 @@ impl Local {
             }
             Err(error) => {
                 let text = format!(
-                    "this node could not record the id of the connecting broker's data directory: {error}"
+                    "the receiving broker could not record the id of the connecting broker's data directory: {error}"
                 );
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
@@ -224,8 +224,9 @@ impl Local {
                 "node {node} answers where node {dialled} was expected: correct the addresses in --peer"
             ));
         }
-        let theirs = cluster_id(&welcome.cluster_id)
-            .map_err(|length| format!("node {node} answers with a cluster id of {length} bytes"))?;
+        let theirs = cluster_id(&welcome.cluster_id).map_err(|length| {
+            format!("node {node} answers with a cluster id of {length} bytes instead of 16")
+        })?;
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Err(format!(
@@ -301,9 +302,8 @@ fn old_copy(node: NodeId, outdated: Rollback) -> String {
     match outdated {
         Rollback::Started { known, found } => format!(
             "node {node} previously reported start count {known} (how often a broker has started on its data \
-             directory), but now reports {found}: that directory is an old copy, or a second process runs on a \
-             copy of it. A copy lacks the writes that the node has acknowledged since: restore the original \
-             directory"
+             directory), but now reports {found}. That directory is an old copy, or a second process runs on a \
+             copy of it. A copy lacks the node's latest acknowledged writes: restore the original directory"
         ),
         Rollback::Recorded { known, found } => format!(
             "node {node} previously reported {known} changes of Raft state saved in its data directory, but \
@@ -388,7 +388,7 @@ mod tests {
 
         let (reason, text) = refusal(|hello| hello.to_node = 3);
         assert_eq!(reason, RefusalReason::NotTheReceiver);
-        assert!(text.contains("reach node 3") && text.contains("this is node 1"), "{text}");
+        assert!(text.contains("reach node 3") && text.contains("but reached node 1"), "{text}");
 
         let (reason, text) = refusal(|hello| hello.to_incarnation = 0xb1);
         assert_eq!(reason, RefusalReason::NotTheReceiver);

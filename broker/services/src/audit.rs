@@ -171,7 +171,12 @@ impl AuditLog {
         }
         let event =
             self.event(request, AuditedChange { action, resource: resource.to_owned(), details }, outcome);
-        tracing::warn!(%event, "{}", if outcome == Outcome::WouldBeDenied { "would be denied" } else { "refused" });
+        let summary = match outcome {
+            Outcome::WouldBeDenied => "a request was served, but would be denied with --acls enforce",
+            Outcome::Unauthenticated => "a client failed to authenticate",
+            _ => "a request was refused",
+        };
+        tracing::warn!(%event, "{summary} (left_out counts earlier events that were not logged)");
         self.enqueue(event, outcome);
     }
 

@@ -129,8 +129,8 @@ impl Health {
         }
         warnings.extend(self.view.alarms().repaired_tail.map(|group| {
             format!(
-                "a damaged log tail (the newest entries) of {} was replicated again from the leader: check the \
-                 disk, and that it honours fsync",
+                "the newest log entries of {} were damaged, so the damaged log tail was replicated again from the \
+                 leader: check the disk, and that it honours fsync",
                 self.view.name_of(group)
             )
         }));
@@ -195,7 +195,7 @@ impl Health {
             &majority,
             "without this broker there would be no majority of in-sync voting replicas for these partitions",
         );
-        let unknown = told(&unknown, "no leader has reported its in-sync replicas yet");
+        let unknown = told(&unknown, "no leader has reported its in-sync replicas yet for these partitions");
         last.into_iter().chain(majority).chain(unknown).collect()
     }
 

@@ -132,8 +132,8 @@ impl RecoveryCheck {
             None => better_copy(&copies, survivor)?,
         };
         Some(format!(
-            "{topic}/{index} was not recovered, because {reason}. The controller reaches that broker: check that \
-             this machine can reach it too, then run the command again"
+            "{topic}/{index} was not recovered, because {reason}. The controller can reach that node, but this \
+             command may not have: check this machine's connection to the node, then run the command again"
         ))
     }
 

@@ -122,7 +122,8 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
-    let invalid = |error: String| format!("a Java regular expression, but in `{pattern}`: {error}");
+    let invalid =
+        |error: String| format!("a valid Java regular expression in place of `{pattern}` ({error})");
     let compile = |translated: &str| {
         let built = RegexBuilder::new(translated).backtrack_limit(BACKTRACKS_MAX).build();
         built.map_err(|error| invalid(error.to_string()))

@@ -42,7 +42,7 @@ impl Mechanism {
 /// The reason why a SASL exchange failed. It never quotes a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
-    #[error("malformed message: expected {0}")]
+    #[error("the login data is malformed: expected {0}")]
     Malformed(&'static str),
     #[error("the SASL authorization id differs from the user name, which is not supported: leave it out")]
     OtherIdentity,
@@ -81,7 +81,9 @@ impl Evidence {
             [_, user, password] if !user.is_empty() && !password.is_empty() => {
                 Ok(Self::Password { user: user.to_owned(), password: Secret::new(password) })
             }
-            _ => Err(SaslError::Malformed("an authorization id, a user and a password, between zero bytes")),
+            _ => Err(SaslError::Malformed(
+                "an authorization id, a user and a password, separated by zero bytes",
+            )),
         }
     }
 

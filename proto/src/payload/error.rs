@@ -54,7 +54,10 @@ impl fmt::Display for PayloadError {
                 "payload version {found} is not supported, only version {VERSION} is: run a newer Raftline"
             ),
             Self::Tag { found } => {
-                write!(formatter, "metadata record {found} is unknown to this version: run a newer Raftline")
+                write!(
+                    formatter,
+                    "metadata record type {found} is unknown to this version: run a newer Raftline"
+                )
             }
             Self::Command { found } => {
                 write!(formatter, "command {found} is unknown to this version: run a newer Raftline")

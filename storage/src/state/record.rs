@@ -97,9 +97,7 @@ pub enum SlotError {
         found: u32,
     },
     /// Written by a newer Raftline.
-    #[error(
-        "version {found} is newer than version {VERSION}, the newest that this program supports: run a newer Raftline"
-    )]
+    #[error("the record has the unknown format version {found} (the newest known version is {VERSION})")]
     Version { found: u16 },
     /// A record with an unexpected sequence.
     #[error(
@@ -123,7 +121,7 @@ pub enum SlotError {
         found: u32,
     },
     /// A kind that this version does not know.
-    #[error("record kind {found} is unknown to this version: run a newer Raftline")]
+    #[error("the record has the unknown kind {found}")]
     Kind { found: u8 },
 }
 

@@ -56,9 +56,9 @@ impl TokenKeys {
         loop {
             let trouble = match self.find().await {
                 Ok(keys) => {
-                    let trouble = keys
-                        .is_empty()
-                        .then(|| format!("all bearer tokens are rejected; check --oauth-jwks: {NO_KEYS}"));
+                    let trouble = keys.is_empty().then(|| {
+                        format!("all bearer tokens are rejected, because {NO_KEYS}: check --oauth-jwks")
+                    });
                     self.keys.send_replace(Some(Arc::new(keys)));
                     trouble
                 }

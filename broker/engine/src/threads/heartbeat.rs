@@ -69,7 +69,10 @@ impl HeartbeatSender {
     /// heartbeat repeats its information.
     pub fn send(&self, news: HeartbeatEvent) {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
-            tracing::warn!(?news, "the heartbeat thread is falling behind");
+            tracing::warn!(
+                ?news,
+                "the heartbeat thread is falling behind, so an event about another broker was dropped"
+            );
         }
     }
 }
@@ -288,7 +291,7 @@ fn log_own(before: &Condition, now: &Condition) {
         (stuck, _) => tracing::error!(
             shards = ?stuck,
             "shards are stalled: these partition threads, or their disk, have stopped responding. Other brokers \
-             take over the partitions that they lead; check the disk"
+             take over as leaders of their partitions. Check the disk"
         ),
     }
     match (before.clock_off, now.clock_off) {

@@ -209,7 +209,7 @@ impl TurnReplies {
                 None => tracing::debug!(
                     request = request.0,
                     ?reply,
-                    "dropped a reply whose request was already answered"
+                    "dropped a second reply to a request that was already answered"
                 ),
             }
         }

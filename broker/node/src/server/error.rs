@@ -20,20 +20,20 @@ pub enum ServeError {
     Engine(#[from] EngineError),
     /// The gRPC listener's address cannot be bound.
     #[error(
-        "cannot listen on {address}: {error}; choose another --grpc address, or stop the process that \
-             uses it"
+        "cannot listen on {address}: {error}. Choose another --grpc address, or, if the port is in use, stop the \
+         process that uses it"
     )]
     Listen { address: String, error: std::io::Error },
     /// A Kafka listener's address cannot be bound.
     #[error(
-        "cannot listen for Kafka clients on {address}: {error}; choose another --kafka address, or stop \
-         the process that uses it"
+        "cannot listen for Kafka clients on {address}: {error}. Choose another --kafka address, or, if the port \
+         is in use, stop the process that uses it"
     )]
     ListenForKafka { address: String, error: std::io::Error },
     /// The HTTP listener's address cannot be bound.
     #[error(
-        "cannot listen for HTTP on {address}: {error}; choose another --http address, or stop the process \
-         that uses it"
+        "cannot listen for HTTP on {address}: {error}. Choose another --http address, or, if the port is in use, \
+         stop the process that uses it"
     )]
     ListenForHttp { address: String, error: std::io::Error },
     /// A certificate or a key cannot be used.
@@ -52,7 +52,7 @@ pub enum ServeError {
     #[error("this node's copy of the cluster's metadata cannot be used: {reason}")]
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
-    #[error("{reason}: start with --adopt-copy-token {token}")]
+    #[error("{reason}. To do so, start with --adopt-copy-token {token}")]
     Copy { reason: String, token: String },
     /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
     #[error(

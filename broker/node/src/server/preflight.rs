@@ -44,7 +44,8 @@ pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
         Some(token) if *token == identity::copy_token(&config.data_dir) => CopyPolicy::Adopted,
         Some(_) => {
             tracing::info!(
-                "--adopt-copy-token does not match this data directory, or was already used, and has no effect"
+                "--adopt-copy-token has no effect, because the token does not match this data directory or was \
+                 already used"
             );
             CopyPolicy::Refused
         }

@@ -220,7 +220,7 @@ impl Admission {
             admission: self,
             request,
             user,
-            failure: Some("the client disconnected before the login was decided".into()),
+            failure: Some("the client disconnected while the broker was checking its credentials".into()),
         };
         let judged = timeout(LOGIN_WAIT_MAX, self.logins.queues.run_serialized(request.ip(), judging)).await;
         let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));

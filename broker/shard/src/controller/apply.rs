@@ -21,10 +21,10 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
     match record {
         MetadataRecord::Cluster { id, name, feature_level } => {
             if image.cluster.is_some() {
-                return Err("the cluster already has an id");
+                return Err("the change sets the cluster id, but the cluster already has an id");
             }
             if *feature_level > FEATURE_LEVEL_MAX {
-                return Err("the cluster's feature level is newer than this version: run a newer Raftline");
+                return Err(crate::types::ShardAlarm::NEWER_FEATURE_LEVEL);
             }
             image.cluster = Some((*id, name.clone()));
             image.feature_level = *feature_level;
@@ -37,8 +37,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             }
             if image.removed.contains(&(broker.node, broker.incarnation)) {
                 return Err(
-                    "a broker cannot register with a data directory that was removed from the cluster; start it with \
-                 an empty one",
+                    "the broker tried to register with a data directory that was removed from the cluster",
                 );
             }
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
@@ -67,7 +66,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::Access(record) => image.access.apply(record),
         MetadataRecord::TopicCreated { id, name, partitions, configs } => {
             if image.topics.get(*id).is_some() || image.topics.named(name).is_some() {
-                return Err("the topic already exists");
+                return Err("the topic to create already exists");
             }
             take_groups(image, partitions)?;
             let topic = TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone());
@@ -116,7 +115,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 return Err("the new feature level is not higher than the current one");
             }
             if *level > FEATURE_LEVEL_MAX {
-                return Err("the cluster's feature level is newer than this version: run a newer Raftline");
+                return Err(crate::types::ShardAlarm::NEWER_FEATURE_LEVEL);
             }
             image.feature_level = *level;
         }

@@ -103,8 +103,8 @@ pub(super) fn remove(
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
-            "it answers, or did a moment ago, so its data directory is not considered lost. To remove the broker, \
-             run `raftline cluster remove {node}`; to discard its data anyway, stop it first"
+            "it answers, or did a moment ago, so its data directory is not considered lost. To retire a running \
+             broker, run `raftline cluster remove {node}`. To discard its data instead, stop it first"
         ));
     }
     if !is_lost && held > 0 {

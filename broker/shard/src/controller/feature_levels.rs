@@ -41,8 +41,7 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     }
     if !silent.is_empty() {
         let why = format!(
-            "the supported feature level of broker {} is unknown because it does not answer: start it, \
-             then try again",
+            "broker {} does not answer, so its supported feature level is unknown. Start it, then try again",
             silent.join(", ")
         );
         return Err(cannot_change(&why));
@@ -142,7 +141,10 @@ mod tests {
         let refused = asked(1, &[Some(2), Some(0), Some(1)], 2).unwrap_err();
         assert!(refused.contains("supported by broker 2, 3 is 1"), "{refused}");
         let refused = asked(1, &[Some(2), None], 0).unwrap_err();
-        assert!(refused.contains("the supported feature level of broker 2 is unknown"), "{refused}");
+        assert!(
+            refused.contains("broker 2 does not answer, so its supported feature level is unknown"),
+            "{refused}"
+        );
         let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
         let newest = format!("supported by the controller is {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");

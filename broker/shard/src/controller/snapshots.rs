@@ -325,9 +325,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
         match record {
             MetadataRecord::Cluster { id, name, feature_level } => {
                 if *feature_level > FEATURE_LEVEL_MAX {
-                    return Err(
-                        "the cluster's feature level is newer than this version: run a newer Raftline",
-                    );
+                    return Err(crate::types::ShardAlarm::NEWER_FEATURE_LEVEL);
                 }
                 image.cluster = Some((*id, name.clone()));
                 image.feature_level = *feature_level;

@@ -474,8 +474,8 @@ impl fmt::Display for ControllerError {
                 write!(
                     formatter,
                     ", and would get {asked} more: ask for fewer partitions or replicas, or raise the broker's \
-                     limit (its startup log says whether file descriptors, memory maps or disk size set that \
-                     limit)"
+                     limit. Its startup log names the resource that sets the limit (file descriptors, memory maps \
+                     or disk size)"
                 )
             }
             Self::SchemasChanged => formatter.write_str(

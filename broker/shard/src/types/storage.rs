@@ -149,6 +149,10 @@ impl ShardAlarm {
     /// All values that [`kind`](Self::kind) can return.
     pub const KINDS: [&str; 4] = ["raft", "offset_gap", "record_ignored", "unexpected"];
 
+    /// The only reason for skipping a metadata record that is not a bug. It includes its own advice.
+    pub(crate) const NEWER_FEATURE_LEVEL: &str =
+        "the cluster's feature level is higher than this version supports: run a newer Raftline";
+
     /// Returns a short, fixed label for this alarm's variant.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
@@ -168,16 +172,23 @@ impl fmt::Display for ShardAlarm {
             Self::Raft(alarm) => alarm.fmt(formatter),
             Self::OffsetGap { entry, expected, found } => write!(
                 formatter,
-                "entry {entry} begins at offset {found}, but the previous entry ends at {expected}: a disk or a \
-                 peer has corrupted the log, or this is a bug; keep the log files for a bug report"
+                "log entry {} of term {} begins at offset {found}, but the previous entry ends at offset \
+                 {expected}. The cause is corruption or a bug: keep the log files for a bug report",
+                entry.index, entry.term
+            ),
+            Self::RecordIgnored { entry, reason } if *reason == Self::NEWER_FEATURE_LEVEL => write!(
+                formatter,
+                "this broker skipped a metadata change (log entry {} of term {}), because {reason}",
+                entry.index, entry.term
             ),
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
-                "a metadata change in entry {entry} was skipped on all brokers ({reason}): this is a bug, keep \
-                 the log files for a bug report"
+                "all brokers skipped the metadata change in log entry {} of term {}, because {reason}. This is a \
+                 bug in Raftline: keep the log files for a bug report",
+                entry.index, entry.term
             ),
             Self::Unexpected(what) => {
-                write!(formatter, "{what}: this is a bug, keep the log files for a bug report")
+                write!(formatter, "{what}. This is a bug in Raftline: keep the log files for a bug report")
             }
         }
     }
